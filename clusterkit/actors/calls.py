@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.errors import CallTimeout, ClusterError
+from clusterkit.net.parking import park, unpark
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -95,15 +96,6 @@ class Pending:
     def over(self) -> None:
         """Handle the end of a call that no task waits for; a hook for subclasses."""
 
-    def leave(self, _: object) -> trio.lowlevel.Abort:
-        """Stop waiting for the answer, as trio's `abort_fn`.
-
-        Only forgets the task. The task does the rest when it runs, so that the order of
-        the steps does not depend on the order in which trio cancels tasks.
-        """
-        self.task = None
-        return trio.lowlevel.Abort.SUCCEEDED
-
 
 class Calls:
     """All calls of a node, or of a tool, that wait for an answer.
@@ -176,7 +168,7 @@ class Calls:
         if pending.id in self.pending:  # otherwise it has ended already
             pending.task = trio.lowlevel.current_task()
             try:
-                await trio.lowlevel.wait_task_rescheduled(pending.leave)
+                await park(pending.task, pending)
             except BaseException:
                 self.give_up(pending)
                 raise
@@ -207,9 +199,8 @@ class Calls:
         if pending.queue is not None:
             del pending.queue[id]
         pending.value = value
-        task, pending.task = pending.task, None
-        if task is not None:
-            trio.lowlevel.reschedule(task)
+        if pending.task is not None:
+            unpark(pending.task, pending)
         else:
             pending.over()
 
@@ -264,8 +255,7 @@ class Calls:
         self._wake(pending)
 
     def _wake(self, pending: Pending) -> None:
-        task, pending.task = pending.task, None
-        if task is not None:
-            trio.lowlevel.reschedule(task)
+        if pending.task is not None:
+            unpark(pending.task, pending)
         else:
             pending.over()

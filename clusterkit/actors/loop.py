@@ -41,6 +41,7 @@ from clusterkit.errors import (
     NoSuchHandler,
     RemoteFault,
 )
+from clusterkit.net.parking import is_parked
 from clusterkit.net.peer import GATHER
 from clusterkit.wire import messages as m
 
@@ -286,7 +287,8 @@ class Loop:
             or len(record[3]) not in handler.plain_calls
             or record[4]
             or not self.awaits_message
-            or type(task) is not trio.lowlevel.Task  # it is woken or cancelled
+            or type(task) is not trio.lowlevel.Task
+            or not is_parked(task, self.mailbox)
             or self.paused
             or self.draining
         ):

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, cast as typed
 
 import trio
 
+from clusterkit.net.parking import is_parked, park, unpark
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
@@ -60,7 +61,7 @@ class Mailbox:
         refused: Casts refused since the last report, by peer.
         abandoned: Upper bound for the queued calls whose callers have given up.
         waited_for: Whether `release` has to be called when there is room again.
-        task: The task of the actor, while it waits for messages.
+        task: The task of the actor, from `park` until `wake`.
     """
 
     __slots__ = (
@@ -117,7 +118,8 @@ class Mailbox:
     @property
     def is_parked(self) -> bool:
         """Whether the actor's task waits in `park`."""
-        return self.task is not None and self.task is not _NOBODY
+        task = self.task
+        return task is not None and task is not _NOBODY and is_parked(task, self)
 
     def put(self, item: Item) -> None:
         """Queue an item, and wake the actor if it waits."""
@@ -154,7 +156,7 @@ class Mailbox:
         if task is not None and task is not _NOBODY:
             # This comes first because it raises in a wrong thread, where nothing may
             # change.
-            trio.lowlevel.reschedule(task)
+            unpark(task, self)
         self.task = None
         if self.queue is _NONE:
             self.queue = deque()
@@ -168,11 +170,7 @@ class Mailbox:
         self.task = task
         if not self.queue:
             self.queue = _NONE
-        return trio.lowlevel.wait_task_rescheduled(self._abort)  # noqa: ASYNC105
-
-    def _abort(self, _: object) -> trio.lowlevel.Abort:
-        self.task = _NOBODY
-        return trio.lowlevel.Abort.SUCCEEDED
+        return park(task, self)
 
     async def wait_for_room(self) -> None:
         """Wait until a local sender may continue."""

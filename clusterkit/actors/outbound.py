@@ -22,6 +22,7 @@ from clusterkit.errors import (
     OutboxFull,
 )
 from clusterkit.names import OWNER, check_timeout
+from clusterkit.net.parking import park
 from clusterkit.net.peer import GATHER, SendLimit
 from clusterkit.wire import messages as m
 from clusterkit.wire.bulk import MAX_WHOLE
@@ -100,7 +101,7 @@ class Outbound:
         try:
             if pending.id in runtime.calls.pending:
                 pending.task = trio.lowlevel.current_task()
-                await trio.lowlevel.wait_task_rescheduled(pending.leave)
+                await park(pending.task, pending)
         except BaseException:
             runtime.calls.give_up(pending)
             raise

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.errors import ProtocolError
+from clusterkit.net.parking import park, unpark
 from clusterkit.net.timer import new_timer
 from clusterkit.net.transport import StreamBroken
 
@@ -73,12 +74,12 @@ class Connection:
         "_drained",
         "_now",
         "_outbox",
-        "_parked",
         "_scope",
         "_stream",
         "_timer",
         "_trailing_data",
         "_unwritten",
+        "_writer",
         "ended",
         "error",
         "session",
@@ -101,7 +102,7 @@ class Connection:
         self._timer = new_timer()
         # `trio.current_time` without its two wrappers, since it is called per frame.
         self._now = trio.lowlevel.current_clock().current_time
-        self._parked: trio.lowlevel.Task | None = None
+        self._writer: trio.lowlevel.Task | None = None
         self._unwritten: bytes | memoryview = b""
         self._direct_writes = 0
         self._answered: trio.Event | None = None
@@ -145,11 +146,8 @@ class Connection:
 
     def wake(self) -> None:
         """Let the writer send all messages that are queued when it runs."""
-        task = self._parked
-        if task is not None:
-            # Do this first. In another thread it raises, and nothing has changed yet.
-            trio.lowlevel.reschedule(task)
-            self._parked = None
+        if self._writer is not None:
+            unpark(self._writer, self)
 
     def flush(self) -> None:
         """Write queued messages now if the connection is idle, otherwise `wake`."""
@@ -263,6 +261,7 @@ class Connection:
         return count
 
     async def _write(self) -> None:
+        self._writer = trio.lowlevel.current_task()
         turn = 0
         try:
             while True:
@@ -270,7 +269,9 @@ class Connection:
                 if not self._unwritten:
                     self._unwritten = self.session.next_frame(self._now()) or b""
                 if not self._unwritten:
-                    await self._park()
+                    if self._drained is not None:
+                        self._drained.set()
+                    await park(self._writer, self)
                     turn = 0
                     continue
                 turn += len(self._unwritten)
@@ -289,17 +290,6 @@ class Connection:
             if view:
                 await self._stream.wait_writable()
         self._unwritten = b""
-
-    async def _park(self) -> None:
-        if self._drained is not None:
-            self._drained.set()
-        self._parked = trio.lowlevel.current_task()
-
-        def abort(_: object) -> trio.lowlevel.Abort:
-            self._parked = None
-            return trio.lowlevel.Abort.SUCCEEDED
-
-        await trio.lowlevel.wait_task_rescheduled(abort)
 
     async def _run_timer(self) -> None:
         """Send Acks and Pings when they are due; detach when the peer is dead."""

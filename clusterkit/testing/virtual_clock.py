@@ -1,7 +1,7 @@
 """Virtual time and reproducible scheduling for trio.
 
-This is the only module of the project that uses trio's internals. A test compares the
-traces of two processes, to notice when a release of trio breaks it.
+This module uses trio's internals. A test compares the traces of two processes, to notice
+when a release of trio breaks it.
 
 Invariants: time only moves when no task can run, and then jumps to the next deadline or
 delivery. After a run trio is as it was before.
