@@ -118,7 +118,7 @@ class Codec:
         packer = msgpack.Packer(strict_types=True, autoreset=True, default=self._extend)
         return packer.pack  # type: ignore[no-any-return]
 
-    def encode(  # noqa: C901, PLR0912 - not split up, as every message passes through
+    def encode(  # noqa: C901 - not split up, as every message passes through
         self, record: Record, limit: int = MAX_FRAME
     ) -> bytes:
         """Return the bytes of `record`.
@@ -132,41 +132,33 @@ class Codec:
             MessageTooLarge: The result is over the limit.
         """
         try:
-            values: Any = record
-            joined = False
-            record_kind: int = record[0]
-            if record_kind <= CAST:
+            kind: int = record[0]
+            if kind <= CAST:
                 if type(record[EVENT]) is not str:
                     raise TypeError(_no_event(record[EVENT]))
                 if record[KWARGS]:
                     check_container(record[KWARGS], MAX_DEPTH + 1)
                 values = record[ARGS]
-            elif record_kind == REPLY:
-                values = record[2:]
+            else:
+                values = (record[VALUE],) if kind == REPLY else record
+            pack = self._pack
             for value in values:
                 # Mostly a few leaves, or one flat map of them: save the call.
-                kind = type(value)
-                if kind in LEAVES:
-                    if kind is bytes and len(value) > MAX_PACKED:
-                        joined = True
-                    continue
-                if kind is dict:
-                    flat: dict[Any, Any] = value  # compiles to a faster loop
-                    for key, item in flat.items():
-                        if type(key) is not str or type(item) not in LEAVES:
+                if type(value) is dict:
+                    for key in value:
+                        if type(key) is not str or type(value[key]) not in LEAVES:
+                            check_value(value, MAX_DEPTH + 1)
                             break
-                    else:
-                        continue
-                check_value(value, MAX_DEPTH + 1)
-            data: bytes = (
-                b"".join(self._pack_around(record, values))
-                if joined
-                else self._pack(record)
-            )
+                elif type(value) not in LEAVES:
+                    check_value(value, MAX_DEPTH + 1)
+                elif type(value) is bytes and len(value) > MAX_PACKED:
+                    pack = partial(self._pack_joined, values)
+            data = pack(record)
         except _PACK_ERRORS as error:
             raise EncodeError(self._blame(record, error)) from error
-        if len(data) > limit or len(data) > self.max_message:
-            return self._shortened(record, len(data), min(limit, self.max_message))
+        size = len(data)
+        if size > limit or size > self.max_message:
+            return self._shortened(record, size, min(limit, self.max_message))
         return data
 
     def _shortened(self, record: Record, size: int, most: int) -> bytes:
@@ -191,6 +183,9 @@ class Codec:
             if len(data) <= most:
                 return data
         raise too_large(size, most)
+
+    def _pack_joined(self, values: Any, record: Record) -> bytes:
+        return b"".join(self._pack_around(record, values))
 
     def _pack_around(self, items: Any, values: Any) -> Iterator[bytes]:
         """Yield the encoding of `items` in parts; long bytes become separate parts.

@@ -202,48 +202,44 @@ def is_plain(record: object) -> bool:
     That is so for a call, cast or reply exactly as this version sends it, if its values
     are leaves or maps of leaves. Nearly all records are of this sort.
     """
-    if type(record) is not list:
-        return False
-    length = len(record)
-    if length < 3 or type(record[0]) is not int:
-        return False
-    kind: int = record[0]
-    if length == 3:
-        return kind == REPLY and type(record[1]) is int and are_flat(record[2:])
-    if length == 7:
-        fits = kind == CALL and type(record[5]) is int and type(record[6]) is int
-    else:
-        fits = length == 5 and kind == CAST
-    return (
-        fits
-        and type(record[1]) is str
-        and type(record[2]) is str
-        and type(record[3]) is list
-        and record[4] is None
-        and are_flat(record[3])
-    )
+    return all_plain([record])
 
 
-def are_flat(values: list[Any]) -> bool:
-    """Return whether all values are leaves, or maps of leaves."""
-    for value in values:
-        if type(value) is dict:
-            for item in value.values():
-                if type(item) not in LEAVES:
+def all_plain(records: list[Any]) -> bool:  # noqa: C901, PLR0911, PLR0912 - a call would double its time
+    """Return whether `is_plain` holds for all records."""
+    for record in records:
+        if type(record) is not list:
+            return False
+        # Kinds are compared with `is`, since True and 1.0 are equal to 1.
+        length = len(record)
+        if length == 3:
+            kind, call_id, value = record
+            if kind is not REPLY or type(call_id) is not int:
+                return False
+            values: Any = [value]
+        else:
+            if length == 5 and record[0] is CAST:
+                _, actor, event, values, kwargs = record
+            elif length == 7 and record[0] is CALL:
+                _, actor, event, values, kwargs, call_id, budget = record
+                if type(call_id) is not int or type(budget) is not int:
                     return False
-        elif type(value) not in LEAVES:
-            return False
-    return True
-
-
-def all_plain(records: list[Any]) -> bool:
-    """Return whether `is_plain` holds for all records.
-
-    The loop is here so that a compiled wheel runs it without the interpreter.
-    """
-    for record in records:  # noqa: SIM110 - a generator takes longer
-        if not is_plain(record):
-            return False
+            else:
+                return False
+            if (
+                type(actor) is not str
+                or type(event) is not str
+                or type(values) is not list
+                or kwargs is not None
+            ):
+                return False
+        for value in values:
+            if type(value) is dict:
+                for item in value.values():
+                    if type(item) not in LEAVES:
+                        return False
+            elif type(value) not in LEAVES:
+                return False
     return True
 
 

@@ -51,7 +51,7 @@ def check_records(records: list[Any]) -> int:
     if m.all_plain(records):
         return needs
     for record in records:
-        if m.is_plain(record):
+        if len(records) > 1 and m.is_plain(record):
             continue
         if not m.well_formed(record):
             raise ProtocolError(

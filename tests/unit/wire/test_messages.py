@@ -145,9 +145,14 @@ MANY_RECORDS = st.lists(ALMOST_RECORDS, min_size=1, max_size=4) | st.builds(
 
 @given(MANY_RECORDS | VALUES.filter(lambda value: type(value) is list and value))
 def test_many_records_are_plain_only_if_each_is(records):
-    if m.all_plain(records):
-        assert all(map(m.is_plain, records))
-        assert len({record[m.KIND] for record in records}) == 1
+    assert m.all_plain(records) == all(map(m.is_plain, records))
+
+
+@pytest.mark.parametrize("kind", [True, 1.0, 2.0, 3.0])
+def test_a_kind_that_only_equals_a_number_is_not_plain(kind):
+    fields = {1: ["a", "e", [], None, 7, 0], 2: ["a", "e", [], None], 3: [7, "x"]}[kind]
+    assert m.is_plain([int(kind), *fields])
+    assert not m.is_plain([kind, *fields])
 
 
 @pytest.mark.parametrize("value", [1, "x", {}, {"a": 1}])
