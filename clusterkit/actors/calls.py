@@ -4,34 +4,30 @@ A call ends exactly once. What removes it from `pending` first decides how: the 
 the timeout, the loss of the peer, or the cancellation of the caller. An answer that
 comes later finds no call; it is counted and dropped.
 
-Deadlines are kept in one dict per timeout, in order of insertion. The first entry of a
-dict is always its earliest, so no heap is needed, and an answered call leaves nothing
-behind except, for a while, an empty dict.
+Most calls are answered long before any deadline. So a call only notes its deadline, and
+makes sure that the reaper wakes by then. The reaper puts the calls that it finds into a heap.
 """
 
 from __future__ import annotations
 
+from heapq import heapify, heappop, heappush
 from math import inf
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 import trio
 
 from clusterkit.errors import CallTimeout, ClusterError
 from clusterkit.net.parking import park, unpark
+from clusterkit.wire.messages import REPLY
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import TypeAlias
 
     from clusterkit.actors.local_peer import Origin
+    from clusterkit.wire.messages import Record
 
-    MakePending: TypeAlias = (
-        "Callable[[int, Origin, str, str, float, dict[int, float] | None], Pending]"
-    )
-
-
-MAX_QUEUES: Final = 64
-"""Dicts of deadlines, one per timeout; above this, the empty ones are removed."""
+    MakePending: TypeAlias = "Callable[[int, Origin, str, str, float, float], Pending]"
 
 
 class Pending:
@@ -44,7 +40,7 @@ class Pending:
         actor: The name of the actor.
         event: The event.
         timeout: Seconds until it times out.
-        queue: The dict that has its deadline; None without a timeout.
+        deadline: When it times out; None once the reaper has taken that over.
         task: The task that waits for the answer.
         value: The answer, once there is one.
         error: The error that ended the call instead.
@@ -52,11 +48,11 @@ class Pending:
 
     __slots__ = (
         "actor",
+        "deadline",
         "error",
         "event",
         "id",
         "peer",
-        "queue",
         "task",
         "ticket",
         "timeout",
@@ -70,14 +66,14 @@ class Pending:
         actor: str,
         event: str,
         timeout: float,
-        queue: dict[int, float] | None,
+        deadline: float,
     ) -> None:
         self.id = id
         self.peer = peer
         self.actor = actor
         self.event = event
         self.timeout = timeout
-        self.queue = queue
+        self.deadline: float | None = deadline
         self.ticket = 0
         self.task: trio.lowlevel.Task | None = None
         self.value: Any = None
@@ -106,7 +102,7 @@ class Calls:
         late: Called with the peer whose answer came after the call had ended.
 
     Attributes:
-        pending: The calls, by number.
+        pending: The calls, by number; the newest is the last.
         last_id: The number of the newest call; increase it before `open`.
     """
 
@@ -120,7 +116,7 @@ class Calls:
         self._late = late
         self.last_id = last_id
         self._abandon = abandon
-        self._queues: dict[float, dict[int, float]] = {}
+        self._deadlines: list[tuple[float, int]] = []  # a heap; with the calls' numbers
         self._reaper = trio.CancelScope()
         self._reaps_at = -inf
 
@@ -135,28 +131,11 @@ class Calls:
         make: MakePending = Pending,
     ) -> Pending:
         """Add call number `id`, as `make` returns it, and start its timeout."""
-        queue = None
-        if timeout != inf:
-            queue = self._queues.get(timeout)
-            if queue is None:
-                queue = self._new_queue(timeout)
-            queue[id] = deadline = now + timeout
-            if deadline < self._reaps_at:
-                self._reaps_at = self._reaper.deadline = deadline
-        pending = make(id, peer, actor, event, timeout, queue)
-        self.pending[id] = pending
+        deadline = now + timeout
+        if deadline < self._reaps_at:
+            self._reaps_at = self._reaper.deadline = deadline
+        pending = self.pending[id] = make(id, peer, actor, event, timeout, deadline)
         return pending
-
-    def _new_queue(self, timeout: float) -> dict[int, float]:
-        # Empty dicts are kept for the next call with the same timeout. But a program
-        # may compute its timeouts, and never use one again.
-        if len(self._queues) >= MAX_QUEUES:
-            self._tidy()
-        queue = self._queues[timeout] = {}
-        return queue
-
-    def _tidy(self) -> None:
-        self._queues = {t: queue for t, queue in self._queues.items() if queue}
 
     async def wait(self, pending: Pending) -> Any:
         """Wait until a call has ended; return its value.
@@ -182,11 +161,8 @@ class Calls:
             self._abandon(pending)
 
     def take(self, id: int) -> Pending | None:
-        """Remove a call and its deadline; return None if it has ended."""
-        pending = self.pending.pop(id, None)
-        if pending is not None and pending.queue is not None:
-            del pending.queue[id]
-        return pending
+        """Remove a call; return None if it has ended."""
+        return self.pending.pop(id, None)
 
     def resolve(self, id: int, peer: Origin, value: Any) -> None:
         """End a call with its value, if it was sent to `peer`."""
@@ -194,15 +170,27 @@ class Calls:
         if pending is None or pending.peer is not peer:
             self._late(peer)
             return
-        # `take` and `_wake`, inlined: this runs for every answer.
         del self.pending[id]
-        if pending.queue is not None:
-            del pending.queue[id]
         pending.value = value
-        if pending.task is not None:
+        self._wake(pending)
+
+    def resolve_leading(self, records: list[Record], peer: Origin) -> int:
+        """Hand the replies that a frame begins with to their tasks; return how many.
+
+        It stops at the first record that needs more than that.
+        """
+        calls = self.pending
+        before = len(calls)
+        for record in records:
+            if record[0] != REPLY:
+                break
+            pending = calls.get(record[1])
+            if pending is None or pending.peer is not peer or pending.task is None:
+                break
+            del calls[pending.id]
+            pending.value = record[2]
             unpark(pending.task, pending)
-        else:
-            pending.over()
+        return before - len(calls)
 
     def fail(self, id: int, peer: Origin, error: BaseException) -> None:
         """End a call with an error, if it was sent to `peer`."""
@@ -228,9 +216,8 @@ class Calls:
     async def reap(self) -> None:
         """Time out the calls that are due, until cancelled."""
         while True:
-            self._tidy()
-            fronts = [next(iter(queue.values())) for queue in self._queues.values()]
-            self._reaps_at = min(fronts, default=inf)
+            self._update_heap()
+            self._reaps_at = self._deadlines[0][0] if self._deadlines else inf
             with trio.CancelScope(deadline=self._reaps_at) as self._reaper:
                 await trio.sleep_forever()
             # If a handler has blocked the event loop, answers may have arrived that are
@@ -239,12 +226,26 @@ class Calls:
             self._reap(trio.current_time())
 
     def _reap(self, now: float) -> None:
-        for queue in list(self._queues.values()):
-            while queue:
-                call_id, deadline = next(iter(queue.items()))
-                if deadline > now:
-                    break
-                self._time_out(self.pending[call_id])
+        self._update_heap()
+        heap = self._deadlines
+        while heap and heap[0][0] <= now:
+            pending = self.pending.get(heappop(heap)[1])
+            if pending is not None:
+                self._time_out(pending)
+
+    def _update_heap(self) -> None:
+        """Add the new calls. Remove ended ones that are at its top, or most of it."""
+        heap, calls = self._deadlines, self.pending
+        for pending in reversed(calls.values()):
+            if pending.deadline is None:
+                break  # and so are all older ones
+            heappush(heap, (pending.deadline, pending.id))
+            pending.deadline = None
+        if len(heap) > 2 * len(calls):
+            heap[:] = [entry for entry in heap if entry[1] in calls]
+            heapify(heap)
+        while heap and heap[0][1] not in calls:
+            heappop(heap)
 
     def _time_out(self, pending: Pending) -> None:
         self.take(pending.id)

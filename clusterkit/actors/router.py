@@ -280,7 +280,7 @@ class Router:
 
 
 def _coarse(seconds: float) -> float:
-    """Round a timeout down, since `Calls` keeps a queue for each different one."""
+    """Round a timeout down, since the text of a `CallTimeout` shows it."""
     if seconds == inf:
         return inf
     return floor(seconds * 10) / 10 if seconds > 1 else max(0.0, round(seconds, 2))

@@ -182,7 +182,7 @@ class ClientEnd(StreamEnd):
         calls.last_id += 1
         event = self._asked[0]
         pending = PendingStream(
-            calls.last_id, peer, actor, event, self.idle_timeout, None
+            calls.last_id, peer, actor, event, self.idle_timeout, inf
         )
         pending.end = self
         return pending

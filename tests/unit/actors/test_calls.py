@@ -9,7 +9,6 @@ import pytest
 import trio
 
 from clusterkit import GenServer, call, cast, later
-from clusterkit.actors.calls import MAX_QUEUES
 from clusterkit.errors import (
     CallingSelf,
     CallTimeout,
@@ -113,7 +112,7 @@ async def test_a_timeout_of_zero_ends_the_call_at_once_and_leaves_nothing():
         assert trio.current_time() - began < 0.01
         assert a.statistics().pending_calls == b.statistics().pending_calls == 0
         await trio.sleep(10)
-        assert not a._runtime.calls._queues
+        assert not a._runtime.calls._deadlines
 
 
 @pytest.mark.parametrize("timeout", [-1, math.nan])
@@ -169,7 +168,7 @@ async def test_an_answered_call_leaves_no_deadline_behind():
             await a.call("slow@b", "read")
         calls = a._runtime.calls
         assert not calls.pending
-        assert not any(calls._queues.values())
+        assert not calls._deadlines
 
 
 @virtual
@@ -177,7 +176,7 @@ async def test_timeouts_that_are_all_different_leave_nothing_behind():
     async with pair(actors={"slow": Slow}) as (a, b):
         for n in range(1000):
             await a.call("slow@b", "read", timeout=100 + n / 7)
-        assert len(a._runtime.calls._queues) <= MAX_QUEUES
+        assert not a._runtime.calls._deadlines
         assert not b._runtime.here.open_calls
 
 
