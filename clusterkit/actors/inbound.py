@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
+from itertools import repeat
 from math import inf
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final
@@ -25,7 +26,7 @@ from clusterkit.events import Refused, Undelivered
 from clusterkit.logs import Seldom, log
 from clusterkit.names import MAX_ACTOR_NAME
 from clusterkit.net.link import Link
-from clusterkit.net.peer import count_casts
+from clusterkit.net.peer import GATHER, count_casts
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import too_large
 
@@ -88,20 +89,53 @@ class Inbound:
             **self.streams.table,
         }
 
-    def deliver(self, peer: Peer, records: list[Record], size: int) -> None:  # noqa: C901
+    def deliver(self, peer: Peer, records: list[Record], size: int) -> None:
         """Handle the `records` of one frame of `size` bytes; there is at least one."""
         outbox = peer.outbox  # `has_stopped_reading`, inlined
         if len(outbox.queue) + len(outbox.control) > peer.max_waiting:
             peer.cut_off("unread")
             return
         runtime = self._runtime
-        lookup, resolve = runtime.registry.get, runtime.calls.resolve
-        each = size // len(records)
         if runtime.middleware.sees_all:
             stamp(records, runtime.now())
-        if len(records) >= MANY and self._deliver_casts(peer, records, size):
+        # Most frames have records of one kind, and each kind has a shortcut.
+        kind, done = records[0][0], 0
+        if kind == m.REPLY:
+            done = runtime.calls.resolve_leading(records, peer)
+        elif kind == m.CAST and len(records) >= MANY:
+            done = self._queue_casts(peer, records, size)
+        if done == len(records):
             return
-        now = runtime.now()
+        now, room = runtime.now(), self.room_for_calls(peer)
+        if kind == m.CALL and len(peer.open_calls) + len(records) <= room:
+            done = self._answer_leading(peer, records, now)
+        if done < len(records):
+            self._deliver_each(peer, records[done:], size // len(records), now, room)
+
+    def _answer_leading(self, peer: Peer, records: list[Record], now: float) -> int:
+        """Answer the leading calls at once; return how many. See `Loop.take_now`."""
+        runtime, outbox = self._runtime, peer.outbox
+        done, until = 0, now + m.MIN_BUDGET
+        while records[done][0] == m.CALL:
+            process = runtime.registry.get(records[done][1])
+            if process is None:
+                break
+            taken = process.take_now(records, done, peer, now, until)
+            done += taken
+            if not taken or done == len(records) or (now := runtime.now()) >= until:
+                break
+            if len(outbox.queue) >= GATHER:
+                peer.flush()
+        if done:
+            peer.flush()
+        return done
+
+    def _deliver_each(
+        self, peer: Peer, records: list[Record], each: int, now: float, room: int
+    ) -> None:
+        """Handle records of any kind, of `each` bytes; the rest is as for `open_call`."""
+        runtime = self._runtime
+        lookup, resolve = runtime.registry.get, runtime.calls.resolve
         for record in records:
             kind = record[0]
             if kind == m.REPLY:
@@ -121,42 +155,40 @@ class Inbound:
             ) and not runtime.backpressure.accepts(process, peer):
                 runtime.backpressure.refuse(process, peer, record)
                 continue
-            deadline = inf if kind == m.CAST else self.open_call(peer, record, now)
+            deadline = (
+                inf if kind == m.CAST else self.open_call(peer, record, now, room)
+            )
             if deadline is None:
                 continue
             if mailbox.task is not None:
-                # Several calls go to the mailbox, so that their answers share a frame.
-                is_alone = kind == m.CALL and len(records) == 1
-                if is_alone and process.take_now(record, peer, now):
-                    return
                 mailbox.wake()
             mailbox.queue.append((record, peer, each, deadline))
             mailbox.bytes += each
 
-    def _deliver_casts(self, peer: Peer, records: list[Record], size: int) -> bool:
-        """Deliver many casts to one actor at once; return whether that was possible.
+    def _queue_casts(self, peer: Peer, records: list[Record], size: int) -> int:
+        """Deliver many casts to one actor at once; return how many.
 
         If there are other records among them, or if they do not all fit below the
-        mailbox's mark, `deliver` handles them one by one.
+        mailbox's mark, it delivers none.
         """
         if set(map(_KIND_OF, records)) != _CASTS:
-            return False
+            return 0
         actors = set(map(_ACTOR_OF, records))
         process = self._runtime.registry.get(actors.pop())
         if actors or process is None:
-            return False
+            return 0
         mailbox = process.mailbox
         if (
             len(mailbox.queue) + len(records) > mailbox.mark
             or mailbox.bytes + size > mailbox.byte_mark
         ):
-            return False
+            return 0
         if mailbox.task is not None:
             mailbox.wake()
         each = size // len(records)
-        mailbox.queue.extend([(record, peer, each, inf) for record in records])
+        mailbox.queue.extend(zip(records, repeat(peer), repeat(each), repeat(inf)))
         mailbox.bytes += each * len(records)
-        return True
+        return len(records)
 
     def drop_unknown(self, record: Record, peer: str) -> None:
         """Count and log a cast to an actor that does not exist."""
@@ -242,18 +274,36 @@ class Inbound:
         why = why.removeprefix(f"{peer.name}: ")
         return NodeDown(f"{peer.name} is not reachable ({why}); {outcome}", outcome)
 
-    def open_call(self, peer: Peer, record: Record, now: float) -> float | None:
-        """Add a call to the peer's open calls; return its deadline, None if refused."""
-        if record[m.CALL_ID] in peer.open_calls:
+    def room_for_calls(self, peer: Peer) -> int:
+        """Return how many calls a peer may have open; none while its outbox is full."""
+        if (peer.outbox.bytes or peer.outbox.bulk_bytes) and peer.full:
+            return 0
+        return self._runtime.config.inbound_calls
+
+    def open_call(
+        self, peer: Peer, record: Record, now: float, room: int
+    ) -> float | None:
+        """Add a call to the peer's open calls; return its deadline, None if refused.
+
+        Args:
+            peer: The caller.
+            record: The call.
+            now: When its frame arrived.
+            room: What `room_for_calls` returned then.
+        """
+        open_calls, call_id, budget = (
+            peer.open_calls,
+            record[m.CALL_ID],
+            record[m.BUDGET],
+        )
+        if call_id in open_calls:
             # Otherwise nothing would end the older call with this number.
-            self._runtime.inbound_calls.cancel(peer, record[m.CALL_ID])
-        if len(peer.open_calls) >= self._runtime.config.inbound_calls or (
-            (peer.outbox.bytes or peer.outbox.bulk_bytes) and peer.full
-        ):
+            self._runtime.inbound_calls.cancel(peer, call_id)
+        if len(open_calls) >= room:
             self._refuse_call(peer, record)
             return None
-        peer.open_calls[record[m.CALL_ID]] = record
-        return now + record[m.BUDGET] / 1000 if record[m.BUDGET] > 0 else inf
+        open_calls[call_id] = record
+        return now + budget / 1000 if budget > 0 else inf
 
     def activate(self, peer: Peer, record: Record) -> Process | None:
         """Return a new entity for a message that has no actor; else refuse it."""

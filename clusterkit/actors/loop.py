@@ -44,11 +44,13 @@ from clusterkit.errors import (
 from clusterkit.net.parking import is_parked
 from clusterkit.net.peer import GATHER
 from clusterkit.wire import messages as m
+from clusterkit.wire.messages import CALL, CAST
 
 if TYPE_CHECKING:
     from clusterkit.actors.concurrent_handlers import ConcurrentHandlers
     from clusterkit.actors.runtime import Runtime
     from clusterkit.events import DropReason
+    from clusterkit.wire.messages import Record
 
 # Record kinds that never leave the process: [INFO, message], [STOP] and
 # [FAILED, error, event].
@@ -204,7 +206,7 @@ class Loop:
                     and not next(passes.get(record[2], NO_PASS), False)
                 ):
                     await self._handle_observed(record, origin, deadline)
-                elif kind == m.CAST:  # the fast paths call no other function
+                elif kind == CAST:  # the fast paths call no other function
                     args = record[3]
                     handler = handlers.get(record[2])
                     if handler is None or record[4]:
@@ -218,7 +220,7 @@ class Loop:
                         await handler.function(server, *args)
                     else:
                         await self._cast_slow_path(handler, record, origin)
-                elif kind == m.CALL:
+                elif kind == CALL:
                     args = record[3]
                     handler = handlers.get(record[2])
                     if (
@@ -269,70 +271,109 @@ class Loop:
         self.handled += since
         return self.exit_reason
 
-    def take_now(self, record: list[Any], origin: Any, now: float) -> bool:
-        """Answer a call in the current task, if that is possible; return whether it was.
+    def take_now(
+        self, records: list[Record], first: int, origin: Any, now: float, until: float
+    ) -> int:
+        """Answer calls in the current task, as far as that is possible; return how many.
 
-        It is if the handler is plain, and the actor only waits for a message. So the order
-        of messages holds, and two switches between tasks are saved.
+        It is if their handlers are plain, and the actor only waits for a message. So the
+        order of messages holds, and two switches between tasks are saved. The answers
+        to a peer are only queued.
 
         Args:
-            record: The call, which is open.
-            origin: Its sender.
+            records: Messages that have arrived together.
+            first: Index of a call to this actor, which is not open yet.
+            origin: Their sender.
             now: The time.
+            until: From this time on, no further handler starts.
         """
-        server, runtime, task = self.server, self.runtime, self.mailbox.task
-        handler = server._clusterkit_handlers.get(record[2])  # noqa: SLF001
+        runtime, task = self.runtime, self.mailbox.task
+        handler = self.server._clusterkit_handlers.get(records[first][2])  # noqa: SLF001
         if (
             handler is None
-            or len(record[3]) not in handler.plain_calls
-            or record[4]
+            or not handler.is_plain
             or not self.awaits_message
             or type(task) is not trio.lowlevel.Task
-            or not is_parked(task, self.mailbox)
-            or self.paused
             or self.draining
+            or (self.server._has_concurrent and self.mailbox.full)  # noqa: SLF001
         ):
-            return False
+            return 0
         if runtime.spent_at_once >= TURN_SECONDS:
             runtime.spent_at_once = 0.0
-            return False
-        chain = runtime.middleware
-        passes = chain.passes_for(self) if chain.is_active else None
-        if passes is not None and not next(passes.get(record[2], NO_PASS), False):
-            return False
-        self.current = record, origin, 0, inf
+            return 0
+        calls = records[first : first + GATHER]
         try:
-            task.context.run(self._answer_now, handler, record, origin)
+            taken = task.context.run(self._answer_now, task, calls, origin, now, until)
         finally:
             self.current = self.current_caller = None
-            self.handled += 1
-        if self.exit_reason is not None and not self._has_to_finish():
+        self.handled += taken
+        if taken and self.exit_reason is not None and not self._has_to_finish():
             self.end_run()  # before the caller sends more, which is for the next run
-        spent = runtime.now() - now
-        runtime.spent_at_once += spent if spent > AT_ONCE else AT_ONCE  # noqa: FURB136
-        return True
+        return taken
 
     def _has_to_finish(self) -> bool:
         """Return whether the loop goes on for concurrent handlers after `exit`."""
         return self.server._has_concurrent and len(self.concurrent_handlers) > 0  # noqa: SLF001
 
-    def _answer_now(self, handler: Handler, record: list[Any], origin: Any) -> None:
-        """Run a plain handler. After a crash the actor's own task ends this run."""
-        try:
-            value = handler.function(self.server, *record[3])
-            if type(value) is CoroutineType:
-                raise not_awaited(handler.event, value)  # noqa: TRY301
-            self._reply(value, record, origin)
-        except BaseException as error:  # noqa: BLE001 - the crash barrier
-            if not is_crash(error):
-                # The caller must not catch what ends the program.
-                self.exit_reason, self.paused = None, False
-                self.mailbox.put_internal([FAILED, error, record[m.EVENT]])
-                return
-            if self.runtime.middleware.passes_for(self) is not None:
-                self.runtime.middleware.show_failure(self, record, origin, error)
-            if reason := self._fail(error, record, origin):
-                self.exit(reason)
+    def _answer_now(
+        self,
+        task: trio.lowlevel.Task,
+        records: list[Record],
+        origin: Any,
+        now: float,
+        until: float,
+    ) -> int:
+        """Run the plain handlers of the leading calls to this actor; return how many."""
+        server, runtime, mailbox = self.server, self.runtime, self.mailbox
+        chain, time = runtime.middleware, runtime.now
+        passes = chain.passes_for(self) if chain.is_active else None
+        open_calls, actor = origin.open_calls, records[0][1]
+        taken, began = 0, now
+        for record in records:
+            if record[0] != CALL or record[1] != actor or record[4]:
+                break
+            handler = server._clusterkit_handlers.get(record[2])  # noqa: SLF001
+            args = record[3]
+            if (
+                handler is None
+                or (n := len(args)) not in handler.plain_calls
+                or self.paused
+                or not is_parked(task, mailbox)
+                or (
+                    passes is not None
+                    and not next(passes.get(record[2], NO_PASS), False)
+                )
+                or open_calls.setdefault(record[5], record) is not record
+            ):
+                break
+            self.current = record, origin, 0, inf
+            self.current_caller = None
+            taken += 1
+            try:
+                run = handler.function  # `*args` doubles the time of a call
+                value = run(server, args[0]) if n == 1 else run(server, *args)
+                if type(value) is CoroutineType:
+                    raise not_awaited(handler.event, value)  # noqa: TRY301
+                self._reply(value, record, origin)
+            except BaseException as error:  # noqa: BLE001 - the crash barrier
+                self._fail_now(error, record, origin)
+            if (now := time()) >= until:
+                break
+        spent = now - began
+        runtime.spent_at_once += spent if spent > AT_ONCE else AT_ONCE  # noqa: FURB136
+        return taken
+
+    def _fail_now(self, error: BaseException, record: Record, origin: Any) -> None:
+        """Handle the error of such a call. After a crash the actor's task ends this run."""
+        if not is_crash(error):
+            # The caller must not catch what ends the program.
+            self.exit_reason, self.paused = None, False
+            self.mailbox.put_internal([FAILED, error, record[m.EVENT]])
+            return
+        if self.runtime.middleware.passes_for(self) is not None:
+            self.runtime.middleware.show_failure(self, record, origin, error)
+        if reason := self._fail(error, record, origin):
+            self.exit(reason)
 
     async def _handle_observed(
         self, record: list[Any], origin: Any, deadline: float
@@ -393,7 +434,8 @@ class Loop:
             self.runtime.inbound_calls.reply(origin, record, value)
         except (EncodeError, MessageTooLarge) as error:
             self.log_unsent(origin, record, error)
-        self._send(origin)
+        if not self.awaits_message:  # otherwise the caller of `take_now` sends it
+            self._send(origin)
 
     def promise(self, record: list[Any], origin: Any) -> None:
         """Note a call or stream that is answered after its turn; a hook for entities."""

@@ -339,12 +339,12 @@ class Outbound:
         if metadata:
             record.append(Metadata(metadata, now))
         pending = calls.open(call_id, here, actor, event, timeout, now, make)
-        here.open_calls[call_id] = record
         here.dependents += 1
         if mailbox.task is not None:
-            if process.take_now(record, here, now):
+            if process.take_now([record], 0, here, now, inf):
                 return pending
             mailbox.wake()
+        here.open_calls[call_id] = record
         mailbox.queue.append((record, here, 0, inf))
         return pending
 

@@ -33,6 +33,9 @@ KWARGS: Final = 4
 CALL_ID: Final = 5
 BUDGET: Final = 6
 
+MIN_BUDGET: Final = 0.001
+"""Seconds after its arrival in which no call can expire."""
+
 MAX_BUDGET: Final = 1e9
 """Seconds. A call with this timeout or a longer one is sent without a budget, as the
 field has 64 bits."""
