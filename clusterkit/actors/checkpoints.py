@@ -5,22 +5,53 @@ A coroutine costs a quarter of a small cast, even if it never waits.
 
 from __future__ import annotations
 
-from collections.abc import Coroutine
+import sys
+from collections.abc import Coroutine, Iterator
 from typing import Any, Final, NoReturn
 
-from trio.lowlevel import cancel_shielded_checkpoint, current_task
+from trio.lowlevel import Task, cancel_shielded_checkpoint
+
+RUNNING: Final[Any] = getattr(
+    sys.modules.get("trio._core._run"), "GLOBAL_RUN_CONTEXT", None
+)
+"""trio's private record of the `task` and the `runner` of the current thread. The public
+ways to what it knows take a third of a cast's time. Whoever reads it must take an
+`AttributeError` for "not known", so that another release of trio is slower, but right."""
 
 
-def may_be_cancelled() -> bool:
-    """Return whether the current task has to pass a checkpoint before it sends anything.
+class Run:
+    """The `trio.run` in which it was created.
 
-    It reads a private attribute of trio, since the public way takes a quarter of a cast's
-    time. If that attribute goes, or outside of a task, it returns True: slower, but right.
+    Attributes:
+        runner: trio's object for it; None if that is not known, or in a forked child.
     """
-    try:
-        return current_task()._cancel_status.effectively_cancelled  # noqa: SLF001
-    except (AttributeError, RuntimeError):
-        return True
+
+    __slots__ = ("runner",)
+
+    def __init__(self) -> None:
+        self.runner: object = getattr(RUNNING, "runner", None)
+
+    def ready_task(self) -> Task | None:
+        """Return the current task, if it is known to be of this run and not cancelled.
+
+        Such a task may send without a checkpoint, and without a check of its thread.
+        """
+        try:
+            task: Task = RUNNING.task
+            if (
+                task._runner is not self.runner
+                or task._cancel_status.effectively_cancelled
+            ):  # noqa: SLF001
+                return None
+        except AttributeError:
+            return None
+        return task
+
+
+def _exhausted() -> Iterator[None]:
+    generator = (None for _ in range(0))
+    next(generator, None)
+    return generator
 
 
 class _Done(Coroutine[Any, Any, None]):
@@ -28,8 +59,8 @@ class _Done(Coroutine[Any, Any, None]):
 
     __slots__ = ()
 
-    # A built-in method, so that `await` runs no Python code.
-    __await__: Any = ().__iter__
+    # A built-in method, so that `await` runs no Python code and makes no object.
+    __await__: Any = _exhausted().__iter__
 
     def __repr__(self) -> str:
         return "<done>"

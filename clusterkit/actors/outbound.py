@@ -8,11 +8,12 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.actors.calls import Pending
-from clusterkit.actors.checkpoints import DONE, give_way, may_be_cancelled
+from clusterkit.actors.checkpoints import give_way
 from clusterkit.actors.drop_counts import MAX_TEXT
 from clusterkit.actors.faults import text_of
 from clusterkit.actors.local_peer import LocalPeer
 from clusterkit.actors.metadata import Metadata, stamp
+from clusterkit.actors.quick_casts import QuickCasts
 from clusterkit.errors import (
     CallingSelf,
     CallTimeout,
@@ -37,11 +38,6 @@ if TYPE_CHECKING:
     from clusterkit.net.link import Link
     from clusterkit.wire.outbox_entry import Entry
 
-YIELD_EVERY: Final = 256
-"""Casts after which their sender lets other tasks run, about once per millisecond.
-Yielding after each cast costs seven eighths of the throughput; never yielding lets one
-actor block the node."""
-
 _SIZED: Final = frozenset({bytes, bytearray, str})
 
 
@@ -59,7 +55,8 @@ class Outbound:
         self._thread = runtime.thread
         self._timeout = runtime.config.call_timeout
         self._budget = m.budget_ms(self._timeout)
-        self._casts = 0
+        self._run = runtime.thread.run
+        self.quick_casts = QuickCasts(runtime, here, self._cast)
 
     async def call(
         self,
@@ -73,11 +70,12 @@ class Outbound:
     ) -> Any:
         """Call an actor; see `ActorRef.call`."""
         runtime = self._runtime
-        # Otherwise a call from a cancelled scope would be sent before it is withdrawn.
-        if may_be_cancelled():
+        task = self._run.ready_task()
+        if task is None:
+            # Otherwise a call from a cancelled scope would be sent before it is withdrawn.
             await trio.lowlevel.checkpoint_if_cancelled()
-        if not self._thread.ours:
-            raise self._thread.error()
+            self._thread.require()
+            task = trio.lowlevel.current_task()
         if timeout is None:
             timeout = self._timeout
         else:
@@ -100,8 +98,8 @@ class Outbound:
         # `Calls.wait`, inlined: this runs for every call.
         try:
             if pending.id in runtime.calls.pending:
-                pending.task = trio.lowlevel.current_task()
-                await park(pending.task, pending)
+                pending.task = task
+                await park(task, pending)
         except BaseException:
             runtime.calls.give_up(pending)
             raise
@@ -182,49 +180,8 @@ class Outbound:
         A cast that need not wait is queued here and now. In every other case the returned
         coroutine begins anew, so errors always come from the `await`.
         """
-        runtime = self._runtime
-        if may_be_cancelled():
-            return self._cast(node, actor, event, args, kwargs)
-        # `full`, `put`, `has_fast_path` and `append`, inlined: this runs for every cast.
-        if node == runtime.name:
-            process = runtime.registry.get(actor)
-            if (
-                process is None
-                or runtime.copies
-                or len((mailbox := process.mailbox).queue) >= mailbox.mark
-                or mailbox.bytes >= mailbox.byte_mark
-            ):
-                return self._cast(node, actor, event, args, kwargs)
-            if mailbox.task is not None:
-                mailbox.wake()
-            record = [m.CAST, actor, event, args, kwargs or None]  # a tuple will do
-            mailbox.queue.append((record, self._here, 0, inf))
-        else:
-            link = runtime.kernel.peers.get(node)
-            if (
-                link is None
-                or (waiting := len((outbox := link.outbox).queue))
-                >= link.fast_path_messages
-                or outbox.bytes >= link.fast_path_bytes
-                or link.choked
-                or outbox.bulk is not None
-                or runtime.kernel.ended
-            ):
-                return self._cast(node, actor, event, args, kwargs)
-            record = [m.CAST, actor, event, [*args], kwargs or None]
-            try:
-                data = runtime.encode(record, link.max_message)
-            except ClusterError:  # the coroutine raises it
-                return self._cast(node, actor, event, args, kwargs)
-            size = len(data)
-            if size > MAX_WHOLE:
-                return self._cast(node, actor, event, args, kwargs, data)
-            outbox.queue.append((data, m.CAST, actor))
-            outbox.bytes += size
-            if not waiting:  # otherwise the writer is awake, or will be
-                link.wake()
-        self._casts = casts = (self._casts + 1) % YIELD_EVERY
-        return DONE if casts else give_way()
+        done = self.quick_casts.cast(node, actor, event, args, kwargs)
+        return done or self._cast(node, actor, event, args, kwargs)
 
     async def _cast(
         self,
@@ -255,8 +212,7 @@ class Outbound:
             link = runtime.link_to(node)
             data = data or runtime.encode(record, link.max_message)
             await self._cast_slowly(link, actor, event, data)
-        self._casts = (self._casts + 1) % YIELD_EVERY
-        if not self._casts:
+        if not next(self.quick_casts.may_go_on):
             await give_way()
 
     def cast_nowait(

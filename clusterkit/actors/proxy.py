@@ -116,8 +116,8 @@ def _calling(event: str, _: str) -> Callable[..., Any]:
 def _casting(event: str, _: str) -> Callable[..., Any]:
     def method(self: Proxy, /, *args: object, **kwargs: object) -> Any:
         ref = self._ref
-        here = _sender(ref)
-        return here.cast(ref.node, ref.name, event, args, kwargs)
+        done = ref._runtime.quick_casts.cast(ref.node, ref.name, event, args, kwargs)  # noqa: SLF001
+        return done or _sender(ref).cast(ref.node, ref.name, event, args, kwargs)
 
     return method
 

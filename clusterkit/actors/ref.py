@@ -219,6 +219,11 @@ class ActorRef(HandlerHints, Generic[S_co]):
         if not isinstance(handler, CastHandler):
             raise not_a_handler(handler, "cast")
         runtime = self._runtime
+        done = runtime.quick_casts.cast(
+            self.node, self.name, handler.event, args, kwargs
+        )
+        if done is not None:
+            return done
         here = self._sender if runtime.thread.ours else runtime.elsewhere
         return here.cast(self.node, self.name, handler.event, args, kwargs)
 

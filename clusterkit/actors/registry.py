@@ -22,17 +22,21 @@ _MADE_UP: Final = "actor-"
 
 
 class Registry:
-    """The names of the local actors. Each name belongs to at most one actor."""
+    """The names of the local actors. Each name belongs to at most one actor.
 
-    __slots__ = ("_count", "_former", "_named", "_table", "get")
+    Attributes:
+        table: The actors and entities, by name or alias; only to be read.
+    """
+
+    __slots__ = ("_count", "_former", "_named", "get", "table")
 
     def __init__(self) -> None:
-        self._table: dict[str, Process] = {}
+        self.table: dict[str, Process] = {}
         # The actors that are no entities: the same dict until there is an entity.
-        self._named = self._table
+        self._named = self.table
         self._count = count(1)
         self._former: set[str] = set()
-        self.get = self._table.get
+        self.get = self.table.get
         """Return the actor with a name, or None. The dict's own method, for speed."""
 
     def __len__(self) -> int:
@@ -61,39 +65,39 @@ class Registry:
         """
         if name is None:
             made_up = (f"{_MADE_UP}{number}" for number in self._count)
-            name = next(name for name in made_up if name not in self._table)
+            name = next(name for name in made_up if name not in self.table)
         elif not reserved:
             check_name(name, "actor name")
-        holder = self._table.get(name)
+        holder = self.table.get(name)
         if holder is not None and holder.name == name:
             raise NameTaken(f"an actor named {name!r} runs on this node already")
-        self._table[name] = self._named[name] = process
+        self.table[name] = self._named[name] = process
         return name
 
     def add_entity(self, process: Process) -> None:
         """Let `get` find an entity. Iteration leaves them out, as there are so many."""
-        if self._named is self._table:
+        if self._named is self.table:
             self._named = {p.name: p for p in self}
-        self._table[process.name] = process
+        self.table[process.name] = process
 
     def remove_entity(self, process: Process) -> None:
         """Remove an entity that `add_entity` has added."""
-        del self._table[process.name]
+        del self.table[process.name]
 
     def alias(self, name: str, process: Process) -> None:
         """Register an actor under an additional name, unless another actor has it."""
-        self._table.setdefault(name, process)
+        self.table.setdefault(name, process)
 
     def unalias(self, name: str) -> None:
         """Remove a name that `alias` added; do nothing if there is none."""
-        holder = self._table.get(name)
+        holder = self.table.get(name)
         if holder is not None and holder.name != name:
-            del self._table[name]
+            del self.table[name]
 
     def release(self, process: Process) -> None:
         """Free the name of an actor, if it still has it."""
-        if self._table.get(process.name) is process:
-            del self._table[process.name]
+        if self.table.get(process.name) is process:
+            del self.table[process.name]
             self._named.pop(process.name, None)
             made_up = process.name.startswith(_MADE_UP)
             if not made_up and len(self._former) < MAX_FORMER:

@@ -30,6 +30,7 @@ from clusterkit.actors.monitors import Monitors
 from clusterkit.actors.observed_outbound import ObservedOutbound
 from clusterkit.actors.outbound import Outbound, no_actor
 from clusterkit.actors.process import Process
+from clusterkit.actors.quick_casts import NoQuickCasts, QuickCasts
 from clusterkit.actors.ref import ActorRef
 from clusterkit.actors.registry import Registry
 from clusterkit.actors.router import Router
@@ -90,6 +91,7 @@ class Runtime:
         here: The peer that stands for this node itself.
         tools: The peer that stands for the tools whose calls and casts this node makes.
         for_tools: Sends these; `outbound` sends those of actors and programs.
+        quick_casts: What a reference tries before `cast`.
         registry: The actors, by name.
         router: Sends messages to entities, wherever they are.
         activate: Returns a new entity for a name that is not in the registry; None if
@@ -139,6 +141,9 @@ class Runtime:
         self.middleware = MiddlewareChain(self, middleware)
         sender = ObservedOutbound if self.middleware.outgoing else Outbound
         self.outbound = sender(self, self.here)
+        self.quick_casts: QuickCasts | NoQuickCasts = (
+            NoQuickCasts() if self.middleware.outgoing else self.outbound.quick_casts
+        )
         self.for_tools = sender(self, self.tools)
         self.inbound = Inbound(self)
         self.inbound_calls = InboundCalls(self)

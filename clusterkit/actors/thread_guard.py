@@ -12,6 +12,7 @@ import os
 import threading
 from weakref import WeakSet
 
+from clusterkit.actors.checkpoints import Run
 from clusterkit.errors import ClusterError
 
 
@@ -22,13 +23,15 @@ class ThreadGuard(threading.local):
         ours: Whether the current thread is that one. Each thread sees its own value.
             In a forked child process it is False everywhere.
         copied: Whether this process is a child that was forked since.
+        run: The event loop of that thread, for a quicker check.
     """
 
     # All threads have the same value for what is in `__slots__`.
-    __slots__ = ("copied",)
+    __slots__ = ("copied", "run")
 
     ours = False
     copied: bool
+    run: Run
 
     @classmethod
     def here(cls) -> ThreadGuard:
@@ -36,6 +39,7 @@ class ThreadGuard(threading.local):
         made = cls()
         made.ours = True
         made.copied = False
+        made.run = Run()
         _guards.add(made)
         return made
 
@@ -68,6 +72,7 @@ _guards: WeakSet[ThreadGuard] = WeakSet()
 def _close_all() -> None:
     for guard in list(_guards):
         guard.ours, guard.copied = False, True
+        guard.run.runner = None
 
 
 if hasattr(os, "register_at_fork"):

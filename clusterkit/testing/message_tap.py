@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.actors.faults import describe, from_fault
+from clusterkit.actors.quick_casts import NoQuickCasts
 from clusterkit.actors.stream import OpenStream
 from clusterkit.actors.stream_client import ClientEnd
 from clusterkit.cluster.reserved_names import OWN
@@ -141,6 +142,7 @@ class _NodeTap:
         self._calling: dict[trio.lowlevel.Task, _Call] = {}
         self._call, runtime.call = runtime.call, self.call
         self._cast, runtime.cast = runtime.cast, self.cast
+        runtime.quick_casts = NoQuickCasts()
         self._cast_nowait, runtime.cast_nowait = runtime.cast_nowait, self.cast_nowait
         self._encode, runtime.encode = runtime.encode, self.encode
         runtime.stream = self.stream  # type: ignore[method-assign]

@@ -98,7 +98,11 @@ def start(stack, variant):
     spawn = partial(
         subprocess.Popen,
         env=os.environ
-        | {"PYTHONPATH": folder, "BENCH_SCALE": "0.15", "BENCH_WITH": " ".join(names)},
+        | {
+            "PYTHONPATH": folder,
+            "BENCH_SCALE": os.environ.get("BENCH_SCALE", "0.15"),
+            "BENCH_WITH": " ".join(names),
+        },
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,

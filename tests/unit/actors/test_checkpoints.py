@@ -6,18 +6,20 @@ import pytest
 import trio
 
 from clusterkit import create_cluster
-from clusterkit.actors.checkpoints import DONE, may_be_cancelled
-from clusterkit.errors import EncodeError, NodeDown, NoSuchActor
+from clusterkit.actors import checkpoints, quick_casts
+from clusterkit.actors.checkpoints import DONE, Run
+from clusterkit.errors import ClusterError, EncodeError, NodeDown, NoSuchActor
 from tests.sim.rings import Collector
 
 
 async def test_trio_still_tells_whether_a_task_is_cancelled():
+    run, me = Run(), trio.lowlevel.current_task()
     with trio.CancelScope() as scope:  # noqa: ASYNC100
-        assert not may_be_cancelled()
+        assert run.ready_task() is me
         scope.cancel()
-        assert may_be_cancelled()
+        assert run.ready_task() is None
         with trio.CancelScope(shield=True):  # noqa: ASYNC100
-            assert not may_be_cancelled()
+            assert run.ready_task() is me
 
 
 @pytest.fixture
@@ -55,3 +57,31 @@ async def test_errors_come_from_the_await(nodes):
     cast = c.ref(Collector, "items", at="a").cast(Collector.add, 1)
     with pytest.raises(NodeDown):
         await cast
+
+
+@pytest.mark.parametrize("at", "ab")
+async def test_a_task_of_another_trio_run_sends_nothing(nodes, at):
+    ref = nodes[0].ref(Collector, "items", at=at)
+
+    async def foreign(call):
+        with pytest.raises(ClusterError, match="only the thread"):
+            await ref.cast(Collector.add, 1)
+        with pytest.raises(ClusterError, match="only the thread"):
+            await call
+
+    await trio.to_thread.run_sync(trio.run, foreign, ref.call(Collector.all))
+    assert await ref.call(Collector.all) == []
+
+
+@pytest.mark.parametrize("at", "ab")
+async def test_messages_arrive_without_the_private_parts_of_trio(
+    nodes, at, monkeypatch
+):
+    for module in (checkpoints, quick_casts):
+        monkeypatch.setattr(module, "RUNNING", None)
+    ref = nodes[0].ref(Collector, "items", at=at)
+    await ref.cast(Collector.add, 1)
+    with trio.CancelScope() as scope:
+        scope.cancel()
+        await ref.cast(Collector.add, "cancelled")
+    assert await ref.call(Collector.all) == [1]

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from clusterkit import GenServer, call, cast
-from clusterkit.actors.outbound import YIELD_EVERY
+from clusterkit.actors.quick_casts import YIELD_EVERY
 from clusterkit.errors import (
     CallTimeout,
     MailboxFull,
