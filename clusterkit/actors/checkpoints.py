@@ -39,9 +39,9 @@ class Run:
         try:
             task: Task = RUNNING.task
             if (
-                task._runner is not self.runner
-                or task._cancel_status.effectively_cancelled
-            ):  # noqa: SLF001
+                task._runner is not self.runner  # noqa: SLF001
+                or task._cancel_status.effectively_cancelled  # noqa: SLF001
+            ):
                 return None
         except AttributeError:
             return None

@@ -28,6 +28,7 @@ from clusterkit.net.peer import GATHER, SendLimit
 from clusterkit.wire import messages as m
 from clusterkit.wire.bulk import MAX_WHOLE
 from clusterkit.wire.codec import too_large
+from clusterkit.wire.messages import CALL
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine, Iterable, Mapping, Sequence
@@ -56,9 +57,9 @@ class Outbound:
         self._timeout = runtime.config.call_timeout
         self._budget = m.budget_ms(self._timeout)
         self._run = runtime.thread.run
-        self.quick_casts = QuickCasts(runtime, here, self._cast)
+        self.quick_casts: QuickCasts = QuickCasts(runtime, here, self._cast)
 
-    async def call(
+    async def call(  # noqa: C901, PLR0912 - not split up, as every call passes through
         self,
         node: str,
         actor: str,
@@ -77,10 +78,40 @@ class Outbound:
             self._thread.require()
             task = trio.lowlevel.current_task()
         if timeout is None:
-            timeout = self._timeout
+            timeout, budget = self._timeout, self._budget
         else:
             check_timeout(timeout)
-        if node == runtime.name:
+            budget = m.budget_ms(timeout)
+        kernel, calls = runtime.kernel, runtime.calls
+        link = kernel.peers.get(node)
+        if (  # `has_fast_path` and `_open_remote`, inlined: that saves a tenth of a call
+            link is not None
+            and link.connection is not None
+            and (outbox := link.outbox).bytes < link.fast_path_bytes
+            and (waiting := len(outbox.queue)) < link.fast_path_messages
+            and outbox.bulk is None
+            and not (link.choked or metadata or kernel.ended)
+        ):
+            calls.last_id = call_id = calls.last_id + 1
+            data = runtime.encode(
+                [CALL, actor, event, [*args], kwargs or None, call_id, budget],
+                link.max_message,
+            )
+            pending = calls.open(
+                call_id, link, actor, event, timeout, runtime.now(), Pending
+            )
+            if (size := len(data)) > MAX_WHOLE:
+                pending.ticket = outbox.append(data, CALL, call_id, actor)
+            else:
+                outbox.queue.append((data, CALL, call_id))
+                outbox.bytes += size
+                pending.ticket = outbox.taken + len(outbox.queue)
+            link.dependents += 1
+            if waiting + 1 >= GATHER or link.dependents == 1:
+                link.flush()
+            elif not waiting:
+                link.wake()
+        elif node == runtime.name:
             pending = self._open_local(
                 actor, event, args, kwargs, timeout, Pending, metadata
             )
@@ -90,18 +121,18 @@ class Outbound:
             link = runtime.link_to(node)
             if not link.has_fast_path:
                 large = looks_large(args) or looks_large(kwargs.values())
-                admitted = self.admit_call(link, actor, event, timeout, large=large)
-                link, timeout = await admitted
+                link, timeout = await self.admit_call(
+                    link, actor, event, timeout, large=large
+                )
             pending = self._open_remote(
                 link, actor, event, args, kwargs, timeout, Pending, metadata
             )
-        # `Calls.wait`, inlined: this runs for every call.
-        try:
-            if pending.id in runtime.calls.pending:
+        try:  # `Calls.wait`, inlined
+            if pending.id in calls.pending:
                 pending.task = task
                 await park(task, pending)
         except BaseException:
-            runtime.calls.give_up(pending)
+            calls.give_up(pending)
             raise
         finally:
             pending.peer.dependents -= 1
@@ -425,16 +456,9 @@ class Outbound:
             record.append(metadata)
         data = runtime.encode(record, link.max_message)
         pending = calls.open(call_id, link, actor, event, timeout, runtime.now(), make)
-        outbox = link.outbox
-        queue = outbox.queue
-        if outbox.bulk is None and len(data) <= MAX_WHOLE:  # `append`, inlined
-            queue.append((data, m.CALL, call_id))
-            outbox.bytes += len(data)
-            pending.ticket = outbox.taken + len(queue)
-        else:
-            pending.ticket = outbox.append(data, m.CALL, call_id, actor)
+        pending.ticket = link.outbox.append(data, CALL, call_id, actor)
         link.dependents += 1
-        waiting = len(queue)
+        waiting = len(link.outbox.queue)
         if waiting >= GATHER or link.dependents == 1:
             link.flush()  # enough for a frame, or the only call
         elif waiting <= 1:

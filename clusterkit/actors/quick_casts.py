@@ -71,9 +71,9 @@ class QuickCasts:
         try:  # `ready_task`, inlined like `full`, `put`, `has_fast_path` and `append`
             task = RUNNING.task
             if (
-                task._runner is not self._run.runner
-                or task._cancel_status.effectively_cancelled
-            ):  # noqa: SLF001
+                task._runner is not self._run.runner  # noqa: SLF001
+                or task._cancel_status.effectively_cancelled  # noqa: SLF001
+            ):
                 return None
         except AttributeError:
             return None

@@ -178,6 +178,27 @@ class Peer:
             here are stopped earlier, and the peer's open calls lead to fewer answers.
     """
 
+    # With those of a `Link` they are too many for Python's fast access to a `__dict__`.
+    __slots__ = (
+        "_config",
+        "_room_waiters",
+        "_usual_fast_path_bytes",
+        "_waiting",
+        "choked",
+        "connection",
+        "conversations",
+        "dependents",
+        "fast_path_bytes",
+        "fast_path_messages",
+        "gone",
+        "max_message",
+        "max_waiting",
+        "name",
+        "open_calls",
+        "outbox",
+        "window_excess",
+    )
+
     role: ClassVar[Role] = "member"
 
     def __init__(self, name: str, config: Config, assembly: Room | None = None) -> None:
