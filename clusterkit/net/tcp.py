@@ -67,9 +67,8 @@ class TcpStream:
 
     async def wait_writable(self) -> None:
         """Wait until the socket has room, or the stream has broken."""
-        self._check_open()
         try:
-            await trio.lowlevel.wait_writable(self._sock)
+            await trio.lowlevel.wait_writable(self._descriptor())
         except (OSError, trio.ClosedResourceError) as error:
             raise StreamBroken(_describe(error)) from error
 
@@ -77,9 +76,8 @@ class TcpStream:
         """Return the available bytes; wait for at least one. `b""` is the end."""
         while True:
             if self._drained:
-                self._check_open()
                 try:
-                    await trio.lowlevel.wait_readable(self._sock)
+                    await trio.lowlevel.wait_readable(self._descriptor())
                 except (OSError, trio.ClosedResourceError) as error:
                     raise StreamBroken(_describe(error)) from error
             try:
@@ -94,10 +92,12 @@ class TcpStream:
             self._drained = len(data) < READ_BYTES
             return data
 
-    def _check_open(self) -> None:
+    def _descriptor(self) -> int:
         # All closed sockets have the descriptor -1, which epoll cannot tell apart.
-        if self._sock.fileno() < 0:
+        descriptor = self._sock.fileno()
+        if descriptor < 0:
             raise StreamBroken("closed")
+        return descriptor
 
     def close(self) -> None:
         """Close at once and wake tasks that wait on the stream."""

@@ -29,11 +29,13 @@ MAX_FRAME: Final = 2**32 - 1
 SEALED_OVERHEAD: Final = HEADER.size + TAG_BYTES - LENGTH.size
 """What the length of a sealed frame counts beside its records."""
 
+_SHORT_ARRAYS: Final = [bytes([0x90 | count]) for count in range(16)]
+
 
 def array_header(count: int) -> bytes:
     """Return the msgpack header of an array of `count` items."""
     if count < 16:
-        return bytes((0x90 | count,))
+        return _SHORT_ARRAYS[count]
     if count < 65_536:
         return b"\xdc" + count.to_bytes(2, "big")
     return b"\xdd" + count.to_bytes(4, "big")

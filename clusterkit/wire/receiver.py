@@ -48,8 +48,6 @@ def check_records(records: list[Any]) -> int:
         ProtocolError: A record is of an unknown kind, or lacks a field.
     """
     needs = 0
-    if m.all_plain(records):
-        return needs
     for record in records:
         if len(records) > 1 and m.is_plain(record):
             continue

@@ -13,6 +13,7 @@ It must send the frames of `next_frame` completely and in order.
 from __future__ import annotations
 
 from math import inf
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final
 
 import msgpack
@@ -65,6 +66,7 @@ MEASURE_EVERY: Final = 5.0
 trip. A busy session would otherwise send none, and neither would an idle listener."""
 
 _BODY_AT = HEADER.size
+_DATA_OF: Final = itemgetter(0)
 
 
 @frozen(kw_only=True)
@@ -97,6 +99,7 @@ class Session:
     Attributes:
         last_received: When the last byte arrived.
         active: When the last numbered record was sent or received.
+        ack_due: Until when an Ack may wait for a frame to go with; None if none is due.
         peer_left: Whether the peer has sent a Bye.
         last_pong: Number of the last Ping that the peer answered before any Bye; 0 for
             none.
@@ -131,7 +134,7 @@ class Session:
         self._controls: dict[int, bytes] = {}
         # The dialer sends its first frame at once, even if it is empty.
         self._ack_owed = speaks_first
-        self._ack_due: float | None = None
+        self.ack_due: float | None = None
         self._ack_records = min(ACK_RECORDS, limits.window_records // 4)
         self._bytes_in = self._records_in = 0  # since the last Ack
         self._pings = 0
@@ -168,7 +171,7 @@ class Session:
             if not records:
                 continue
             suspect = self._codec.take_undecodable()
-            needs = check_records(records)
+            needs = 0 if m.all_plain(records) else check_records(records)
             if needs & HAS_CONTROLS:
                 records = self._act_on_controls(records)
                 if not records:
@@ -192,7 +195,7 @@ class Session:
         entries = self._next_entries() if self._can_send_record() else ()
         if not entries and not self._controls and not self._ack_owed:
             return None
-        parts = [entry[0] for entry in entries]
+        parts = [entries[0][0]] if len(entries) == 1 else [*map(_DATA_OF, entries)]
         if parts:
             self.active = now
             self.traffic.sent_messages += len(parts)
@@ -205,7 +208,7 @@ class Session:
             parts[:0] = self._controls.values()
             self._controls = {}
         self._ack_owed = False
-        self._ack_due = None
+        self.ack_due = None
         self._bytes_in = self._records_in = 0
         frame = self._close([array_header(len(parts)), *parts])
         self.traffic.sent_bytes += len(frame)
@@ -218,9 +221,9 @@ class Session:
         # again and again.
         if now >= self._dead_at():
             return False
-        if self._ack_due is not None and now >= self._ack_due:
+        if self.ack_due is not None and now >= self.ack_due:
             self._ack_owed = True
-            self._ack_due = None
+            self.ack_due = None
         if now >= self._ping_due():
             self._pinged = now
             self.queue_ping()
@@ -229,7 +232,7 @@ class Session:
     def next_deadline(self) -> float:
         """Return when to call `on_time` next."""
         due = min(self._ping_due(), self._dead_at())
-        return due if self._ack_due is None else min(due, self._ack_due)
+        return due if self.ack_due is None else min(due, self.ack_due)
 
     def queue_ping(self) -> int:
         """Queue a Ping; the peer's session answers it without its application.
@@ -252,14 +255,11 @@ class Session:
         self._queue_control([m.BYE])
 
     @property
-    def ack_due(self) -> float | None:
-        """Until when an Ack may wait for a frame to go with; None if none is due."""
-        return self._ack_due
-
-    @property
     def has_work(self) -> bool:
         """Whether `next_frame` has something to send now."""
-        return self._ack_owed or bool(self._controls) or self._can_send_record()
+        if self._ack_owed or self._controls:
+            return True
+        return self._can_send_record()
 
     def _dead_at(self) -> float:
         """Return when the session is over if nothing more arrives.
@@ -297,8 +297,8 @@ class Session:
             or self._records_in >= self._ack_records
         ):
             self._ack_owed = True
-        elif self._ack_due is None and not self._ack_owed:
-            self._ack_due = now + self._limits.ack_delay
+        elif self.ack_due is None and not self._ack_owed:
+            self.ack_due = now + self._limits.ack_delay
 
     def _next_entries(self) -> list[RawEntry]:
         """Return the records for the next frame, numbered."""
@@ -306,18 +306,17 @@ class Session:
         if outgoing.resend:
             return outgoing.next_resend()
         room = self._limits.window_records - outgoing.sent + outgoing.acked
-        entries, size = self._conversations.outbox.take(
-            BATCH_BYTES, room, bulk=self._bulk_may_send
-        )
+        outbox = self._conversations.outbox
+        bulk = outbox.bulk is None or self._bulk_may_send()
+        entries, size = outbox.take(BATCH_BYTES, room, bulk=bulk)
         if entries:
             outgoing.number(entries, size)
-            if len(entries) >= room or not self._bulk_may_send:
+            if len(entries) >= room or not self._bulk_may_send():
                 # The window closes, at least for large records. The Pong brings the Ack at
                 # once, even from a peer with a larger window or of an earlier release.
                 self.queue_ping()
         return entries
 
-    @property
     def _bulk_may_send(self) -> bool:
         """Whether the bulk lane may send: it leaves half of the window free."""
         return (
@@ -338,7 +337,7 @@ class Session:
         elif outbox.bulk is None:
             return False
         else:
-            may = self._bulk_may_send
+            may = self._bulk_may_send()
         return may and outgoing.sent - outgoing.acked < self._limits.window_records
 
     def _close(self, parts: list[Any]) -> bytes:
