@@ -172,7 +172,10 @@ class Calls:
             return
         del self.pending[id]
         pending.value = value
-        self._wake(pending)
+        if pending.task is not None:  # `_wake`, inlined: this runs for every local call
+            unpark(pending.task, pending)
+        else:
+            pending.over()
 
     def resolve_leading(self, records: list[Record], peer: Origin) -> int:
         """Hand the replies that a frame begins with to their tasks; return how many.

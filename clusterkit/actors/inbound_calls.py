@@ -18,6 +18,7 @@ from clusterkit.actors.stream_server import SERVER_END
 from clusterkit.errors import ActorDown, EncodeError, MessageTooLarge
 from clusterkit.wire import messages as m
 from clusterkit.wire.bulk import MAX_WHOLE
+from clusterkit.wire.messages import REPLY
 from clusterkit.wire.streams import ASKED, about
 
 if TYPE_CHECKING:
@@ -72,25 +73,27 @@ class InboundCalls:
             self.count_late_reply(origin)
             return
         runtime = self._runtime
-        if isinstance(origin, LocalPeer):
+        if type(origin) is LocalPeer:
             if runtime.copies:
-                value = runtime.localise([m.REPLY, call_id, value])[m.VALUE]
+                value = runtime.localise([REPLY, call_id, value])[m.VALUE]
             del origin.open_calls[call_id]
             runtime.calls.resolve(call_id, origin, value)
             return
         try:
-            data = runtime.encode([m.REPLY, call_id, value], origin.max_message)
+            data = runtime.encode([REPLY, call_id, value], origin.max_message)
         except (EncodeError, MessageTooLarge) as error:
             self.fail(origin, record, error)
             raise
         del origin.open_calls[call_id]
         outbox = origin.outbox
-        if outbox.bulk is None and len(data) <= MAX_WHOLE:  # `append`, inlined
-            outbox.queue.append((data, m.REPLY, call_id))
-            outbox.bytes += len(data)
+        if (
+            outbox.bulk is None and (size := len(data)) <= MAX_WHOLE
+        ):  # `append`, inlined
+            outbox.queue.append((data, REPLY, call_id))
+            outbox.bytes += size
         else:
             # The answer of a stream stays behind its chunks; see `wire/streams.py`.
-            outbox.append(data, m.REPLY, call_id, about(call_id, ASKED))
+            outbox.append(data, REPLY, call_id, about(call_id, ASKED))
 
     def fail(self, origin: Origin, record: list[Any], error: BaseException) -> None:
         """Answer a call with an error, if its caller still waits."""

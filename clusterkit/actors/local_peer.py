@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING, TypeAlias, final
 
 from clusterkit.wire.outbox import Outbox
 
@@ -15,6 +15,7 @@ Origin: TypeAlias = "Peer | LocalPeer"
 """The sender of a message, which its answer goes to."""
 
 
+@final
 class LocalPeer:
     """This node itself, in the place of a peer.
 

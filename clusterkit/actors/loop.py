@@ -17,6 +17,7 @@ from types import CoroutineType
 from typing import TYPE_CHECKING, Any, Final
 
 import trio
+from trio.lowlevel import Task
 
 from clusterkit.actors import crash_log
 from clusterkit.actors.crash_barrier import is_crash
@@ -287,21 +288,22 @@ class Loop:
             now: The time.
             until: From this time on, no further handler starts.
         """
-        runtime, task = self.runtime, self.mailbox.task
+        runtime, mailbox, task = self.runtime, self.mailbox, self.mailbox.task
         handler = self.server._clusterkit_handlers.get(records[first][2])  # noqa: SLF001
         if (
             handler is None
             or not handler.is_plain
             or not self.awaits_message
-            or type(task) is not trio.lowlevel.Task
+            or type(task) is not Task
             or self.draining
-            or (self.server._has_concurrent and self.mailbox.full)  # noqa: SLF001
+            or mailbox.mark <= 0  # `full`, by concurrent handlers
+            or mailbox.bytes >= mailbox.byte_mark
         ):
             return 0
         if runtime.spent_at_once >= TURN_SECONDS:
             runtime.spent_at_once = 0.0
             return 0
-        calls = records[first : first + GATHER]
+        calls = records if len(records) == 1 else records[first : first + GATHER]
         try:
             taken = task.context.run(self._answer_now, task, calls, origin, now, until)
         finally:
@@ -317,7 +319,7 @@ class Loop:
 
     def _answer_now(
         self,
-        task: trio.lowlevel.Task,
+        task: Task,
         records: list[Record],
         origin: Any,
         now: float,

@@ -302,7 +302,7 @@ class Outbound:
     ) -> Pending:
         runtime = self._runtime
         here = self._here
-        process = runtime.registry.get(actor) or runtime.activate(actor)
+        process = runtime.registry.table.get(actor) or runtime.activate(actor)
         if process is None:
             raise self.no_such_actor(actor, event)
         if not process.awaits_message and process.waits_for(
@@ -319,7 +319,7 @@ class Outbound:
             self._expect_room(process, event)
         calls = runtime.calls
         calls.last_id = call_id = calls.last_id + 1
-        record = [m.CALL, actor, event, [*args], kwargs or None, call_id, 0]
+        record = [CALL, actor, event, [*args], kwargs or None, call_id, 0]
         if runtime.copies:
             record = runtime.localise(record)
         now = runtime.now()
@@ -451,7 +451,7 @@ class Outbound:
         # All of it, however long the call waits in the outbox: to send what is left
         # then, it would have to be encoded twice.
         budget = self._budget if timeout == self._timeout else m.budget_ms(timeout)
-        record = [m.CALL, actor, event, [*args], kwargs or None, call_id, budget]
+        record = [CALL, actor, event, [*args], kwargs or None, call_id, budget]
         if metadata:
             record.append(metadata)
         data = runtime.encode(record, link.max_message)
