@@ -22,7 +22,7 @@ from clusterkit.actors.loop import INFO, STOP, Loop
 from clusterkit.actors.mailbox import abandoned, count
 from clusterkit.actors.plain_functions import result_of
 from clusterkit.actors.server import GenServer, concurrent_caller
-from clusterkit.actors.settings import check_settings, setting
+from clusterkit.actors.settings import check_settings, has_settings_of, setting
 from clusterkit.actors.statistics import ActorStatistics
 from clusterkit.actors.unknown_handler import unknown_handler
 from clusterkit.errors import ActorDown, CallError, ConfigError, NodeDown, NoSuchHandler
@@ -556,7 +556,8 @@ class Process(Loop):
                 f"a {type(server).__name__} is not a GenServer, so it cannot be an "
                 "actor; let its class inherit from clusterkit.GenServer"
             )
-        check_settings(server, type(server))
+        if not has_settings_of(server, GenServer):
+            check_settings(server, type(server))
         # Read and written without the attribute methods that its class may define, and
         # without `vars`, which would take more memory for as long as the actor lives.
         try:

@@ -64,8 +64,8 @@ class Registry:
             ConfigError: The name is not valid.
         """
         if name is None:
-            made_up = (f"{_MADE_UP}{number}" for number in self._count)
-            name = next(name for name in made_up if name not in self.table)
+            while name is None or name in self.table:
+                name = f"{_MADE_UP}{next(self._count)}"
         elif not reserved:
             check_name(name, "actor name")
         holder = self.table.get(name)

@@ -207,7 +207,7 @@ class Runtime:
         if not self._ended:
             self._nursery.start_soon(task, *args, name=name)
 
-    async def start(
+    def start(
         self,
         name: str | None,
         server: Callable[..., S] | S,
@@ -215,9 +215,9 @@ class Runtime:
         *args: Any,
         reserved: bool = False,
         **kwargs: Any,
-    ) -> ActorRef[S]:
+    ) -> Coroutine[Any, Any, ActorRef[S]]:
         """Start an actor; see `ClusterNode.start`."""
-        return await self.start_process(name, server, args, kwargs, reserved=reserved)
+        return self.start_process(name, server, args, kwargs, reserved=reserved)
 
     async def start_process(
         self,

@@ -7,6 +7,7 @@ actor starts, since an instance may have set its own values.
 from __future__ import annotations
 
 from math import inf
+from operator import attrgetter, is_
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.config import POLICIES
@@ -48,6 +49,14 @@ _CHECKS: Final[dict[str, tuple[Callable[[Any], bool], str]]] = {
         "(restarts, seconds) or (restarts, seconds, longest pause), as in (3, 5.0)",
     ),
 }
+
+
+_settings_of: Final = attrgetter(*_CHECKS)
+
+
+def has_settings_of(actor: GenServer, cls: type[GenServer]) -> bool:
+    """Return whether these attributes of an actor are the very objects that a class has."""
+    return all(map(is_, _settings_of(actor), _settings_of(cls)))
 
 
 def check_settings(actor: Any, cls: type[GenServer]) -> None:
