@@ -58,6 +58,14 @@ class FrameReader:
     def __repr__(self) -> str:
         return f"<FrameReader waiting={len(self._rest)} limit={self.limit}>"
 
+    def is_one_frame(self, data: Buffer) -> bool:
+        """Return whether the next bytes are exactly one frame, and so need no `feed`."""
+        length = len(data) - 4
+        if self._rest or not 0 <= length <= self.limit:
+            return False
+        announced: int = LENGTH.unpack_from(data)[0]
+        return announced == length
+
     def feed(self, data: Buffer) -> Iterator[memoryview]:
         """Return an iterator over the complete frames, each with its length prefix.
 
@@ -68,13 +76,6 @@ class FrameReader:
         Raises:
             ProtocolError: A length is over the limit (`reason="size"`).
         """
-        if type(data) is bytes and not self._rest:
-            length = len(data) - 4
-            if 0 <= length <= self.limit and LENGTH.unpack_from(data)[0] == length:
-                return iter((memoryview(data),))  # one frame, as on a quiet link
-        return self._cut(data)
-
-    def _cut(self, data: Buffer) -> Iterator[memoryview]:
         rest = self._rest
         if rest:
             rest += data

@@ -6,7 +6,7 @@ frame counters and the timers. The conversations belong to the link, and go on i
 next session.
 
 The caller passes in the received bytes and the time. It must deliver every batch from
-`receive_data` before it requests the next, because a yielded record counts as received.
+`receive_data` before it requests the next, because its records count as received.
 It must send the frames of `next_frame` completely and in order.
 """
 
@@ -34,13 +34,15 @@ from clusterkit.wire.seal import TAG_BYTES
 from clusterkit.wire.traffic import Traffic
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
 
     from clusterkit.wire.codec import Codec
     from clusterkit.wire.conversation import Conversations
     from clusterkit.wire.messages import Record
     from clusterkit.wire.outbox_entry import RawEntry
     from clusterkit.wire.seal import Sealer
+
+    Batch = tuple[list[Record], int]
 
 BATCH_BYTES: Final = 64 * 1024
 """Records are gathered into frames of up to this size. While a frame is being sent, the
@@ -153,42 +155,47 @@ class Session:
             f"{'open' if self._may_send else 'waiting'}>"
         )
 
-    def receive_data(
-        self, data: bytes, now: float
-    ) -> Iterator[tuple[list[Record], int]]:
-        """Parse received bytes; yield the numbered records of each frame, and its size.
+    def receive_data(self, data: bytes, now: float) -> Iterable[Batch]:
+        """Parse received bytes; return the numbered records of each frame, and its size.
 
         Raises:
             ProtocolError: The peer has violated the protocol, and the session is over.
-                Records yielded before are valid.
+                It may come from the iteration; the batches before it are valid.
         """
         self.last_received = now
         self.traffic.received_bytes += len(data)
+        if self._reader.is_one_frame(data):  # as nearly always with small messages
+            return self._receive_frame(
+                data if len(data) < SMALL else memoryview(data), now
+            )
+        return self._receive_frames(data, now)
+
+    def _receive_frames(self, data: bytes, now: float) -> Iterator[Batch]:
         for frame in self._reader.feed(data):
-            records = self._open(frame)
-            self._may_send = True
             self._began = inf
-            if not records:
-                continue
-            suspect = self._codec.take_undecodable()
-            needs = 0 if m.all_plain(records) else check_records(records)
-            if needs & HAS_CONTROLS:
-                records = self._act_on_controls(records)
-                if not records:
-                    continue
-            self.active = now
-            self.traffic.received_messages += len(records)
-            self._owe_ack(len(records), len(frame), now)
-            if needs & HAS_FRAGMENTS:
-                yield from self._receiver.reassemble(records, len(frame), now)
-                continue
-            self._conversations.received += len(records)
-            if suspect or needs & HAS_DEEP_VALUES:
-                records = self._receiver.replace_invalid(records)
-            if records:
-                yield records, len(frame)
+            yield from self._receive_frame(frame, now)
         if self._began == inf and self._reader.waiting:
             self._began = now
+
+    def _receive_frame(self, frame: bytes | memoryview, now: float) -> Iterable[Batch]:
+        records = self._open(frame)
+        self._may_send = True
+        suspect = self._codec.take_undecodable()
+        needs = 0 if m.all_plain(records) else check_records(records)
+        if needs & HAS_CONTROLS:
+            records = self._act_on_controls(records)
+        count, size = len(records), len(frame)
+        if not count:
+            return ()
+        self.active = now
+        self.traffic.received_messages += count
+        self._owe_ack(count, size, now)
+        if needs & HAS_FRAGMENTS:
+            return self._receiver.reassemble(records, size, now)
+        self._conversations.received += count
+        if suspect or needs & HAS_DEEP_VALUES:
+            records = self._receiver.replace_invalid(records)
+        return ((records, size),) if records else ()
 
     def next_frame(self, now: float) -> bytes | None:
         """Return the next frame to send, or None if there is nothing to send."""
@@ -356,7 +363,7 @@ class Session:
         parts.insert(0, HEADER.pack(size, frame, received))
         return b"".join((*parts, self._send_seal.tag(*parts)))
 
-    def _open(self, frame: memoryview) -> list[Any]:
+    def _open(self, frame: bytes | memoryview) -> list[Any]:
         """Check length, tag, counter and ack, in this order; return the records."""
         end = len(frame) - TAG_BYTES
         if end <= _BODY_AT:
