@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from clusterkit.actors.calls import MakePending
     from clusterkit.actors.process import Process
     from clusterkit.actors.runtime import Runtime
+    from clusterkit.net.kernel import Kernel
     from clusterkit.net.link import Link
     from clusterkit.wire.outbox_entry import Entry
 
@@ -59,6 +60,14 @@ class Outbound:
         self._run = runtime.thread.run
         self.quick_casts: QuickCasts = QuickCasts(runtime, here, self._cast)
 
+    def attach(self, kernel: Kernel) -> None:
+        """Send with `kernel` from now on."""
+        self._kernel, self._calls, self._now = (
+            kernel,
+            self._runtime.calls,
+            self._runtime.now,
+        )
+
     async def call(  # noqa: C901, PLR0912 - not split up, as every call passes through
         self,
         node: str,
@@ -70,36 +79,28 @@ class Outbound:
         metadata: dict[str, str] | None = None,
     ) -> Any:
         """Call an actor; see `ActorRef.call`."""
-        runtime = self._runtime
-        task = self._run.ready_task()
-        if task is None:
-            # Otherwise a call from a cancelled scope would be sent before it is withdrawn.
-            await trio.lowlevel.checkpoint_if_cancelled()
-            self._thread.require()
-            task = trio.lowlevel.current_task()
+        task = self._run.ready_task() or await self._checked_task()
         if timeout is None:
             timeout, budget = self._timeout, self._budget
         else:
             check_timeout(timeout)
             budget = m.budget_ms(timeout)
-        kernel, calls = runtime.kernel, runtime.calls
-        link = kernel.peers.get(node)
+        calls, link = self._calls, self._kernel.peers.get(node)
         if (  # `has_fast_path` and `_open_remote`, inlined: that saves a tenth of a call
             link is not None
             and link.connection is not None
             and (outbox := link.outbox).bytes < link.fast_path_bytes
             and (waiting := len(outbox.queue)) < link.fast_path_messages
             and outbox.bulk is None
-            and not (link.choked or metadata or kernel.ended)
+            and not (link.choked or metadata or self._kernel.ended)
         ):
             calls.last_id = call_id = calls.last_id + 1
-            data = runtime.encode(
+            encode, now = self._runtime.encode, self._now
+            data = encode(
                 [CALL, actor, event, [*args], kwargs or None, call_id, budget],
                 link.max_message,
             )
-            pending = calls.open(
-                call_id, link, actor, event, timeout, runtime.now(), Pending
-            )
+            pending = calls.open(call_id, link, actor, event, timeout, now(), Pending)
             if (size := len(data)) > MAX_WHOLE:
                 pending.ticket = outbox.append(data, CALL, call_id, actor)
             else:
@@ -111,19 +112,18 @@ class Outbound:
                 link.flush()
             elif not waiting:
                 link.wake()
-        elif node == runtime.name:
+        elif node == self._runtime.name:
             pending = self._open_local(
                 actor, event, args, kwargs, timeout, Pending, metadata
             )
         elif node == OWNER:
-            return await runtime.router.call(node, actor, event, args, kwargs, timeout)
+            return await self._runtime.router.call(
+                node, actor, event, args, kwargs, timeout
+            )
         else:
-            link = runtime.link_to(node)
-            if not link.has_fast_path:
-                large = looks_large(args) or looks_large(kwargs.values())
-                link, timeout = await self.admit_call(
-                    link, actor, event, timeout, large=large
-                )
+            link, timeout = await self._link_for(
+                node, actor, event, args, kwargs, timeout
+            )
             pending = self._open_remote(
                 link, actor, event, args, kwargs, timeout, Pending, metadata
             )
@@ -139,6 +139,29 @@ class Outbound:
         if pending.error is not None:
             raise pending.error
         return pending.value
+
+    async def _checked_task(self) -> trio.lowlevel.Task:
+        """Return the current task; raise if it is cancelled, or may not use the node."""
+        # Otherwise a call from a cancelled scope would be sent before it is withdrawn.
+        await trio.lowlevel.checkpoint_if_cancelled()
+        self._thread.require()
+        return trio.lowlevel.current_task()
+
+    async def _link_for(
+        self,
+        node: str,
+        actor: str,
+        event: str,
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        timeout: float,
+    ) -> tuple[Link, float]:
+        """Return the link for a call when it has room, and what is left of the timeout."""
+        link = self._runtime.link_to(node)
+        if link.has_fast_path:
+            return link, timeout
+        large = looks_large(args) or looks_large(kwargs.values())
+        return await self.admit_call(link, actor, event, timeout, large=large)
 
     def open_call(
         self,

@@ -177,6 +177,8 @@ class Runtime:
         # Bound once, since both are used for every message.
         self.link_to = kernel.route
         self.encode = kernel.codec.encode
+        self.outbound.attach(kernel)
+        self.for_tools.attach(kernel)
 
     async def run(
         self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
