@@ -113,7 +113,7 @@ class Inbound:
             self._deliver_each(peer, records[done:], size // len(records), now, room)
 
     def _answer_leading(self, peer: Peer, records: list[Record], now: float) -> int:
-        """Answer the leading calls at once; return how many. See `Loop.take_now`."""
+        """Answer the leading calls at once; return how many. See `DirectLoop.take_now`."""
         runtime, outbox = self._runtime, peer.outbox
         done, until = 0, now + m.MIN_BUDGET
         while records[done][0] == m.CALL:

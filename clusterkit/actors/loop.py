@@ -3,9 +3,9 @@
 The loop is the crash barrier. An exception in a handler ends this run of the actor and
 nothing else.
 
-`Loop` handles messages; its subclass `Process` starts, stops and restarts the actor.
-They are one object and not two, since a node may have very many actors, and each object
-takes memory.
+`Loop` handles messages. Of its subclasses, `DirectLoop` adds a shortcut for calls, and
+`Process` starts, stops and restarts the actor. They are one object, since a node may have
+very many actors, and each object takes memory.
 """
 
 from __future__ import annotations
@@ -17,7 +17,6 @@ from types import CoroutineType
 from typing import TYPE_CHECKING, Any, Final
 
 import trio
-from trio.lowlevel import Task
 
 from clusterkit.actors import crash_log
 from clusterkit.actors.crash_barrier import is_crash
@@ -42,7 +41,6 @@ from clusterkit.errors import (
     NoSuchHandler,
     RemoteFault,
 )
-from clusterkit.net.parking import is_parked
 from clusterkit.net.peer import GATHER
 from clusterkit.wire import messages as m
 from clusterkit.wire.messages import CALL, CAST
@@ -51,7 +49,6 @@ if TYPE_CHECKING:
     from clusterkit.actors.concurrent_handlers import ConcurrentHandlers
     from clusterkit.actors.runtime import Runtime
     from clusterkit.events import DropReason
-    from clusterkit.wire.messages import Record
 
 # Record kinds that never leave the process: [INFO, message], [STOP] and
 # [FAILED, error, event].
@@ -73,10 +70,6 @@ loop looks each time. A look costs a tenth of a fast message."""
 
 FAST: Final = TURN_SECONDS / 16
 """Seconds that the messages between two looks may take to count as fast."""
-
-AT_ONCE: Final = TURN_SECONDS / 256
-"""Seconds that a call counts at least if it is answered at once. When such calls have taken
-`TURN_SECONDS`, the next one takes the mailbox, so that other tasks run."""
 
 
 class Loop:
@@ -271,111 +264,6 @@ class Loop:
                 looked = now
         self.handled += since
         return self.exit_reason
-
-    def take_now(
-        self, records: list[Record], first: int, origin: Any, now: float, until: float
-    ) -> int:
-        """Answer calls in the current task, as far as that is possible; return how many.
-
-        It is if their handlers are plain, and the actor only waits for a message. So the
-        order of messages holds, and two switches between tasks are saved. The answers
-        to a peer are only queued.
-
-        Args:
-            records: Messages that have arrived together.
-            first: Index of a call to this actor, which is not open yet.
-            origin: Their sender.
-            now: The time.
-            until: From this time on, no further handler starts.
-        """
-        runtime, mailbox, task = self.runtime, self.mailbox, self.mailbox.task
-        handler = self.server._clusterkit_handlers.get(records[first][2])  # noqa: SLF001
-        if (
-            handler is None
-            or not handler.is_plain
-            or not self.awaits_message
-            or type(task) is not Task
-            or self.draining
-            or mailbox.mark <= 0  # `full`, by concurrent handlers
-            or mailbox.bytes >= mailbox.byte_mark
-        ):
-            return 0
-        if runtime.spent_at_once >= TURN_SECONDS:
-            runtime.spent_at_once = 0.0
-            return 0
-        calls = records if len(records) == 1 else records[first : first + GATHER]
-        try:
-            taken = task.context.run(self._answer_now, task, calls, origin, now, until)
-        finally:
-            self.current = self.current_caller = None
-        self.handled += taken
-        if taken and self.exit_reason is not None and not self._has_to_finish():
-            self.end_run()  # before the caller sends more, which is for the next run
-        return taken
-
-    def _has_to_finish(self) -> bool:
-        """Return whether the loop goes on for concurrent handlers after `exit`."""
-        return self.server._has_concurrent and len(self.concurrent_handlers) > 0  # noqa: SLF001
-
-    def _answer_now(
-        self,
-        task: Task,
-        records: list[Record],
-        origin: Any,
-        now: float,
-        until: float,
-    ) -> int:
-        """Run the plain handlers of the leading calls to this actor; return how many."""
-        server, runtime, mailbox = self.server, self.runtime, self.mailbox
-        chain, time = runtime.middleware, runtime.now
-        passes = chain.passes_for(self) if chain.is_active else None
-        open_calls, actor = origin.open_calls, records[0][1]
-        taken, began = 0, now
-        for record in records:
-            if record[0] != CALL or record[1] != actor or record[4]:
-                break
-            handler = server._clusterkit_handlers.get(record[2])  # noqa: SLF001
-            args = record[3]
-            if (
-                handler is None
-                or (n := len(args)) not in handler.plain_calls
-                or self.paused
-                or not is_parked(task, mailbox)
-                or (
-                    passes is not None
-                    and not next(passes.get(record[2], NO_PASS), False)
-                )
-                or open_calls.setdefault(record[5], record) is not record
-            ):
-                break
-            self.current = record, origin, 0, inf
-            self.current_caller = None
-            taken += 1
-            try:
-                run = handler.function  # `*args` doubles the time of a call
-                value = run(server, args[0]) if n == 1 else run(server, *args)
-                if type(value) is CoroutineType:
-                    raise not_awaited(handler.event, value)  # noqa: TRY301
-                self._reply(value, record, origin)
-            except BaseException as error:  # noqa: BLE001 - the crash barrier
-                self._fail_now(error, record, origin)
-            if (now := time()) >= until:
-                break
-        spent = now - began
-        runtime.spent_at_once += spent if spent > AT_ONCE else AT_ONCE  # noqa: FURB136
-        return taken
-
-    def _fail_now(self, error: BaseException, record: Record, origin: Any) -> None:
-        """Handle the error of such a call. After a crash the actor's task ends this run."""
-        if not is_crash(error):
-            # The caller must not catch what ends the program.
-            self.exit_reason, self.paused = None, False
-            self.mailbox.put_internal([FAILED, error, record[m.EVENT]])
-            return
-        if self.runtime.middleware.passes_for(self) is not None:
-            self.runtime.middleware.show_failure(self, record, origin, error)
-        if reason := self._fail(error, record, origin):
-            self.exit(reason)
 
     async def _handle_observed(
         self, record: list[Any], origin: Any, deadline: float

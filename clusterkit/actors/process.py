@@ -15,10 +15,11 @@ import trio
 from clusterkit.actors.concurrent_handlers import ConcurrentHandlers
 from clusterkit.actors.crash_barrier import is_crash, split_crash
 from clusterkit.actors.crash_log import log_node_ended
+from clusterkit.actors.direct_calls import DirectLoop
 from clusterkit.actors.faults import describe
 from clusterkit.actors.handlers import own_handlers
 from clusterkit.actors.lifecycle import StopRequest
-from clusterkit.actors.loop import INFO, STOP, Loop
+from clusterkit.actors.loop import INFO, STOP
 from clusterkit.actors.mailbox import abandoned, count
 from clusterkit.actors.plain_functions import result_of
 from clusterkit.actors.server import GenServer, concurrent_caller
@@ -39,7 +40,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.actors")
 
 
-class Process(Loop):
+class Process(DirectLoop):
     """One actor under its name, across restarts.
 
     Args:

@@ -1,0 +1,135 @@
+"""Answers calls to plain handlers in the task that brings them, without the mailbox."""
+
+from __future__ import annotations
+
+from math import inf
+from types import CoroutineType
+from typing import TYPE_CHECKING, Any, Final
+
+from trio.lowlevel import Task
+
+from clusterkit.actors.crash_barrier import is_crash
+from clusterkit.actors.loop import FAILED, TURN_SECONDS, Loop
+from clusterkit.actors.sampler import NO_PASS
+from clusterkit.actors.unfit_functions import not_awaited
+from clusterkit.net.parking import is_parked
+from clusterkit.net.peer import GATHER
+from clusterkit.wire.messages import CALL, EVENT
+
+if TYPE_CHECKING:
+    from clusterkit.wire.messages import Record
+
+AT_ONCE: Final = TURN_SECONDS / 256
+"""Seconds that one `take_now` counts at least. When they add up to `TURN_SECONDS`, the next
+call takes the mailbox, so that other tasks run."""
+
+
+class DirectLoop(Loop):
+    """A `Loop` whose plain handlers other tasks may run while it waits for a message."""
+
+    __slots__ = ()
+
+    def take_now(
+        self, records: list[Record], first: int, origin: Any, now: float, until: float
+    ) -> int:
+        """Answer calls in the current task, as far as that is possible; return how many.
+
+        It is if their handlers are plain, and the actor only waits for a message. So the
+        order of messages holds, and two switches between tasks are saved. The answers
+        to a peer are only queued.
+
+        Args:
+            records: Messages that have arrived together.
+            first: Index of a call to this actor, which is not open yet.
+            origin: Their sender.
+            now: The time.
+            until: From this time on, no further handler starts.
+        """
+        runtime, mailbox, task = self.runtime, self.mailbox, self.mailbox.task
+        handler = self.server._clusterkit_handlers.get(records[first][2])  # noqa: SLF001
+        if (
+            handler is None
+            or not handler.is_plain
+            or not self.awaits_message
+            or type(task) is not Task
+            or self.draining
+            or mailbox.mark <= 0  # `full`, by concurrent handlers
+            or mailbox.bytes >= mailbox.byte_mark
+        ):
+            return 0
+        if runtime.spent_at_once >= TURN_SECONDS:
+            runtime.spent_at_once = 0.0
+            return 0
+        calls = records if len(records) == 1 else records[first : first + GATHER]
+        try:
+            taken = task.context.run(self._answer_now, task, calls, origin, now, until)
+        finally:
+            self.current = self.current_caller = None
+        self.handled += taken
+        if taken and self.exit_reason is not None and not self._has_to_finish():
+            self.end_run()  # before the caller sends more, which is for the next run
+        return taken
+
+    def _has_to_finish(self) -> bool:
+        """Return whether the loop goes on for concurrent handlers after `exit`."""
+        return self.server._has_concurrent and len(self.concurrent_handlers) > 0  # noqa: SLF001
+
+    def _answer_now(
+        self,
+        task: Task,
+        records: list[Record],
+        origin: Any,
+        now: float,
+        until: float,
+    ) -> int:
+        """Run the plain handlers of the leading calls to this actor; return how many."""
+        server, runtime, mailbox = self.server, self.runtime, self.mailbox
+        chain, time = runtime.middleware, runtime.now
+        passes = chain.passes_for(self) if chain.is_active else None
+        open_calls, actor = origin.open_calls, records[0][1]
+        taken, began = 0, now
+        for record in records:
+            if record[0] != CALL or record[1] != actor or record[4]:
+                break
+            handler = server._clusterkit_handlers.get(record[2])  # noqa: SLF001
+            args = record[3]
+            if (
+                handler is None
+                or (n := len(args)) not in handler.plain_calls
+                or self.paused
+                or not is_parked(task, mailbox)
+                or (
+                    passes is not None
+                    and not next(passes.get(record[2], NO_PASS), False)
+                )
+                or open_calls.setdefault(record[5], record) is not record
+            ):
+                break
+            self.current = record, origin, 0, inf
+            self.current_caller = None
+            taken += 1
+            try:
+                run = handler.function  # `*args` doubles the time of a call
+                value = run(server, args[0]) if n == 1 else run(server, *args)
+                if type(value) is CoroutineType:
+                    raise not_awaited(handler.event, value)  # noqa: TRY301
+                self._reply(value, record, origin)
+            except BaseException as error:  # noqa: BLE001 - the crash barrier
+                self._fail_now(error, record, origin)
+            if (now := time()) >= until:
+                break
+        spent = now - began
+        runtime.spent_at_once += spent if spent > AT_ONCE else AT_ONCE  # noqa: FURB136
+        return taken
+
+    def _fail_now(self, error: BaseException, record: Record, origin: Any) -> None:
+        """Handle the error of such a call. After a crash the actor's task ends this run."""
+        if not is_crash(error):
+            # The caller must not catch what ends the program.
+            self.exit_reason, self.paused = None, False
+            self.mailbox.put_internal([FAILED, error, record[EVENT]])
+            return
+        if self.runtime.middleware.passes_for(self) is not None:
+            self.runtime.middleware.show_failure(self, record, origin, error)
+        if reason := self._fail(error, record, origin):
+            self.exit(reason)
