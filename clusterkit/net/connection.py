@@ -173,19 +173,23 @@ class Connection:
             self.wake()
 
     async def probe(self, timeout: float) -> bool:
-        """Ping the peer; return whether it has sent anything in time.
+        """Ping the peer; return whether it is alive.
+
+        Bytes that arrive at first prove nothing: the peer may have ended since it sent
+        them. Those in the second half of the time count, as the Pong may be behind them.
 
         Args:
-            timeout: Seconds to wait.
+            timeout: Seconds to wait for the Pong.
         """
-        answered = self._answered
-        if answered is None or answered.is_set():  # else another task waits on it
-            answered = self._answered = trio.Event()
-        self.session.queue_ping()
+        session, halfway = self.session, self._now() + timeout / 2
+        ping = session.queue_ping()
         self.flush()
         with trio.move_on_after(timeout):
-            await answered.wait()
-        return answered.is_set()
+            while session.last_pong < ping:
+                if self._answered is None or self._answered.is_set():
+                    self._answered = trio.Event()  # else another task waits on it
+                await self._answered.wait()
+        return session.last_pong >= ping or session.last_received > halfway
 
     @property
     def has_left(self) -> bool:

@@ -43,3 +43,22 @@ async def test_several_tasks_can_probe_at_once():
         a.network.partition({"a"}, {"b"})
         await probe()
         assert answers[6:] == [False]
+
+
+@virtual
+async def test_a_probe_takes_the_last_bytes_of_a_peer_for_no_answer():
+    async with pair(actors={"sink": Sink}) as (a, b):
+        a.network.delay("a", "b", 0.1)
+        await a.cast("sink@b", "put", 1)
+        await trio.sleep(0.05)
+        a.kernel.peers["b"].connection.detach("closed")
+        assert not await b.kernel.peers["a"].connection.probe(1.0)
+        assert await b.call("sink", "read") == [1]
+
+
+@virtual
+async def test_a_peer_that_goes_on_sending_is_alive_though_its_pong_is_late():
+    async with pair(actors={"sink": Sink}) as (a, b):
+        a.network.delay("a", "b", 0.8)
+        await a.cast("sink@b", "put", 1)
+        assert await b.kernel.peers["a"].connection.probe(1.0)
