@@ -70,6 +70,15 @@ class DirectLoop(Loop):
             self.end_run()  # before the caller sends more, which is for the next run
         return taken
 
+    def lose_rest_of_frame(self) -> None:
+        """If `take_now` has ended this run, lose the messages that came with its calls.
+
+        They would have been in the mailbox by then. In the next run each might cause
+        another crash, until the actor is given up.
+        """
+        if self.ended is not None:
+            self.ended += self.mailbox.remove_all()
+
     def _has_to_finish(self) -> bool:
         """Return whether the loop goes on for concurrent handlers after `exit`."""
         return self.server._has_concurrent and len(self.concurrent_handlers) > 0  # noqa: SLF001
@@ -116,7 +125,7 @@ class DirectLoop(Loop):
                 self._reply(value, record, origin)
             except BaseException as error:  # noqa: BLE001 - the crash barrier
                 self._fail_now(error, record, origin)
-            if (now := time()) >= until:
+            if (now := time()) >= until or origin.outbox.bulk is not None:
                 break
         spent = now - began
         runtime.spent_at_once += spent if spent > AT_ONCE else AT_ONCE  # noqa: FURB136

@@ -107,28 +107,46 @@ class Inbound:
         if done == len(records):
             return
         now, room = runtime.now(), self.room_for_calls(peer)
+        last = None
         if kind == m.CALL and len(peer.open_calls) + len(records) <= room:
-            done = self._answer_leading(peer, records, now)
+            done, last = self._answer_leading(peer, records, now)
         if done < len(records):
             self._deliver_each(peer, records[done:], size // len(records), now, room)
+            if last is not None:
+                last.lose_rest_of_frame()
 
-    def _answer_leading(self, peer: Peer, records: list[Record], now: float) -> int:
-        """Answer the leading calls at once; return how many. See `DirectLoop.take_now`."""
+    def _answer_leading(
+        self, peer: Peer, records: list[Record], now: float
+    ) -> tuple[int, Process | None]:
+        """Answer the leading calls at once; see `DirectLoop.take_now`.
+
+        Returns:
+            How many they were, and the actor of the last one.
+        """
         runtime, outbox = self._runtime, peer.outbox
-        done, until = 0, now + m.MIN_BUDGET
-        while records[done][0] == m.CALL:
+        done, last, until = 0, None, now + m.MIN_BUDGET
+        # If answers filled the outbox, the next frame would be refused.
+        while (
+            records[done][0] == m.CALL
+            and outbox.bytes + outbox.bulk_bytes < peer.fast_path_bytes
+        ):
             process = runtime.registry.get(records[done][1])
-            if process is None:
+            if process is None or not (
+                taken := process.take_now(records, done, peer, now, until)
+            ):
                 break
-            taken = process.take_now(records, done, peer, now, until)
-            done += taken
-            if not taken or done == len(records) or (now := runtime.now()) >= until:
+            done, last = done + taken, process
+            if (
+                done == len(records)
+                or process.ended is not None
+                or (now := runtime.now()) >= until
+            ):
                 break
             if len(outbox.queue) >= GATHER:
                 peer.flush()
         if done:
             peer.flush()
-        return done
+        return done, last
 
     def _deliver_each(
         self, peer: Peer, records: list[Record], each: int, now: float, room: int

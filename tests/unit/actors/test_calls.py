@@ -446,3 +446,17 @@ async def test_a_task_that_runs_beside_the_handlers_may_call_its_actor():
         await node.call("x", "begin")
         await trio.sleep(5)
         assert await node.call("x", "count") == 6
+
+
+@virtual
+async def test_deadlines_do_not_pile_up_behind_that_of_a_long_call():
+    async with pair(actors={"slow": Slow, "other": Slow}) as (a, _):
+        calls = a._runtime.calls
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(
+                a.ref(Slow, "other", at="b").within(90).call, Slow.sleep, 80
+            )
+            for _ in range(100):
+                await a.call("slow@b", "read", timeout=0.1)  # wakes the reaper
+                await a.call("slow@b", "sleep", 0.2, timeout=1000)
+            assert 1 <= len(calls._deadlines) < 10

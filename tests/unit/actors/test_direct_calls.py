@@ -1,0 +1,174 @@
+"""The reader answers the calls that a frame begins with, within the usual rules."""
+
+from __future__ import annotations
+
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+
+from clusterkit import GenServer, Rejected, call, cast, later
+from clusterkit.errors import ActorDown, CallTimeout, MailboxFull, RemoteFault
+from clusterkit.net.peer import GATHER
+from clusterkit.wire import messages as m
+from tests.unit.nodes import pair, virtual
+
+
+class Log(GenServer):
+    def init(self):
+        self.items = []
+        self.task = trio.lowlevel.current_task()
+
+    @call
+    def who(self):
+        return self.name, trio.lowlevel.current_task() is not self.task
+
+    @call
+    def add(self, item):
+        self.items.append(item)
+        return self.items
+
+    @call
+    async def add_slowly(self, item):
+        await trio.sleep(0.1)
+        return self.add(item)
+
+    @call
+    def zeros(self, size):
+        return bytes(size)
+
+    @cast
+    def put(self, item):
+        self.items.append(item)
+
+    @call
+    def do(self, deed):
+        return DEEDS[deed](self)
+
+
+def reject(_):
+    raise Rejected("no")
+
+
+def block(_):
+    trio.lowlevel.current_clock().jump(0.01)
+
+
+DEEDS = {
+    "reject": reject,
+    "block": block,
+    "crash": lambda _: 1 / 0,
+    "exit": Log.exit,
+    "never": lambda _: later(),
+    "early": lambda self: self.caller.reply("early"),
+    "pause": lambda self: self.node.pause(self.name),
+    "send": lambda self: self.ref.cast_nowait(Log.put, "own"),
+}
+
+
+@asynccontextmanager
+async def one_frame(**config):
+    """Yield a function that sends calls in one frame, and returns what each ends with."""
+    async with pair(actors={"x": Log, "y": Log}, config=config) as (a, b):
+        connection = a.kernel.peers["b"].connection
+
+        async def send(*calls, timeout=2):
+            ends = [None] * len(calls)
+
+            async def ask(index, actor, *rest, task_status):
+                task_status.started()
+                try:
+                    ends[index] = await a.call(f"{actor}@b", *rest, timeout=timeout)
+                except Exception as error:
+                    ends[index] = type(error)
+
+            async with trio.open_nursery() as nursery:
+                connection.session._may_send = False
+                for index, each in enumerate(calls):
+                    await nursery.start(ask, index, *each)
+                connection.session._may_send = True
+                connection.wake()
+            return ends
+
+        await trio.sleep(0.1)
+        yield send, b
+
+
+@virtual
+async def test_calls_to_several_actors_are_answered_at_once_and_counted():
+    names = "xxy" + "x" * 2 * GATHER + "yx"
+    async with one_frame() as (send, b):
+        assert await send(*[(n, "who") for n in names]) == [(n, True) for n in names]
+        handled = {actor.name: actor.handled for actor in b.statistics().actors}
+        assert (handled["x"], handled["y"]) == (names.count("x"), 2)
+
+
+@pytest.mark.parametrize(
+    ("middle", "ends"),
+    [
+        (("add_slowly", 2), [[1, 2], [1, 2, 3]]),
+        (("do", "reject"), [Rejected, [1, 3]]),
+        (("do", "early"), ["early", [1, 3]]),
+        (("do", "never"), [CallTimeout, [1, 3]]),
+        (("do", "send"), [None, [1, "own", 3]]),
+        (("do", "pause"), [None, CallTimeout]),
+        (("do", "crash"), [RemoteFault, ActorDown]),
+        (("do", "exit"), [None, ActorDown]),
+    ],
+)
+@virtual
+async def test_a_call_meets_the_actor_as_the_one_before_has_left_it(middle, ends):
+    async with one_frame() as (send, _):
+        assert await send(("x", "add", 1), ("x", *middle), ("x", "add", 3)) == [
+            [1],
+            *ends,
+        ]
+
+
+@virtual
+async def test_a_frame_of_calls_that_all_crash_does_not_use_up_the_restarts():
+    async with one_frame() as (send, _):
+        assert (
+            await send(*[("x", "do", "crash"), ("y", "do", "crash")] * 10)
+            == [RemoteFault] * 2 + [ActorDown] * 18
+        )
+        assert await send(("x", "add", 1)) == [[1]]
+
+
+@pytest.mark.parametrize("name", "xy")
+@virtual
+async def test_calls_behind_a_slow_one_take_the_mailbox_and_may_expire(name):
+    async with one_frame() as (send, _):
+        assert await send(("x", "do", "block"), (name, "who")) == [None, (name, False)]
+        await send(("x", "who"))
+        await send(("x", "do", "block"), (name, "add", 1), timeout=0.008)
+        assert await send((name, "add", 2)) == [[2]]
+
+
+@virtual
+async def test_the_limit_of_open_calls_holds():
+    async with one_frame(inbound_calls=3) as (send, _):
+        ends = await send(*[("x", "do", "never")] * 5)
+        assert ends == [CallTimeout] * 3 + [MailboxFull] * 2
+
+
+@virtual
+async def test_answers_that_fill_the_outbox_do_not_refuse_the_rest_of_their_frame():
+    async with one_frame(outbox_bytes=300_000, max_message=250_000) as (send, _):
+        ends = await send(*[("x", "zeros", 200_000)] * 5, ("x", "add_slowly", 1))
+        assert ends == [bytes(200_000)] * 5 + [[1]]
+
+
+@pytest.mark.parametrize("size", [60_000, 600_000])
+@virtual
+async def test_large_answers_do_not_refuse_the_frames_of_the_same_read(size):
+    async with one_frame(outbox_bytes=4_000_000, max_message=1_000_000) as (_, b):
+        link = b.kernel.peers["a"]
+        calls = [
+            [m.CALL, "x", "zeros", [size], None, n, 0]
+            for n in range(20_000_000 // size)
+        ]
+        for first in range(0, len(calls), GATHER):
+            b._runtime.inbound.deliver(link, calls[first : first + GATHER], 1000)
+        assert {entry.kind for entry in link.outbox} <= {m.REPLY}
+        assert len(calls) - 1 in link.open_calls
