@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from heapq import heapify, heappop, heappush
 from math import inf
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 import trio
 
@@ -41,7 +41,7 @@ class Pending:
         event: The event.
         timeout: Seconds until it times out.
         deadline: When it times out; None once the reaper has taken that over.
-        task: The task that waits for the answer.
+        task: The task that waits, or has waited, for the answer.
         value: The answer, once there is one.
         error: The error that ended the call instead.
     """
@@ -88,6 +88,11 @@ class Pending:
         if "/" in self.actor:  # an entity: the node would look like a part of its key
             to = self.actor
         return {"call_id": self.id, "to": to, "event": self.event}
+
+    def take_error(self) -> BaseException:
+        """Return the error and forget it, as its traceback will lead back to this call."""
+        error, self.error = self.error, None
+        return cast("BaseException", error)
 
     def over(self) -> None:
         """Handle the end of a call that no task waits for; a hook for subclasses."""
@@ -152,7 +157,7 @@ class Calls:
                 self.give_up(pending)
                 raise
         if pending.error is not None:
-            raise pending.error
+            raise pending.take_error()
         return pending.value
 
     def give_up(self, pending: Pending) -> None:
@@ -237,11 +242,11 @@ class Calls:
                 self._time_out(pending)
 
     def _update_heap(self) -> None:
-        """Add the new calls. Remove ended ones that are at its top, or most of it."""
+        """Add the new calls to the heap; remove ended ones if they are first or many."""
         heap, calls = self._deadlines, self.pending
         for pending in reversed(calls.values()):
             if pending.deadline is None:
-                break  # and so are all older ones
+                break  # this call and all older ones are in the heap
             heappush(heap, (pending.deadline, pending.id))
             pending.deadline = None
         if len(heap) > 2 * len(calls):

@@ -15,7 +15,7 @@ RUNNING: Final[Any] = getattr(
     sys.modules.get("trio._core._run"), "GLOBAL_RUN_CONTEXT", None
 )
 """trio's private record of the `task` and the `runner` of the current thread. The public
-ways to what it knows take a third of a cast's time. Whoever reads it must take an
+ways to what it knows take a third of a cast's time. Code that reads it must take an
 `AttributeError` for "not known", so that another release of trio is slower, but right."""
 
 

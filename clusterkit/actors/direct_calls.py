@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 AT_ONCE: Final = TURN_SECONDS / 256
 """Seconds that one `take_now` counts at least. When they add up to `TURN_SECONDS`, the next
-call takes the mailbox, so that other tasks run."""
+call takes the mailbox, so that a busy caller on this node lets other tasks run."""
 
 
 class DirectLoop(Loop):
@@ -125,7 +125,7 @@ class DirectLoop(Loop):
                 self._reply(value, record, origin)
             except BaseException as error:  # noqa: BLE001 - the crash barrier
                 self._fail_now(error, record, origin)
-            if (now := time()) >= until or origin.outbox.bulk is not None:
+            if (now := time()) >= until:
                 break
         spent = now - began
         runtime.spent_at_once += spent if spent > AT_ONCE else AT_ONCE  # noqa: FURB136

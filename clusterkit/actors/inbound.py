@@ -125,11 +125,11 @@ class Inbound:
         """
         runtime, outbox = self._runtime, peer.outbox
         done, last, until = 0, None, now + m.MIN_BUDGET
-        # If answers filled the outbox, the next frame would be refused.
-        while (
-            records[done][0] == m.CALL
-            and outbox.bytes + outbox.bulk_bytes < peer.fast_path_bytes
-        ):
+        # Calls of one read must all be in the mailbox before the first runs: a later frame
+        # may cancel them, and must not meet a crash or a full outbox that they cause.
+        if len(records) > 1 and peer.connection and peer.connection.session.has_backlog:
+            return done, last
+        while records[done][0] == m.CALL:
             process = runtime.registry.get(records[done][1])
             if process is None or not (
                 taken := process.take_now(records, done, peer, now, until)
@@ -309,11 +309,8 @@ class Inbound:
             now: When its frame arrived.
             room: What `room_for_calls` returned then.
         """
-        open_calls, call_id, budget = (
-            peer.open_calls,
-            record[m.CALL_ID],
-            record[m.BUDGET],
-        )
+        open_calls = peer.open_calls
+        call_id, budget = record[m.CALL_ID], record[m.BUDGET]
         if call_id in open_calls:
             # Otherwise nothing would end the older call with this number.
             self._runtime.inbound_calls.cancel(peer, call_id)

@@ -86,9 +86,8 @@ class InboundCalls:
             raise
         del origin.open_calls[call_id]
         outbox = origin.outbox
-        if (
-            outbox.bulk is None and (size := len(data)) <= MAX_WHOLE
-        ):  # `append`, inlined
+        size = len(data)
+        if outbox.bulk is None and size <= MAX_WHOLE:  # `append`, inlined
             outbox.queue.append((data, REPLY, call_id))
             outbox.bytes += size
         else:

@@ -62,11 +62,9 @@ class Outbound:
 
     def attach(self, kernel: Kernel) -> None:
         """Send with `kernel` from now on."""
-        self._kernel, self._calls, self._now = (
-            kernel,
-            self._runtime.calls,
-            self._runtime.now,
-        )
+        self._kernel = kernel
+        self._calls = self._runtime.calls
+        self._now = self._runtime.now
 
     async def call(  # noqa: C901, PLR0912 - not split up, as every call passes through
         self,
@@ -137,7 +135,7 @@ class Outbound:
         finally:
             pending.peer.dependents -= 1
         if pending.error is not None:
-            raise pending.error
+            raise pending.take_error()
         return pending.value
 
     async def _checked_task(self) -> trio.lowlevel.Task:

@@ -178,7 +178,7 @@ class Peer:
             here are stopped earlier, and the peer's open calls lead to fewer answers.
     """
 
-    # With those of a `Link` they are too many for Python's fast access to a `__dict__`.
+    # Without slots a `Link` has over 30 attributes, and Python then reads them slowly.
     __slots__ = (
         "_config",
         "_room_waiters",

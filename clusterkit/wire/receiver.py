@@ -49,7 +49,7 @@ def check_records(records: list[Any]) -> int:
     """
     needs = 0
     for record in records:
-        if len(records) > 1 and m.is_plain(record):
+        if m.is_plain(record):
             continue
         if not m.well_formed(record):
             raise ProtocolError(

@@ -102,6 +102,7 @@ class Session:
         last_received: When the last byte arrived.
         active: When the last numbered record was sent or received.
         ack_due: Until when an Ack may wait for a frame to go with; None if none is due.
+        has_backlog: Whether the last bytes received were anything but one whole frame.
         peer_left: Whether the peer has sent a Bye.
         last_pong: Number of the last Ping that the peer answered before any Bye; 0 for
             none.
@@ -142,7 +143,7 @@ class Session:
         self._pings = 0
         self._pinged = now
         self.last_received = self.active = now
-        self.peer_left = False
+        self.peer_left = self.has_backlog = False
         self.last_pong = 0
         self.round_trip: float | None = None
         self.traffic = Traffic()
@@ -164,7 +165,8 @@ class Session:
         """
         self.last_received = now
         self.traffic.received_bytes += len(data)
-        if self._reader.is_one_frame(data):  # as nearly always with small messages
+        self.has_backlog = not self._reader.is_one_frame(data)
+        if not self.has_backlog:  # as nearly always with small messages
             return self._receive_frame(
                 data if len(data) < SMALL else memoryview(data), now
             )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import weakref
 from contextlib import AsyncExitStack
 
 import pytest
@@ -162,22 +163,26 @@ async def test_calls_time_out_in_the_order_of_their_deadlines():
 
 
 @virtual
-async def test_an_answered_call_leaves_no_deadline_behind():
-    async with pair(actors={"slow": Slow}) as (a, _b):
-        for _ in range(100):
-            await a.call("slow@b", "read")
+async def test_answered_calls_leave_nothing_behind_whatever_their_timeouts():
+    async with pair(actors={"slow": Slow}) as (a, b):
+        for n in range(100):
+            await a.call("slow@b", "sleep", 0.3, timeout=0.4 + n / 700)
         calls = a._runtime.calls
         assert not calls.pending
+        assert not b.kernel.peers["a"].open_calls
+        assert len(calls._deadlines) == 1
+        await trio.sleep(1)
         assert not calls._deadlines
 
 
 @virtual
-async def test_timeouts_that_are_all_different_leave_nothing_behind():
-    async with pair(actors={"slow": Slow}) as (a, b):
-        for n in range(1000):
-            await a.call("slow@b", "read", timeout=100 + n / 7)
-        assert not a._runtime.calls._deadlines
-        assert not b._runtime.here.open_calls
+async def test_a_failed_call_is_freed_without_the_garbage_collector():
+    async with pair(actors={"slow": Slow}) as (a, _):
+        try:
+            await a.call("slow@b", "sleep", 2, timeout=1)
+        except CallTimeout as error:
+            kept = weakref.ref(error)
+        assert kept() is None
 
 
 @virtual

@@ -159,16 +159,41 @@ async def test_answers_that_fill_the_outbox_do_not_refuse_the_rest_of_their_fram
         assert ends == [bytes(200_000)] * 5 + [[1]]
 
 
-@pytest.mark.parametrize("size", [60_000, 600_000])
+async def in_one_read(a, b, *frames):
+    """Let b read frames of records from a all at once."""
+    ours, data = a.kernel.peers["b"], b""
+    await trio.sleep(0.1)
+    for records in frames:
+        for record in records:
+            ours.post(a._runtime.encode(record), record[m.KIND], None)
+        data += ours.connection.session.next_frame(trio.current_time())
+    b.kernel.peers["a"].connection._deliver_data(data)
+    await trio.sleep(1)
+    return b.statistics().actors[-1]
+
+
+def two_frames(event, argument):
+    calls = [[m.CALL, "x", event, [argument], None, n, 0] for n in range(2 * GATHER)]
+    return calls[:GATHER], calls[GATHER:]
+
+
 @virtual
-async def test_large_answers_do_not_refuse_the_frames_of_the_same_read(size):
-    async with one_frame(outbox_bytes=4_000_000, max_message=1_000_000) as (_, b):
-        link = b.kernel.peers["a"]
-        calls = [
-            [m.CALL, "x", "zeros", [size], None, n, 0]
-            for n in range(20_000_000 // size)
-        ]
-        for first in range(0, len(calls), GATHER):
-            b._runtime.inbound.deliver(link, calls[first : first + GATHER], 1000)
-        assert {entry.kind for entry in link.outbox} <= {m.REPLY}
-        assert len(calls) - 1 in link.open_calls
+async def test_calls_do_not_run_if_their_cancels_are_read_with_them():
+    async with pair(actors={"x": Log}) as (a, b):
+        cancels = [[m.CANCEL, n] for n in range(1, 2 * GATHER)]
+        await in_one_read(a, b, *two_frames("add", 1), cancels)
+        assert await a.call("x@b", "add", 2) == [1, 2]
+
+
+@virtual
+async def test_crashing_calls_of_one_read_cause_one_restart():
+    async with pair(actors={"x": Log}) as (a, b):
+        assert (await in_one_read(a, b, *two_frames("do", "crash"))).restarts == 1
+
+
+@virtual
+async def test_large_answers_do_not_refuse_the_calls_of_the_same_read():
+    config = {"outbox_bytes": 300_000, "max_message": 250_000}
+    async with pair(actors={"x": Log}, config=config) as (a, b):
+        actor = await in_one_read(a, b, *two_frames("zeros", 30_000))
+        assert actor.handled == 2 * GATHER

@@ -146,6 +146,7 @@ MANY_RECORDS = st.lists(ALMOST_RECORDS, min_size=1, max_size=4) | st.builds(
 @given(MANY_RECORDS | VALUES.filter(lambda value: type(value) is list and value))
 def test_many_records_are_plain_only_if_each_is(records):
     assert m.all_plain(records) == all(map(m.is_plain, records))
+    assert not m.all_plain(records) or all(map(m.well_formed, records))
 
 
 @pytest.mark.parametrize("kind", [True, 1.0, 2.0, 3.0])
