@@ -11,7 +11,6 @@ import logging
 from collections import Counter
 from itertools import repeat
 from math import inf
-from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final
 
 import trio
@@ -39,10 +38,6 @@ if TYPE_CHECKING:
     from clusterkit.wire.messages import Record
 
 logger = logging.getLogger("clusterkit.actors")
-
-_KIND_OF: Final = itemgetter(m.KIND)
-_ACTOR_OF: Final = itemgetter(m.ACTOR)
-_CASTS: Final = {m.CAST}
 
 MANY: Final = 8
 """Casts in a frame from which on it is faster to deliver all at once."""
@@ -189,11 +184,9 @@ class Inbound:
         If there are other records among them, or if they do not all fit below the
         mailbox's mark, it delivers none.
         """
-        if set(map(_KIND_OF, records)) != _CASTS:
-            return 0
-        actors = set(map(_ACTOR_OF, records))
-        process = self._runtime.registry.get(actors.pop())
-        if actors or process is None:
+        actor = records[0][m.ACTOR]
+        process = self._runtime.registry.get(actor)
+        if process is None or not m.are_casts_to(actor, records):
             return 0
         mailbox = process.mailbox
         if (

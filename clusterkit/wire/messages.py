@@ -236,13 +236,23 @@ def all_plain(records: list[Any]) -> bool:  # noqa: C901, PLR0911, PLR0912 - a c
                 or kwargs is not None
             ):
                 return False
-        for value in values:
+        listed: list[Any] = values  # compiles to a faster loop
+        for value in listed:
             if type(value) is dict:
                 for item in value.values():
                     if type(item) not in LEAVES:
                         return False
             elif type(value) not in LEAVES:
                 return False
+    return True
+
+
+def are_casts_to(actor: str, records: list[Record]) -> bool:
+    """Return whether all of these well-formed records are casts to an actor."""
+    for record in records:
+        kind: int = record[KIND]
+        if kind != CAST or record[ACTOR] != actor:
+            return False
     return True
 
 

@@ -201,13 +201,15 @@ class Session:
 
     def next_frame(self, now: float) -> bytes | None:
         """Return the next frame to send, or None if there is nothing to send."""
-        entries = self._next_entries() if self._can_send_record() else ()
-        if not entries and not self._controls and not self._ack_owed:
-            return None
-        parts = [entries[0][0]] if len(entries) == 1 else [*map(_DATA_OF, entries)]
-        if parts:
+        entries = self._next_entries() if self._can_send_record() else []
+        if count := len(entries):
+            parts = [entries[0][0]] if count == 1 else [*map(_DATA_OF, entries)]
             self.active = now
-            self.traffic.sent_messages += len(parts)
+            self.traffic.sent_messages += count
+        elif self._controls or self._ack_owed:
+            parts = []
+        else:
+            return None
         if now >= self._measure_at and self._may_add_ping():
             self.queue_ping()
         if self._controls:

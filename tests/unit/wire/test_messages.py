@@ -167,3 +167,13 @@ def test_many_calls_or_casts_of_flat_values_are_plain(record, value):
 def test_many_replies_of_flat_values_are_plain():
     assert m.all_plain([[m.REPLY, 7, value] for value in (1, None, {"a": b"x"}, "x")])
     assert not m.all_plain([[m.REPLY, 7, 1], [m.REPLY, 7, [1]]])
+
+
+@pytest.mark.parametrize(
+    "other",
+    [[m.CAST, "b", "e", [], None], [m.CALL, "a", "e", [], None, 7, 0], [m.CHOKE, "a"]],
+)
+def test_one_other_record_among_casts_to_an_actor_is_noticed(other):
+    casts = [[m.CAST, "a", event, [], None] for event in "ef"]
+    assert m.are_casts_to("a", casts)
+    assert not m.are_casts_to("a", [*casts, other])
