@@ -126,10 +126,8 @@ class InboundStreams:
         end.transport = RemoteTransport(codec, peer, record[m.CALL_ID], ASKED)
         end.inflow.window_excess = peer.window_excess
         end.record = [*record[: m.WINDOW + 1], metadata_of(record), end]
-        if (
-            inbound.open_call(peer, end.record, 0.0, inbound.room_for_calls(peer))
-            is not None
-        ):
+        room = inbound.room_for_calls(peer)
+        if inbound.open_call(peer, end.record, 0.0, room) is not None:
             process.mailbox.put((end.record, peer, inbound.each, inf))
 
     def _count_late(self, peer: Peer) -> None:

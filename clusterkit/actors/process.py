@@ -23,7 +23,12 @@ from clusterkit.actors.loop import INFO, STOP
 from clusterkit.actors.mailbox import abandoned, count
 from clusterkit.actors.plain_functions import result_of
 from clusterkit.actors.server import GenServer, concurrent_caller
-from clusterkit.actors.settings import check_settings, has_settings_of, setting
+from clusterkit.actors.settings import (
+    check_settings,
+    has_settings,
+    setting,
+    settings_of,
+)
 from clusterkit.actors.statistics import ActorStatistics
 from clusterkit.actors.unknown_handler import unknown_handler
 from clusterkit.errors import ActorDown, CallError, ConfigError, NodeDown, NoSuchHandler
@@ -38,6 +43,8 @@ if TYPE_CHECKING:
     from clusterkit.actors.runtime import Runtime
 
 logger = logging.getLogger("clusterkit.actors")
+
+_DEFAULTS = settings_of(GenServer)  # taken before a program can change them
 
 
 class Process(DirectLoop):
@@ -557,7 +564,7 @@ class Process(DirectLoop):
                 f"a {type(server).__name__} is not a GenServer, so it cannot be an "
                 "actor; let its class inherit from clusterkit.GenServer"
             )
-        if not has_settings_of(server, GenServer):
+        if not has_settings(server, _DEFAULTS):
             check_settings(server, type(server))
         # Read and written without the attribute methods that its class may define, and
         # without `vars`, which would take more memory for as long as the actor lives.

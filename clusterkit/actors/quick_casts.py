@@ -31,8 +31,8 @@ class QuickCasts:
     Args:
         runtime: The node's.
         here: What actors of this node get as the origin of these casts.
-        send_large: Sends a cast that has turned out to be large. It gets the arguments
-            of `cast`, and the encoded record.
+        send_later: Sends a cast that has turned out to be large or invalid. It gets the
+            arguments of `cast`, and the encoded record if there is one.
 
     Attributes:
         may_go_on: Yields for each cast whether its sender may keep the processor.
@@ -42,12 +42,12 @@ class QuickCasts:
         self,
         runtime: Runtime,
         here: LocalPeer,
-        send_large: Callable[..., Coroutine[Any, Any, None]],
+        send_later: Callable[..., Coroutine[Any, Any, None]],
     ) -> None:
         self.may_go_on = cycle([True] * (YIELD_EVERY - 1) + [False])
         self._runtime = runtime
         self._here = here
-        self._send_large = send_large
+        self._send_later = send_later
         self._run = runtime.thread.run
         self._name = runtime.name
         self._actors = {} if runtime.copies else runtime.registry.table
@@ -106,10 +106,10 @@ class QuickCasts:
                 [CAST, actor, event, [*args], kwargs or None], link.max_message
             )
         except ClusterError:  # the `await` has to raise it
-            return None
+            return self._send_later(node, actor, event, args, kwargs)
         size = len(data)
         if size > MAX_WHOLE:
-            return self._send_large(node, actor, event, args, kwargs, data)
+            return self._send_later(node, actor, event, args, kwargs, data)
         outbox.queue.append((data, CAST, actor))
         outbox.bytes += size
         if not waiting:  # otherwise the writer is awake, or will be

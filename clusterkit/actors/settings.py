@@ -51,12 +51,13 @@ _CHECKS: Final[dict[str, tuple[Callable[[Any], bool], str]]] = {
 }
 
 
-_settings_of: Final = attrgetter(*_CHECKS)
+settings_of: Final = attrgetter(*_CHECKS)
+"""Returns these attributes of an actor or its class."""
 
 
-def has_settings_of(actor: GenServer, cls: type[GenServer]) -> bool:
-    """Return whether these attributes of an actor are the very objects that a class has."""
-    return all(map(is_, _settings_of(actor), _settings_of(cls)))
+def has_settings(actor: GenServer, settings: tuple[Any, ...]) -> bool:
+    """Return whether an actor has the very objects that `settings_of` has returned."""
+    return all(map(is_, settings_of(actor), settings))
 
 
 def check_settings(actor: Any, cls: type[GenServer]) -> None:

@@ -85,3 +85,12 @@ async def test_messages_arrive_without_the_private_parts_of_trio(
         scope.cancel()
         await ref.cast(Collector.add, "cancelled")
     assert await ref.call(Collector.all) == [1]
+
+
+async def test_a_cast_that_cannot_be_encoded_is_tried_at_once_only_once(
+    nodes, monkeypatch
+):
+    a, _ = nodes
+    monkeypatch.setattr(a._runtime, "cast", lambda *_: pytest.fail("a second try"))
+    with pytest.raises(EncodeError):
+        await a.ref(Collector, "items", at="b").cast(Collector.add, object())
