@@ -387,6 +387,8 @@ def cast(*, concurrent: bool = False) -> _CastDecorator: ...
 def cast(function: Any = None, /, *, concurrent: bool = False) -> Any:
     """Mark a method as a handler for casts, which does not answer.
 
+    A plain `def` is faster. As with `call`, it may run in the task that brings the cast.
+
     Args:
         function: The method. The name of the attribute is the event.
         concurrent: Run it beside other handlers, as with `call`.

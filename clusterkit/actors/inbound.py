@@ -186,7 +186,7 @@ class Inbound:
         """
         actor = records[0][m.ACTOR]
         process = self._runtime.registry.get(actor)
-        if process is None or not m.are_casts_to(actor, records):
+        if process is None:
             return 0
         mailbox = process.mailbox
         if (
@@ -194,9 +194,13 @@ class Inbound:
             or mailbox.bytes + size > mailbox.byte_mark
         ):
             return 0
+        each = size // len(records)
+        if process.take_burst(records, peer, each):
+            return len(records)
+        if not m.are_casts_to(actor, records):
+            return 0
         if mailbox.task is not None:
             mailbox.wake()
-        each = size // len(records)
         mailbox.queue.extend(zip(records, repeat(peer), repeat(each), repeat(inf)))
         mailbox.bytes += each * len(records)
         return len(records)
@@ -287,7 +291,8 @@ class Inbound:
 
     def room_for_calls(self, peer: Peer) -> int:
         """Return how many calls a peer may have open; none while its outbox is full."""
-        if (peer.outbox.bytes or peer.outbox.bulk_bytes) and peer.full:
+        outbox = peer.outbox
+        if (outbox.bytes or outbox.bulk_bytes or outbox.burst) and peer.full:
             return 0
         return self._runtime.config.inbound_calls
 
@@ -379,6 +384,7 @@ class Inbound:
     def _on_choke(self, peer: Peer, record: Record) -> None:
         actor = record[m.ACTOR]
         if len(peer.choked) < MAX_CHOKED and len(actor) <= MAX_ACTOR_NAME:
+            peer.outbox.end_burst()
             peer.choked[actor] = (
                 "raise" if record[m.POLICY : m.POLICY + 1] == ["raise"] else "wait"
             )

@@ -87,7 +87,9 @@ class InboundCalls:
         del origin.open_calls[call_id]
         outbox = origin.outbox
         size = len(data)
-        if outbox.bulk is None and size <= MAX_WHOLE:  # `append`, inlined
+        if (
+            outbox.bulk is None and outbox.burst is None and size <= MAX_WHOLE
+        ):  # `append`, inlined
             outbox.queue.append((data, REPLY, call_id))
             outbox.bytes += size
         else:

@@ -3,9 +3,9 @@
 The loop is the crash barrier. An exception in a handler ends this run of the actor and
 nothing else.
 
-`Loop` handles messages. Of its subclasses, `DirectLoop` adds a shortcut for calls, and
-`Process` starts, stops and restarts the actor. They are one object, since a node may have
-very many actors, and each object takes memory.
+`Loop` handles messages. Of its subclasses, `DirectLoop` adds shortcuts for plain
+handlers, and `Process` starts, stops and restarts the actor. They are one object, since a
+node may have very many actors, and each object takes memory.
 """
 
 from __future__ import annotations
@@ -479,7 +479,8 @@ class Loop:
         text = f"{text_of(error)} ({hint})" if hint else text_of(error)
         event = record[m.EVENT] if record and len(record) > 2 else None
         self.log_crash(error, event, hint)
-        if record is not None:
+        # After `take_burst` the woken loop ends the run, and so loses all of that read.
+        if record is not None and not (self.awaits_message and record[0] == CAST):
             self.end_run()  # before the caller learns of the crash and sends more
         if record is not None and record[m.KIND] in m.ASKS:
             self.runtime.inbound_calls.fail(

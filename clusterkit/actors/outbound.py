@@ -90,6 +90,7 @@ class Outbound:
             and (outbox := link.outbox).bytes < link.fast_path_bytes
             and (waiting := len(outbox.queue)) < link.fast_path_messages
             and outbox.bulk is None
+            and outbox.burst is None
             and not (link.choked or metadata or self._kernel.ended)
         ):
             calls.last_id = call_id = calls.last_id + 1

@@ -15,7 +15,7 @@ import trio
 from clusterkit.actors.concurrent_handlers import ConcurrentHandlers
 from clusterkit.actors.crash_barrier import is_crash, split_crash
 from clusterkit.actors.crash_log import log_node_ended
-from clusterkit.actors.direct_calls import DirectLoop
+from clusterkit.actors.direct_loop import DirectLoop
 from clusterkit.actors.faults import describe
 from clusterkit.actors.handlers import own_handlers
 from clusterkit.actors.lifecycle import StopRequest

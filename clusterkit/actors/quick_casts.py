@@ -9,20 +9,49 @@ from itertools import cycle
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.actors.checkpoints import DONE, RUNNING, give_way
+from clusterkit.actors.checkpoints import DONE, RUNNING, Run, give_way
 from clusterkit.errors import ClusterError
 from clusterkit.wire.bulk import MAX_WHOLE
+from clusterkit.wire.burst import BurstWriter
 from clusterkit.wire.messages import CAST
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine, Mapping, Sequence
+    from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 
     from clusterkit.actors.local_peer import LocalPeer
+    from clusterkit.actors.ref import ActorRef
     from clusterkit.actors.runtime import Runtime
 
 YIELD_EVERY: Final = 256
 """Casts after which their sender lets other tasks run. Yielding after each cast costs
 seven eighths of the throughput; never yielding lets one actor block the node."""
+
+MIN_BURST: Final = 8
+SMALL_CAST: Final = 1024
+"""A burst begins after so many queued casts, of at most so many bytes on average."""
+
+
+class OpenBurst:
+    """What a reference needs to add casts to a burst by itself.
+
+    It need not look at the link: whatever forbids a cast there closes the writer.
+
+    Args:
+        writer: Takes the arguments.
+        handler: The handler of the burst.
+        run: The node's.
+        may_go_on: See `QuickCasts`.
+    """
+
+    __slots__ = ("handler", "may_go_on", "run", "writer")
+
+    def __init__(
+        self, writer: BurstWriter, handler: object, run: Run, may_go_on: Iterator[bool]
+    ) -> None:
+        self.writer = writer
+        self.handler = handler
+        self.run = run
+        self.may_go_on = may_go_on
 
 
 class QuickCasts:
@@ -55,15 +84,19 @@ class QuickCasts:
     def __repr__(self) -> str:
         return f"<QuickCasts of {self._name}>"
 
-    def cast(  # noqa: C901, PLR0911 - not split up, as every cast passes through
+    def cast(  # noqa: C901, PLR0911, PLR0912 - not split up, as every cast passes through
         self,
         node: str,
         actor: str,
         event: str,
         args: Sequence[Any],
         kwargs: Mapping[str, Any],
+        ref: ActorRef[Any] | None = None,
+        handler: object = None,
     ) -> Coroutine[Any, Any, None] | None:
         """Try to cast to an actor, from any thread; see `ActorRef.cast`.
+
+        If the cast begins a burst, `ref` learns of it, for further casts to `handler`.
 
         Returns:
             What the sender has to await; None if nothing was done.
@@ -91,10 +124,15 @@ class QuickCasts:
             return DONE if next(self.may_go_on) else give_way()
         kernel = self._runtime.kernel
         link = kernel.peers.get(node)
+        if link is None:
+            return None
+        outbox = link.outbox
+        if outbox.burst is not None:
+            if not kwargs and outbox.burst.offer(actor, event, args):
+                return DONE if next(self.may_go_on) else give_way()
+            outbox.end_burst()
         if (
-            link is None
-            or (waiting := len((outbox := link.outbox).queue))
-            >= link.fast_path_messages
+            (waiting := len(outbox.queue)) >= link.fast_path_messages
             or outbox.bytes >= link.fast_path_bytes
             or link.choked
             or outbox.bulk is not None
@@ -114,6 +152,10 @@ class QuickCasts:
         outbox.bytes += size
         if not waiting:  # otherwise the writer is awake, or will be
             link.wake()
+        elif waiting == MIN_BURST and outbox.bytes <= MIN_BURST * SMALL_CAST:
+            burst = BurstWriter(kernel.codec, actor, event, len(args))
+            if link.begin_burst(burst) and ref is not None:
+                ref._burst = OpenBurst(burst, handler, self._run, self.may_go_on)  # noqa: SLF001
         return DONE if next(self.may_go_on) else give_way()
 
 

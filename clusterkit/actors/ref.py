@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar
 
+from clusterkit.actors.checkpoints import DONE, RUNNING, give_way
 from clusterkit.actors.handler_hints import HandlerHints, not_a_handler
 from clusterkit.actors.handlers import CallHandler, CastHandler
 from clusterkit.actors.proxy import Proxy
@@ -13,6 +14,7 @@ from clusterkit.names import OWNER
 if TYPE_CHECKING:
     from collections.abc import Coroutine
 
+    from clusterkit.actors.quick_casts import OpenBurst
     from clusterkit.actors.runtime import Runtime
     from clusterkit.actors.server import GenServer
     from clusterkit.actors.stream import OpenStream
@@ -38,7 +40,7 @@ class ActorRef(HandlerHints, Generic[S_co]):
         node: The name of its node; `*` for an entity, whose node may change.
     """
 
-    __slots__ = ("_cls", "_runtime", "_sender", "_timeout", "name", "node")
+    __slots__ = ("_burst", "_cls", "_runtime", "_sender", "_timeout", "name", "node")
 
     def __init__(
         self,
@@ -52,6 +54,7 @@ class ActorRef(HandlerHints, Generic[S_co]):
         self._sender = runtime.router if node == OWNER else runtime
         self._timeout = timeout
         self._cls = cls  # for the texts of errors; None if it has travelled
+        self._burst: OpenBurst | None = None
         self.name = name
         self.node = node
 
@@ -216,11 +219,27 @@ class ActorRef(HandlerHints, Generic[S_co]):
             to wait, or at every 256th cast of a busy sender. A cast that raises
             `trio.Cancelled` was not sent.
         """
+        burst = self._burst
+        if burst is not None:  # a third quicker than the way through `QuickCasts`
+            try:  # `ready_task`, inlined
+                task = RUNNING.task
+            except AttributeError:
+                task = None
+            if (
+                handler is burst.handler
+                and not kwargs
+                and task is not None
+                and task._runner is burst.run.runner  # noqa: SLF001
+                and not task._cancel_status.effectively_cancelled  # noqa: SLF001
+                and burst.writer.add(args)
+            ):
+                return DONE if next(burst.may_go_on) else give_way()
+            self._burst = None
         if not isinstance(handler, CastHandler):
             raise not_a_handler(handler, "cast")
         runtime = self._runtime
         done = runtime.quick_casts.cast(
-            self.node, self.name, handler.event, args, kwargs
+            self.node, self.name, handler.event, args, kwargs, self, handler
         )
         if done is not None:
             return done

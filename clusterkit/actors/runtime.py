@@ -102,8 +102,8 @@ class Runtime:
         crashes: The latest crashes of actors.
         drop_counts: Counts messages that were dropped or refused.
         dropped_casts: Logs casts that no actor or no handler took.
-        spent_at_once: Seconds that calls have taken since one last had to take the
-            mailbox; see `DirectLoop.take_now`.
+        spent_at_once: Seconds that messages have taken since one last had to take the
+            mailbox; see `DirectLoop`.
         absent: The members of the ring that are dead or have left. It always shows the
             present ones.
         ending: Refuses new actors, from `begin_ending` on.

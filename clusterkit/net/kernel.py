@@ -163,6 +163,8 @@ class Kernel:
                     self._close_idle()
             finally:
                 self.ended = True  # the nursery accepts no more tasks after this
+                for link in self.peers.values():
+                    link.outbox.end_burst()
 
     def accept(self) -> None:
         """Start accepting connections. The actors must be ready for messages."""

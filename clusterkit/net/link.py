@@ -99,6 +99,7 @@ class Link(Peer):
         # With 0 `has_fast_path` is false. Senders test that anyway, and then see
         # `given_up`.
         self._given_up = reason
+        self.outbox.end_burst()
         self.fast_path_bytes = self._usual_fast_path_bytes if reason is None else 0
 
     @property
@@ -460,7 +461,7 @@ class Link(Peer):
             address=str(self.address) if self.address else None,
             state=self.state,
             outbox=len(self.outbox),
-            outbox_bytes=self.outbox.bytes + self.outbox.bulk_bytes,
+            outbox_bytes=self.outbox.small_bytes + self.outbox.bulk_bytes,
             unacked=outgoing.unacked,
             unacked_bytes=outgoing.unacked_bytes,
             dropped=self.outbox.dropped,

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from clusterkit.config import Config, Policy
     from clusterkit.events import Event
     from clusterkit.net.connection import Connection
+    from clusterkit.wire.burst import BurstWriter
     from clusterkit.wire.greetings import Role
     from clusterkit.wire.messages import Record
     from clusterkit.wire.outbox_entry import Entry
@@ -244,6 +245,11 @@ class Peer:
             return 0
         return self.outbox.append(data, kind, about, flow)
 
+    def begin_burst(self, burst: BurstWriter) -> bool:
+        """Try to make a burst of the queued casts, within the limits of the fast path."""
+        max_bytes = min(self.fast_path_bytes, self.max_message)
+        return self.outbox.begin_burst(burst, self.fast_path_messages, max_bytes)
+
     def set_message_limit(self, theirs: int) -> None:
         """Note the largest message that the peer accepts.
 
@@ -268,7 +274,7 @@ class Peer:
         """Whether the outbox has reached one of its limits."""
         outbox, config = self.outbox, self._config
         return (
-            outbox.bytes + outbox.bulk_bytes >= config.outbox_bytes
+            outbox.small_bytes + outbox.bulk_bytes >= config.outbox_bytes
             or len(outbox) >= config.outbox_messages
         )
 
@@ -288,7 +294,7 @@ class Peer:
             return None
         if large or (bulk is not None and bulk.holds(flow)):
             return SendLimit.BULK_LANE if outbox.bulk_bytes > UNSENT_BULK else None
-        many = outbox.bytes > UNSENT_BYTES or len(outbox.queue) > UNSENT_MESSAGES
+        many = outbox.small_bytes > UNSENT_BYTES or outbox.line_length > UNSENT_MESSAGES
         return SendLimit.SMALL_LANE if many else None
 
     @property
@@ -296,8 +302,8 @@ class Peer:
         """Whether a small cast can be queued without any further check."""
         outbox = self.outbox
         return (
-            outbox.bytes < self.fast_path_bytes
-            and len(outbox.queue) < self.fast_path_messages
+            outbox.small_bytes < self.fast_path_bytes
+            and outbox.line_length < self.fast_path_messages
             and not self.choked
             and outbox.bulk is None
         )
@@ -340,7 +346,7 @@ class Peer:
         if policy == "wait" and wait:
             return False
         outbox = self.outbox
-        size = outbox.bytes + outbox.bulk_bytes
+        size = outbox.small_bytes + outbox.bulk_bytes
         raise OutboxFull(f"{len(outbox)} messages ({size} bytes) wait for {self.name}")
 
     async def wait_for_room(self, limit: SendLimit) -> None:
@@ -368,11 +374,11 @@ class Peer:
             return 2 * outbox.bulk_bytes <= UNSENT_BULK
         if limit is SendLimit.SMALL_LANE:
             return (
-                2 * outbox.bytes <= UNSENT_BYTES
-                and 2 * len(outbox.queue) <= UNSENT_MESSAGES
+                2 * outbox.small_bytes <= UNSENT_BYTES
+                and 2 * outbox.line_length <= UNSENT_MESSAGES
             )
         return (
-            2 * (outbox.bytes + outbox.bulk_bytes) <= config.outbox_bytes
+            2 * (outbox.small_bytes + outbox.bulk_bytes) <= config.outbox_bytes
             and 2 * len(outbox) <= config.outbox_messages
         )
 

@@ -161,6 +161,29 @@ class Codec:
             return self._shortened(record, size, min(limit, self.max_message))
         return data
 
+    def encode_arguments(self, args: tuple[Any, ...]) -> bytes | None:
+        """Return the bytes of these values, one after the other.
+
+        Returns:
+            None if that is left to `encode`: one of them cannot be sent, or is long bytes.
+        """
+        try:
+            for value in args:
+                if type(value) is dict:  # as in `encode`
+                    for key, item in value.items():
+                        if type(key) is not str or type(item) not in LEAVES:
+                            check_value(value, MAX_DEPTH + 1)
+                            break
+                elif type(value) not in LEAVES:
+                    check_value(value, MAX_DEPTH + 1)
+                elif type(value) is bytes and len(value) > MAX_PACKED:
+                    return None
+                if len(args) == 1:
+                    return self._pack(value)
+            return b"".join([self._pack(value) for value in args])
+        except _PACK_ERRORS:
+            return None
+
     def _shortened(self, record: Record, size: int, most: int) -> bytes:
         """Return the encoding of a record without what its receiver can do without.
 

@@ -21,6 +21,7 @@ from clusterkit.wire.reassembly import Reassembly, Room
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+    from clusterkit.wire.burst import Burst
     from clusterkit.wire.greetings import Proof, Welcome
 
 
@@ -86,7 +87,7 @@ class Outgoing:
         self.acked = 0
         self.unacked_bytes = 0
         # One item per frame, not per record, as the peer acknowledges frames.
-        self._batches: deque[tuple[list[RawEntry], int]] = deque()
+        self._batches: deque[tuple[list[RawEntry] | Burst, int]] = deque()
         self.resend: deque[list[RawEntry]] = deque()
         # Number of the last record written in this session. A higher ack is an error.
         self._written = 0
@@ -99,7 +100,7 @@ class Outgoing:
         """Number of records sent and not acknowledged."""
         return self.sent - self.acked
 
-    def number(self, entries: list[RawEntry], size: int) -> None:
+    def number(self, entries: list[RawEntry] | Burst, size: int) -> None:
         """Number the `entries`, `size` bytes in all, and keep them."""
         self._batches.append((entries, size))
         self.sent += len(entries)
@@ -131,7 +132,7 @@ class Outgoing:
                 acknowledged. Nothing has changed then.
         """
         self._forget(received, self.sent)
-        self.resend = deque(entries for entries, _ in self._batches)
+        self.resend = deque(list(entries) for entries, _ in self._batches)
         self._written = self.acked
 
     def _forget(self, number: int, limit: int) -> None:
@@ -144,7 +145,7 @@ class Outgoing:
             self.unacked_bytes -= size
             count = number - self.acked
             if count < len(entries):
-                rest = entries[count:]
+                rest = list(entries)[count:]
                 size = sum(len(entry[0]) for entry in rest)
                 self._batches.appendleft((rest, size))
                 self.unacked_bytes += size

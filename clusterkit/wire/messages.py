@@ -256,6 +256,27 @@ def are_casts_to(actor: str, records: list[Record]) -> bool:
     return True
 
 
+def is_burst(records: list[Record]) -> bool:
+    """Return whether these well-formed records are casts like the first, which is one.
+
+    They are if they have its actor and event, as many arguments, and neither keyword
+    arguments nor metadata.
+    """
+    first = records[0]
+    actor, event, arity = first[ACTOR], first[EVENT], len(first[ARGS])
+    for record in records:
+        if (
+            record[0] is not CAST
+            or record[1] != actor
+            or record[2] != event
+            or len(record[3]) != arity
+            or record[4] is not None
+            or len(record) != 5
+        ):
+            return False
+    return True
+
+
 def budget_ms(timeout: Any) -> int:
     """Return the budget of a call that waits for `timeout` seconds, in ms.
 

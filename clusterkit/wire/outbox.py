@@ -5,6 +5,10 @@ from sending in vain. The *line* holds nearly everything else, in order. The *bu
 (`wire/bulk.py`) holds large records, streams, and what must stay behind them. The line
 and the bulk lane take turns, so neither starves.
 
+If nothing but similar casts is queued, the line may be a *burst* (`wire/burst.py`), to
+which their sender adds directly. Any other record ends the burst, and so must whatever
+forbids further casts.
+
 The outbox outlives connections. A record gets its number only when it is put into a
 frame, so an unsent one can be taken back at no cost.
 """
@@ -34,6 +38,8 @@ from clusterkit.wire.outbox_entry import Entry, RawEntry
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable, Iterator
 
+    from clusterkit.wire.burst import Burst, BurstWriter
+
 __all__ = ["CONTROL", "SENT_AFTER_RESTART", "Entry", "Outbox", "RawEntry"]
 
 SENT_AFTER_RESTART: Final = frozenset({CALL, CAST, MONITOR})
@@ -52,11 +58,12 @@ class Outbox:
     0 belongs to entries that cannot be taken back.
 
     Attributes:
-        bytes: Encoded bytes queued in the line and the control lane.
+        bytes: Encoded bytes in `queue` and `control`.
         bulk_bytes: Encoded bytes queued in the bulk lane.
         dropped: Casts dropped under the drop-oldest policy.
         control: The control lane.
         queue: The line, with placeholders for removed entries.
+        burst: The line while it is a burst. Then `queue` and the other lanes are empty.
         taken: Ticket of the last entry of the line that was sent or removed.
         bulk: The bulk lane, None while it is empty.
         most_under_way: Bytes of large records that the peer assembles at once.
@@ -71,6 +78,7 @@ class Outbox:
         "_most_under_way",
         "bulk",
         "bulk_bytes",
+        "burst",
         "bytes",
         "control",
         "dropped",
@@ -81,6 +89,7 @@ class Outbox:
 
     def __init__(self) -> None:
         self.queue: deque[RawEntry] = deque()
+        self.burst: BurstWriter | None = None
         self._gone = 0
         self.control: list[RawEntry] = []
         self.bulk: Bulk | None = None
@@ -94,10 +103,21 @@ class Outbox:
 
     def __len__(self) -> int:
         bulk = 0 if self.bulk is None else len(self.bulk)
-        return len(self.queue) - self._gone + len(self.control) + bulk
+        return self.line_length - self._gone + len(self.control) + bulk
 
     def __repr__(self) -> str:
-        return f"<Outbox messages={len(self)} bytes={self.bytes + self.bulk_bytes}>"
+        size = self.small_bytes + self.bulk_bytes
+        return f"<Outbox messages={len(self)} bytes={size}>"
+
+    @property
+    def line_length(self) -> int:
+        """Number of records in the line, with placeholders."""
+        return len(self.queue if self.burst is None else self.burst)
+
+    @property
+    def small_bytes(self) -> int:
+        """Encoded bytes queued in the line and the control lane."""
+        return self.bytes if self.burst is None else self.burst.size
 
     @property
     def most_under_way(self) -> int:
@@ -125,14 +145,33 @@ class Outbox:
         Returns:
             Its ticket, for `withdraw` and `has_left`.
         """
+        if self.burst is not None:
+            self.end_burst()
         if self.bulk is not None or len(data) > MAX_WHOLE:
             return self._append_beside(Entry(data, kind, about), flow)
         self.queue.append((data, kind, about))
         self.bytes += len(data)
         return self.taken + len(self.queue)
 
+    def begin_burst(self, burst: BurstWriter, max_casts: int, max_bytes: int) -> bool:
+        """Move all entries into a new burst, if they fit; see `BurstWriter.open`."""
+        is_only_line = self.bulk is None and not self.control
+        if not is_only_line or not burst.open(self.queue, max_casts, max_bytes):
+            return False
+        self.queue.clear()
+        self.burst, self.bytes = burst, 0
+        return True
+
+    def end_burst(self) -> None:
+        """Turn the burst, if there is one, back into entries of the line."""
+        burst, self.burst = self.burst, None
+        if burst is not None:
+            self.queue.extend(burst.close())
+            self.bytes += burst.size
+
     def append_control(self, data: bytes, kind: int) -> None:
         """Queue an entry in the control lane."""
+        self.end_burst()
         self.control.append((data, kind, None))
         self.bytes += len(data)
 
@@ -150,6 +189,7 @@ class Outbox:
         Returns:
             Its ticket.
         """
+        self.end_burst()
         return self._put(Entry(data, kind, about), flow)
 
     def _append_beside(self, entry: Entry, flow: Hashable) -> int:
@@ -198,7 +238,7 @@ class Outbox:
 
     def take(
         self, max_bytes: int, max_records: int, *, bulk: bool = True
-    ) -> tuple[list[RawEntry], int]:
+    ) -> tuple[list[RawEntry] | Burst, int]:
         """Remove and return the entries for one frame, and their size in bytes.
 
         At least one is returned if `max_records` allows it and a lane may send,
@@ -210,7 +250,10 @@ class Outbox:
             bulk: Whether the bulk lane may send now.
         """
         queue = self.queue
-        if self.control or self.bulk is not None:
+        entries: list[RawEntry] | Burst
+        if self.burst is not None:
+            entries, size = self._take_burst(self.burst, max_bytes, max_records)
+        elif self.control or self.bulk is not None:
             entries, size = self._take_by_lane(max_bytes, max_records, bulk=bulk)
         elif self.bytes <= max_bytes and len(queue) <= max_records and not self._gone:
             entries, size = list(queue), self.bytes
@@ -222,6 +265,16 @@ class Outbox:
         if self.on_room is not None:
             self.on_room()
         return entries, size
+
+    def _take_burst(
+        self, burst: BurstWriter, max_bytes: int, max_records: int
+    ) -> tuple[list[RawEntry] | Burst, int]:
+        if burst.size > max_bytes or len(burst) > max_records:
+            self.end_burst()
+            return self._take_some(max_bytes, max_records)
+        self.burst = None
+        self.taken += len(burst)
+        return burst.close(), burst.size
 
     def _take_by_lane(
         self, max_bytes: int, max_records: int, *, bulk: bool
@@ -364,6 +417,7 @@ class Outbox:
             yield from (waiting.entry for waiting in self.bulk)
 
     def _entries(self) -> Iterator[tuple[int, RawEntry]]:
+        self.end_burst()
         return (pair for pair in enumerate(self.queue) if pair[1] is not _GONE)
 
     def _erase(self, index: int) -> None:

@@ -36,6 +36,7 @@ from clusterkit.wire.traffic import Traffic
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
+    from clusterkit.wire.burst import Burst
     from clusterkit.wire.codec import Codec
     from clusterkit.wire.conversation import Conversations
     from clusterkit.wire.messages import Record
@@ -203,7 +204,10 @@ class Session:
         """Return the next frame to send, or None if there is nothing to send."""
         entries = self._next_entries() if self._can_send_record() else []
         if count := len(entries):
-            parts = [entries[0][0]] if count == 1 else [*map(_DATA_OF, entries)]
+            if isinstance(entries, list):
+                parts = [entries[0][0]] if count == 1 else [*map(_DATA_OF, entries)]
+            else:
+                parts = [entries.records()]
             self.active = now
             self.traffic.sent_messages += count
         elif self._controls or self._ack_owed:
@@ -217,11 +221,12 @@ class Session:
                 self._measure_at = now + MEASURE_EVERY
                 self._timed_ping = self._timed_ping or (self._pings, now)
             parts[:0] = self._controls.values()
+            count += len(self._controls)
             self._controls = {}
         self._ack_owed = False
         self.ack_due = None
         self._bytes_in = self._records_in = 0
-        frame = self._close([array_header(len(parts)), *parts])
+        frame = self._close([array_header(count), *parts])
         self.traffic.sent_bytes += len(frame)
         return frame
 
@@ -311,7 +316,7 @@ class Session:
         elif self.ack_due is None and not self._ack_owed:
             self.ack_due = now + self._limits.ack_delay
 
-    def _next_entries(self) -> list[RawEntry]:
+    def _next_entries(self) -> list[RawEntry] | Burst:
         """Return the records for the next frame, numbered."""
         outgoing = self._conversations.outgoing
         if outgoing.resend:
@@ -343,7 +348,7 @@ class Session:
         outbox = conversations.outbox
         if outgoing.resend:
             return True
-        if outbox.bytes:
+        if outbox.bytes or outbox.burst is not None:
             may = outgoing.unacked_bytes < self._limits.window_bytes
         elif outbox.bulk is None:
             return False

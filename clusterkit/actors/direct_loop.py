@@ -1,22 +1,27 @@
-"""Answers calls to plain handlers in the task that brings them, without the mailbox."""
+"""Runs plain handlers in the task that brings their messages, without the mailbox."""
 
 from __future__ import annotations
 
+from itertools import compress, islice
 from math import inf
+from operator import length_hint
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any, Final
 
 from trio.lowlevel import Task
 
 from clusterkit.actors.crash_barrier import is_crash
-from clusterkit.actors.loop import FAILED, TURN_SECONDS, Loop
+from clusterkit.actors.loop import FAILED, FAST, STRIDE, TURN_SECONDS, Loop
 from clusterkit.actors.sampler import NO_PASS
-from clusterkit.actors.unfit_functions import not_awaited
+from clusterkit.actors.unfit_functions import COROUTINES, not_awaited
 from clusterkit.net.parking import is_parked
 from clusterkit.net.peer import GATHER
-from clusterkit.wire.messages import CALL, EVENT
+from clusterkit.wire.messages import ARGS, CALL, EVENT, is_burst
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from clusterkit.actors.handlers import Handler
     from clusterkit.wire.messages import Record
 
 AT_ONCE: Final = TURN_SECONDS / 256
@@ -131,12 +136,89 @@ class DirectLoop(Loop):
         runtime.spent_at_once += spent if spent > AT_ONCE else AT_ONCE  # noqa: FURB136
         return taken
 
+    def take_burst(self, records: list[Record], origin: Any, size: int) -> bool:
+        """Handle casts in the current task, if `take_now` would do so for calls.
+
+        If the time is up, or a handler changes what the actor has to do next, the rest
+        goes to the front of the mailbox.
+
+        Args:
+            records: A frame that fits into the mailbox, and begins with a cast to this
+                actor.
+            origin: Its sender.
+            size: Bytes that each record counts in the mailbox.
+
+        Returns:
+            Whether the records were taken. They must be alike; see `is_burst`.
+        """
+        first, task = records[0], self.mailbox.task
+        handler = self.server._clusterkit_handlers.get(first[EVENT])  # noqa: SLF001
+        if (
+            handler is None
+            or len(first[ARGS]) not in handler.plain_casts
+            or not self.awaits_message
+            or type(task) is not Task
+            or not is_parked(task, self.mailbox)
+            or self.paused
+            or self.draining
+            or not is_burst(records)
+        ):
+            return False
+        rest, failure = iter(records), None
+        self.current = first, origin, 0, inf  # the others have the same `caller`
+        try:
+            task.context.run(self._cast_now, task, handler, first, rest)
+        except BaseException as error:  # noqa: BLE001 - the crash barrier
+            failure = error
+        self.current = self.current_caller = None
+        taken = len(records) - length_hint(rest)
+        self.handled += taken
+        if taken < len(records):
+            self.mailbox.put_back([(record, origin, size, inf) for record in rest])
+        if failure is not None:
+            task.context.run(self._fail_now, failure, records[taken - 1], origin)
+        return True
+
+    def _cast_now(
+        self, task: Task, handler: Handler, first: Record, rest: Iterator[Record]
+    ) -> None:
+        """Run a handler for casts like `first`; leave those in `rest` that must wait."""
+        server, runtime, mailbox = self.server, self.runtime, self.mailbox
+        handlers, run = server._clusterkit_handlers, handler.function  # noqa: SLF001
+        event, is_unary = first[EVENT], len(first[ARGS]) == 1
+        passes = runtime.middleware.passes_for(self)
+        stride, looked = 1, runtime.now()
+        while length_hint(rest):
+            if runtime.spent_at_once >= TURN_SECONDS:
+                runtime.spent_at_once = 0.0
+                return
+            casts: Iterator[Record] = islice(rest, stride)
+            if passes is not None:
+                unseen = passes.get(event, NO_PASS)
+                if not length_hint(unseen):
+                    return
+                casts = compress(islice(casts, length_hint(unseen)), unseen)
+            for cast in casts:
+                value = run(server, cast[3][0]) if is_unary else run(server, *cast[3])
+                if value is not None and type(value) in COROUTINES:
+                    raise not_awaited(handler.event, value)
+                if (
+                    task.custom_sleep_data is not mailbox  # `is_parked`, inlined
+                    or self.paused
+                    or handlers[event] is not handler
+                ):
+                    return
+            spent = (now := runtime.now()) - looked
+            runtime.spent_at_once += spent
+            stride, looked = min(4 * stride, STRIDE) if spent < FAST else 1, now
+
     def _fail_now(self, error: BaseException, record: Record, origin: Any) -> None:
-        """Handle the error of such a call. After a crash the actor's task ends this run."""
+        """Handle the error of such a handler. After a crash the actor's task ends the run."""
         if not is_crash(error):
             # The caller must not catch what ends the program.
             self.exit_reason, self.paused = None, False
             self.mailbox.put_internal([FAILED, error, record[EVENT]])
+            self.mailbox.queue.rotate()  # before all other messages
             return
         if self.runtime.middleware.passes_for(self) is not None:
             self.runtime.middleware.show_failure(self, record, origin, error)
