@@ -292,6 +292,12 @@ class Config:
     held_after: float = 0.5
     """How long an actor may block the event loop before the log names it."""
 
+    busy_poll: bool = True
+    """Whether the node stays awake for a fraction of a millisecond after a read, as long
+    as further messages usually come that soon. That makes calls much faster, but from
+    some thousand reads a second on the node uses a whole core. Turn it off if you pay
+    for CPU time or scale by it."""
+
     max_entities: int = 100_000
     """How many entities this node runs at a time. For one more, the longest idle one
     ends early, if its class lets it end when idle. Otherwise the caller gets

@@ -83,6 +83,7 @@ async def running_client(
         rng,
         runtime.inbound,
         lambda: "",
+        may_poll=platform.may_poll,
     )
     runtime.attach(kernel)
     for node in given:

@@ -245,6 +245,7 @@ class Assembly:
             plan.platform.rng,
             runtime.inbound,
             lambda: self._gossip.announced_name,
+            may_poll=plan.platform.may_poll,
         )
         runtime.attach(kernel)
         if plan.platform.observe is not None:

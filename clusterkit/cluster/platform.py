@@ -51,6 +51,7 @@ class Platform:
             with one node then finds errors that would occur between two.
         watchdog: Whether to measure, in real time, how long handlers block the event
             loop.
+        may_poll: Whether `Config.busy_poll` applies; in virtual time it gains nothing.
         observe: Called with the runtime of the node's actors before they send anything.
             A simulation records their messages.
         ending: The `Shutdown` of the node. A simulation keeps it to stop the node
@@ -68,5 +69,6 @@ class Platform:
     )
     copy_local: bool = False
     watchdog: bool = True
+    may_poll: bool = True
     observe: Callable[[Runtime], None] | None = None
     ending: Shutdown | None = None

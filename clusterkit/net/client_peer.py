@@ -43,7 +43,13 @@ class ClientPeer(Peer):
             stream: The connection, after the handshake.
             session: The new session.
         """
-        self.connection = Connection(stream, session, self.outbox, self._deliver)
+        self.connection = Connection(
+            stream,
+            session,
+            self.outbox,
+            self._deliver,
+            busy_poll=self._kernel.busy_poll,
+        )
         self._kernel.clients[self] = None
         self._kernel.spawn(self._run, self.connection)
 

@@ -25,6 +25,7 @@ from clusterkit.net.transport import StreamBroken
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from clusterkit.net.busy_poll import BusyPoll
     from clusterkit.net.transport import Stream
     from clusterkit.wire.messages import Record
     from clusterkit.wire.outbox import Outbox
@@ -60,6 +61,7 @@ class Connection:
         outbox: The queue from which the session takes its records.
         deliver: Called with the records of each frame, and its size.
         trailing_data: Bytes that arrived together with the end of the handshake.
+        busy_poll: Learns of each read; None if the node does not poll.
 
     Attributes:
         session: The session.
@@ -69,6 +71,7 @@ class Connection:
 
     __slots__ = (
         "_answered",
+        "_busy_poll",
         "_deliver",
         "_direct_writes",
         "_drained",
@@ -92,12 +95,14 @@ class Connection:
         outbox: Outbox,
         deliver: Callable[[list[Record], int], None],
         trailing_data: bytes = b"",
+        busy_poll: BusyPoll | None = None,
     ) -> None:
         self._stream = stream
         self.session = session
         self._outbox = outbox
         self._deliver = deliver
         self._trailing_data = trailing_data
+        self._busy_poll = busy_poll
         self._scope = trio.CancelScope()
         self._timer = new_timer()
         # `trio.current_time` without its two wrappers, since it is called per frame.
@@ -227,6 +232,8 @@ class Connection:
                     return
                 turn += len(data)
                 records += self._deliver_data(data)
+                if self._busy_poll is not None:
+                    self._busy_poll.note_read()
                 if turn >= READ_TURN or records >= READ_RECORDS:
                     turn = records = 0
                     await trio.lowlevel.checkpoint()

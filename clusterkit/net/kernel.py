@@ -22,6 +22,7 @@ from clusterkit.logs import log
 from clusterkit.names import Address, NodeInfo, node_info
 from clusterkit.net.acceptor import Acceptor
 from clusterkit.net.addresses import Addresses
+from clusterkit.net.busy_poll import BusyPoll
 from clusterkit.net.dial_times import DialTimes
 from clusterkit.net.link import Link
 from clusterkit.net.node_identity import identify_node
@@ -68,6 +69,7 @@ class Kernel:
             cannot be predicted. A seeded generator makes a simulation repeatable.
         observer: Receives records and events.
         ring_name: Returns the name of this node's ring, "" without one.
+        may_poll: Whether `config.busy_poll` applies.
 
     Attributes:
         home: The node that is meant where a program names none: this one. For a client
@@ -85,6 +87,7 @@ class Kernel:
         remembered_incarnation: Returns the latest incarnation of a node that the ring
             remembers, 0 for none.
         assembly: Memory that all peers share for incomplete large messages.
+        busy_poll: Shared by all connections; None if the node does not poll.
     """
 
     _nursery: trio.Nursery  # from `run` on
@@ -99,6 +102,8 @@ class Kernel:
         rng: Random,
         observer: Observer,
         ring_name: Callable[[], str],
+        *,
+        may_poll: bool = False,
     ) -> None:
         self.me = me
         self.home = me.name
@@ -120,6 +125,7 @@ class Kernel:
         self.remembered_incarnation: Callable[[str], int] = lambda _: 0
         self.acceptor = Acceptor(self)
         self.assembly = Room(config.assembly_bytes)
+        self.busy_poll = BusyPoll(self.spawn) if may_poll and config.busy_poll else None
         self._listener: Listener | None = None
 
     def __repr__(self) -> str:

@@ -300,7 +300,12 @@ class Link(Peer):
         self.dialled_by_us = dialled_by_us
         session.traffic = self._traffic
         self.connection = Connection(
-            stream, session, self.outbox, self._deliver, trailing_data
+            stream,
+            session,
+            self.outbox,
+            self._deliver,
+            trailing_data,
+            self._kernel.busy_poll,
         )
         self.down = self.said_bye = False
         self.failure = None

@@ -313,6 +313,7 @@ class ClusterSimulation(Simulation):
             run_blocking=_in_place,
             copy_local=True,
             watchdog=False,
+            may_poll=False,
             observe=self._tap.attach if self._tap is not None else None,
         )
 

@@ -12,7 +12,7 @@ import pytest
 from .smoke import measured
 
 FRONTS = Path(__file__).with_name("fronts.py")
-PEERS = "clusterkit,-seal,-resume,-lanes,+tls"
+PEERS = "clusterkit,-seal,-resume,-lanes,-poll,+tls"
 WORKLOADS = "W1,W2,W3,W4,W5,W6"
 
 

@@ -1,10 +1,10 @@
 """clusterkit with one of its parts switched off, to see what that part costs.
 
-    without.py seal|resume|lanes server
-    without.py seal|resume|lanes client PORT ONLY
+    without.py seal|resume|lanes|poll server
+    without.py seal|resume|lanes|poll client PORT ONLY
 
-The parts are cut out here, in the processes of the benchmark alone: there is no
-switch for them in the product, and nothing measured here is safe to use.
+The parts are cut out here, in the processes of the benchmark alone. Only polling
+has a switch in the product; it is not safe to do without the others.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 import workloads
 
 from clusterkit.actors import inbound_calls, outbound
+from clusterkit.net import kernel
 from clusterkit.wire import bulk, outbox, session
 from clusterkit.wire.conversation import Outgoing
 from clusterkit.wire.seal import TAG_BYTES, Sealer
@@ -52,10 +53,16 @@ def no_lanes() -> None:
     session.FRAME_LIMIT = UNBOUNDED  # type: ignore[misc]
 
 
+def no_poll() -> None:
+    """Sleep whenever there is nothing to do, as with `Config(busy_poll=False)`."""
+    kernel.BusyPoll = lambda _: None  # type: ignore[attr-defined, assignment, misc]
+
+
 PARTS: dict[str, Callable[[], None]] = {
     "seal": no_seal,
     "resume": no_resume,
     "lanes": no_lanes,
+    "poll": no_poll,
 }
 
 
