@@ -294,9 +294,10 @@ class Config:
 
     busy_poll: bool = True
     """Whether the node stays awake for a fraction of a millisecond after a read, as long
-    as further messages usually come that soon. That makes calls much faster, but from
-    some thousand reads a second on the node uses a whole core. Turn it off if you pay
-    for CPU time or scale by it."""
+    as further messages usually come that soon. That makes calls much faster, but above a
+    few thousand reads a second, the node uses a whole core. It pauses while other
+    threads or processes need the processor. Turn it off if you pay for CPU time, scale
+    by it, or have a quota of less than a core."""
 
     max_entities: int = 100_000
     """How many entities this node runs at a time. For one more, the longest idle one

@@ -75,8 +75,8 @@ class DirectLoop(Loop):
             self.end_run()  # before the caller sends more, which is for the next run
         return taken
 
-    def lose_rest_of_frame(self) -> None:
-        """If `take_now` has ended this run, lose the messages that came with its calls.
+    def lose_rest(self) -> None:
+        """If a message has just ended this run, lose those that came together with it.
 
         They would have been in the mailbox by then. In the next run each might cause
         another crash, until the actor is given up.
@@ -136,7 +136,7 @@ class DirectLoop(Loop):
         runtime.spent_at_once += spent if spent > AT_ONCE else AT_ONCE  # noqa: FURB136
         return taken
 
-    def take_burst(self, records: list[Record], origin: Any, size: int) -> bool:
+    def handle_burst(self, records: list[Record], origin: Any, size: int) -> bool:
         """Handle casts in the current task, if `take_now` would do so for calls.
 
         If the time is up, or a handler changes what the actor has to do next, the rest
@@ -164,20 +164,26 @@ class DirectLoop(Loop):
             or not is_burst(records)
         ):
             return False
-        rest, failure = iter(records), None
+        rest = iter(records)
         self.current = first, origin, 0, inf  # the others have the same `caller`
         try:
             task.context.run(self._cast_now, task, handler, first, rest)
         except BaseException as error:  # noqa: BLE001 - the crash barrier
-            failure = error
+            taken = len(records) - self._put_back(rest, origin, size)
+            task.context.run(self._fail_now, error, records[taken - 1], origin)
+        else:
+            taken = len(records) - self._put_back(rest, origin, size)
         self.current = self.current_caller = None
-        taken = len(records) - length_hint(rest)
         self.handled += taken
-        if taken < len(records):
-            self.mailbox.put_back([(record, origin, size, inf) for record in rest])
-        if failure is not None:
-            task.context.run(self._fail_now, failure, records[taken - 1], origin)
+        if self.exit_reason is not None and not self._has_to_finish():
+            self.end_run()
         return True
+
+    def _put_back(self, casts: Iterator[Record], origin: Any, size: int) -> int:
+        """Queue casts before what their handler has sent; return how many they are."""
+        if items := [(cast, origin, size, inf) for cast in casts]:
+            self.mailbox.put_back(items)
+        return len(items)
 
     def _cast_now(
         self, task: Task, handler: Handler, first: Record, rest: Iterator[Record]
@@ -213,7 +219,7 @@ class DirectLoop(Loop):
             stride, looked = min(4 * stride, STRIDE) if spent < FAST else 1, now
 
     def _fail_now(self, error: BaseException, record: Record, origin: Any) -> None:
-        """Handle the error of such a handler. After a crash the actor's task ends the run."""
+        """Handle a plain handler's error. After a crash the actor's task ends this run."""
         if not is_crash(error):
             # The caller must not catch what ends the program.
             self.exit_reason, self.paused = None, False

@@ -98,7 +98,7 @@ class Inbound:
         if kind == m.REPLY:
             done = runtime.calls.resolve_leading(records, peer)
         elif kind == m.CAST and len(records) >= MANY:
-            done = self._queue_casts(peer, records, size)
+            done = self._deliver_casts(peer, records, size)
         if done == len(records):
             return
         now, room = runtime.now(), self.room_for_calls(peer)
@@ -108,7 +108,7 @@ class Inbound:
         if done < len(records):
             self._deliver_each(peer, records[done:], size // len(records), now, room)
             if last is not None:
-                last.lose_rest_of_frame()
+                last.lose_rest()
 
     def _answer_leading(
         self, peer: Peer, records: list[Record], now: float
@@ -178,7 +178,7 @@ class Inbound:
             mailbox.queue.append((record, peer, each, deadline))
             mailbox.bytes += each
 
-    def _queue_casts(self, peer: Peer, records: list[Record], size: int) -> int:
+    def _deliver_casts(self, peer: Peer, records: list[Record], size: int) -> int:
         """Deliver many casts to one actor at once; return how many.
 
         If there are other records among them, or if they do not all fit below the
@@ -195,7 +195,9 @@ class Inbound:
         ):
             return 0
         each = size // len(records)
-        if process.take_burst(records, peer, each):
+        if process.handle_burst(records, peer, each):
+            if process.ended is not None and peer.connection is not None:
+                peer.connection.after_read.append(process.lose_rest)
             return len(records)
         if not m.are_casts_to(actor, records):
             return 0

@@ -479,8 +479,7 @@ class Loop:
         text = f"{text_of(error)} ({hint})" if hint else text_of(error)
         event = record[m.EVENT] if record and len(record) > 2 else None
         self.log_crash(error, event, hint)
-        # After `take_burst` the woken loop ends the run, and so loses all of that read.
-        if record is not None and not (self.awaits_message and record[0] == CAST):
+        if record is not None:
             self.end_run()  # before the caller learns of the crash and sends more
         if record is not None and record[m.KIND] in m.ASKS:
             self.runtime.inbound_calls.fail(

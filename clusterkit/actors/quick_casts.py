@@ -27,8 +27,10 @@ YIELD_EVERY: Final = 256
 seven eighths of the throughput; never yielding lets one actor block the node."""
 
 MIN_BURST: Final = 8
+"""Queued casts after which the next one may begin a burst."""
+
 SMALL_CAST: Final = 1024
-"""A burst begins after so many queued casts, of at most so many bytes on average."""
+"""Average size in bytes up to which casts gain by a burst."""
 
 
 class OpenBurst:

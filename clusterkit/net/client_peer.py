@@ -48,7 +48,7 @@ class ClientPeer(Peer):
             session,
             self.outbox,
             self._deliver,
-            busy_poll=self._kernel.busy_poll,
+            busy_poll=self._kernel.busy_poll_for(self.name),
         )
         self._kernel.clients[self] = None
         self._kernel.spawn(self._run, self.connection)

@@ -67,6 +67,7 @@ class Connection:
         session: The session.
         ended: Why the connection has ended, None before that.
         error: How the peer broke the protocol, None if it did not.
+        after_read: Each is called once, when all frames of this read are delivered.
     """
 
     __slots__ = (
@@ -83,6 +84,7 @@ class Connection:
         "_trailing_data",
         "_unwritten",
         "_writer",
+        "after_read",
         "ended",
         "error",
         "session",
@@ -112,6 +114,7 @@ class Connection:
         self._direct_writes = 0
         self._answered: trio.Event | None = None
         self._drained: trio.Event | None = None
+        self.after_read: list[Callable[[], None]] = []
         self.ended: str | None = None
         self.error: ProtocolError | None = None
 
@@ -258,6 +261,8 @@ class Connection:
                 self.detach("error")
             if self.ended is not None:  # handling a record has closed the link
                 return count
+        while self.after_read:
+            self.after_read.pop()()
         if self._answered is not None:
             self._answered.set()
         if session.peer_left:

@@ -52,6 +52,9 @@ connect only once, each with a new name, would fill the memory. If an acknowledg
 such a node was lost, the node reports the message as undelivered, although it
 arrived."""
 
+_RUNNING: Final = trio.lowlevel.RunVar["frozenset[Kernel]"]("kernels", frozenset())
+"""The kernels of this event loop."""
+
 
 class Kernel:
     """Connects a node to other nodes and to tools.
@@ -87,7 +90,6 @@ class Kernel:
         remembered_incarnation: Returns the latest incarnation of a node that the ring
             remembers, 0 for none.
         assembly: Memory that all peers share for incomplete large messages.
-        busy_poll: Shared by all connections; None if the node does not poll.
     """
 
     _nursery: trio.Nursery  # from `run` on
@@ -125,7 +127,9 @@ class Kernel:
         self.remembered_incarnation: Callable[[str], int] = lambda _: 0
         self.acceptor = Acceptor(self)
         self.assembly = Room(config.assembly_bytes)
-        self.busy_poll = BusyPoll(self.spawn) if may_poll and config.busy_poll else None
+        self._busy_poll = (
+            BusyPoll(self.spawn) if may_poll and config.busy_poll else None
+        )
         self._listener: Listener | None = None
 
     def __repr__(self) -> str:
@@ -162,6 +166,7 @@ class Kernel:
         """Run the tasks of all links until cancelled."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
+            _RUNNING.set(_RUNNING.get() | {self})
             task_status.started()
             try:
                 while True:
@@ -169,6 +174,7 @@ class Kernel:
                     self._close_idle()
             finally:
                 self.ended = True  # the nursery accepts no more tasks after this
+                _RUNNING.set(_RUNNING.get() - {self})
                 for link in self.peers.values():
                     link.outbox.end_burst()
 
@@ -192,6 +198,12 @@ class Kernel:
         """Start a task that ends with the kernel; do nothing after its end."""
         if not self.ended:
             self._nursery.start_soon(task, *args)
+
+    def busy_poll_for(self, peer: str) -> BusyPoll | None:
+        """Return what polls for a peer; None if that is off, or it shares this loop."""
+        if self._busy_poll is None or any(k.me.name == peer for k in _RUNNING.get()):
+            return None
+        return self._busy_poll
 
     def set_address(self, node: NodeInfo) -> None:
         """Store a node's address, also in its link.

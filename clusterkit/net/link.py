@@ -305,7 +305,7 @@ class Link(Peer):
             self.outbox,
             self._deliver,
             trailing_data,
-            self._kernel.busy_poll,
+            self._kernel.busy_poll_for(self.name),
         )
         self.down = self.said_bye = False
         self.failure = None

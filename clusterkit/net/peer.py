@@ -15,6 +15,7 @@ import trio
 
 from clusterkit.errors import OutboxFull
 from clusterkit.frozen import frozen
+from clusterkit.wire.bulk import MAX_WHOLE
 from clusterkit.wire.conversation import Conversations, FailedRecords
 from clusterkit.wire.messages import CAST
 from clusterkit.wire.outbox import CONTROL
@@ -247,7 +248,7 @@ class Peer:
 
     def begin_burst(self, burst: BurstWriter) -> bool:
         """Try to make a burst of the queued casts, within the limits of the fast path."""
-        max_bytes = min(self.fast_path_bytes, self.max_message)
+        max_bytes = min(self.fast_path_bytes, self.max_message, MAX_WHOLE)
         return self.outbox.begin_burst(burst, self.fast_path_messages, max_bytes)
 
     def set_message_limit(self, theirs: int) -> None:

@@ -103,8 +103,9 @@ class BurstWriter:
 
     def offer(self, actor: object, event: object, args: Sequence[Any]) -> bool:
         """Like `add`, for a cast that may be to another handler."""
-        is_alike = type(event) is str and event == self._event and actor == self._actor
-        return is_alike and self.add(tuple(args))
+        if type(actor) is not str or type(event) is not str:
+            return False
+        return actor == self._actor and event == self._event and self.add(tuple(args))
 
     def add(self, args: tuple[Any, ...]) -> bool:
         """Add a cast if its arguments are valid and fit; return whether they do."""

@@ -257,10 +257,12 @@ def are_casts_to(actor: str, records: list[Record]) -> bool:
 
 
 def is_burst(records: list[Record]) -> bool:
-    """Return whether these well-formed records are casts like the first, which is one.
+    """Return whether all records are casts that differ only in their arguments' values.
 
-    They are if they have its actor and event, as many arguments, and neither keyword
-    arguments nor metadata.
+    A cast with keyword arguments or metadata does not count.
+
+    Args:
+        records: Well-formed, and beginning with a cast.
     """
     first = records[0]
     actor, event, arity = first[ACTOR], first[EVENT], len(first[ARGS])

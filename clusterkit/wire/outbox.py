@@ -223,6 +223,7 @@ class Outbox:
         """
         if ticket < 0:
             return self._withdraw_bulk(-ticket) is not None
+        self.end_burst()
         index = ticket - self.taken - 1
         if index < 0 or self.queue[index] is _GONE:
             return False

@@ -81,6 +81,16 @@ async def test_another_cast_keeps_its_place(send, added):
 
 
 @virtual
+async def test_a_reply_stays_behind_the_burst():
+    async with bursting() as (a, ref):
+        link = a.kernel.peers["b"]
+        link.open_calls[1] = record = [m.CALL, "x", "all", [], None, 1, 0]
+        a._runtime.inbound_calls.reply(link, record, None)
+        await ref.cast(Log.put, "last")
+        assert [entry.kind for entry in link.outbox][len(FIRST) :] == [m.REPLY, m.CAST]
+
+
+@virtual
 async def test_a_value_is_sent_as_it_was_at_the_cast():
     async with bursting() as (_, ref):
         await ref.cast(Log.put, value := {"n": 1})
@@ -154,6 +164,7 @@ async def test_the_limits_of_the_outbox_hold(limit, most):
     async with bursting(is_cut=True, **config) as (a, ref):
         for _ in range(most - len(FIRST)):
             await ref.cast(Log.put, 0)
+        assert a._runtime.inbound.room_for_calls(a.kernel.peers["b"]) == 0
         with pytest.raises(OutboxFull):
             ref.cast_nowait(Log.put, 0)
         with pytest.raises(OutboxFull):

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import gc
 import sys
+import weakref
 from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial
+from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
 import trio
 
-from clusterkit import GenServer, Middleware, Rejected, cast
+from clusterkit import Entity, GenServer, Middleware, Rejected, cast
 from clusterkit.actors.direct_loop import DirectLoop
 from clusterkit.actors.loop import TURN_SECONDS
 from clusterkit.wire import messages as m
@@ -25,6 +29,7 @@ class Log(GenServer):
 
     def init(self):
         OWNER.set(self.name)
+        self.on_cast("own")(lambda: None)  # so it has its own table of handlers
         self.task = trio.lowlevel.current_task()
 
     @cast
@@ -35,6 +40,13 @@ class Log(GenServer):
         )
         self.outcome.direct += trio.lowlevel.current_task() is not self.task
         return DEEDS[deed](self) if deed in DEEDS else None
+
+    @cast(concurrent=True)
+    async def do_beside(self, deed, begun=None):
+        await trio.sleep(0.01)
+        if begun is not None:
+            begun.set()
+        DEEDS[deed](self)
 
     def terminate(self, reason):
         self.outcome.log.append(reason)
@@ -52,8 +64,19 @@ DEEDS = {
     "end": lambda _: sys.exit(),
     "pause": lambda self: self.node.pause(self.name),
     "send": lambda self: self.ref.cast_nowait(Log.do, "own"),
+    "replace": lambda self: self.on_cast("do")(
+        lambda _: self.outcome.log.append("new")
+    ),
     "no await": lambda self: self.node.stop(self.name),
 }
+
+
+def read(node, frames):
+    """Let a node get these frames from `a` in one read."""
+    connection = node.kernel.peers["a"].connection
+    batches = [([[*record] for record in frame], 1000) for frame in frames]
+    with patch.object(connection.session, "receive_data", return_value=batches):
+        connection._deliver_data(b"")
 
 
 class Outcome:
@@ -69,9 +92,7 @@ class Outcome:
         async with pair(actors=actors, **options) as (_, b):
             await trio.sleep(0.1)
             for frames in reads:
-                for frame in frames:
-                    records = [[*record] for record in frame]
-                    b._runtime.inbound.deliver(b.kernel.peers["a"], records, 1000)
+                read(b, frames)
                 await trio.sleep(0.001)
             await trio.sleep(1)
             self.statistics = statistics_of(b, "x"), b._runtime.local("x").mailbox.bytes
@@ -87,7 +108,7 @@ def compared(monkeypatch):
 
     def compare(*reads):
         outcome = Outcome(*reads)
-        monkeypatch.setattr(DirectLoop, "take_burst", lambda *_: False)
+        monkeypatch.setattr(DirectLoop, "handle_burst", lambda *_: False)
         usual = Outcome(*reads)
         assert (outcome.log, outcome.statistics) == (usual.log, usual.statistics)
         return outcome
@@ -116,6 +137,50 @@ def test_a_burst_stays_behind_what_is_queued(compared):
     assert compared([casts("first"), casts(*range(10))]).direct == 0
 
 
+def test_a_draining_actor_uses_its_mailbox(compared):
+    beside = [m.CAST, "x", "do_beside", ["send"], None]
+    assert compared([[beside, *casts("exit")]], [casts(*range(10))]).direct == 0
+
+
+@pytest.mark.parametrize("deed", ["crash", "exit"])
+@virtual
+async def test_what_is_sent_after_the_read_is_for_the_next_run(deed):
+    outcome = SimpleNamespace(log=[], direct=0)
+    async with pair(actors={"x": partial(Log, outcome)}) as (_, b):
+        await trio.sleep(0.1)
+        b._runtime.local("x").server.restart = "permanent"
+        read(b, [casts(deed, *range(10)), casts("lost")])
+        b.ref(Log, "x").cast_nowait(Log.do, "next")
+        await trio.sleep(0.1)
+        assert [line[0] for line in outcome.log[::2]] == [deed, "next"]
+
+
+@virtual
+async def test_what_is_sent_after_a_concurrent_crash_is_for_the_next_run():
+    outcome = SimpleNamespace(log=[], direct=0)
+    async with pair(actors={"x": partial(Log, outcome)}) as (_, b):
+        for n in range(20):  # trio picks one of two orders
+            await b.cast("x", "do_beside", "crash", begun := trio.Event())
+            await begun.wait()
+            await b.cast("x", "do", n)
+            await trio.sleep(6)
+            assert outcome.log[-1][0] == n
+
+
+@virtual
+async def test_a_crashed_actor_is_freed_without_the_garbage_collector(request, caplog):
+    caplog.set_level("CRITICAL", "clusterkit.actors")  # a record keeps the traceback
+    request.addfinalizer(gc.enable)
+    gc.disable()
+    outcome = SimpleNamespace(log=[], direct=0)
+    async with pair(actors={"x": partial(Log, outcome)}) as (_, b):
+        await trio.sleep(0.1)
+        server = weakref.ref(b._runtime.local("x").server)
+        read(b, [casts("crash") * 10])
+        await trio.sleep(1)
+        assert (outcome.direct, server()) == (1, None)
+
+
 def test_a_paused_actor_handles_nothing(compared):
     assert compared([casts("pause")], [casts(*range(10))]).direct == 0
 
@@ -135,6 +200,25 @@ def test_a_frame_with_one_other_record_takes_the_mailbox(compared, odd):
     assert compared([[*casts(*range(10)), odd]]).direct == 0
 
 
+@pytest.mark.parametrize("deed", ["crash", "exit"])
+@virtual
+async def test_an_entity_keeps_the_rest_for_its_next_run(deed):
+    outcome = SimpleNamespace(log=[], direct=0)
+
+    class Keyed(Log, Entity):
+        def __init__(self):
+            super().__init__(outcome)
+
+    deeds = [*range(10), deed, *range(10)]
+    async with pair(entities={"log": Keyed}) as (_, b):
+        await b.cast("log/k", "do", "first")
+        await trio.sleep(10)
+        read(b, [[[m.CAST, "log/k", "do", [each], None] for each in deeds]] * 2)
+        await trio.sleep(1)
+    assert [line[0] for line in outcome.log[1:] if type(line) is tuple] == deeds * 2
+    assert outcome.direct == 11
+
+
 @pytest.mark.parametrize("is_sampled", [False, True])
 def test_middleware_learns_of_each_cast(is_sampled):
     class Counting(Middleware):
@@ -148,7 +232,9 @@ def test_middleware_learns_of_each_cast(is_sampled):
             self.count += n
 
     counting = Counting()
-    outcome = Outcome(*[[casts(*range(50))]] * 20, middleware=[counting])
-    assert counting.count == 1000
+    outcome = Outcome(
+        *[[casts(*range(50))]] * 20, [casts(*range(9), "crash")], middleware=[counting]
+    )
+    assert counting.count == 1010
     assert [line[0] for line in outcome.log[:1000]] == [*range(50)] * 20
     assert bool(outcome.direct) is is_sampled
