@@ -148,7 +148,7 @@ async def test_both_ends_poll_unless_it_is_turned_off(is_on, is_client):
     async def ping(address):
         theirs = Polls()
         async with (
-            create_client(nodes=[address], **options)
+            create_client("b", nodes=[address], **options)
             if is_client
             else create_cluster("b", port=0, **options)
         ) as other:
