@@ -568,11 +568,12 @@ class Process(DirectLoop):
             check_settings(server, type(server))
         # Read and written without the attribute methods that its class may define, and
         # without `vars`, which would take more memory for as long as the actor lives.
-        try:
-            former: Process = object.__getattribute__(server, "_clusterkit_process")
-        except AttributeError:
-            former = self
-        if former is not self and runtime.registry.get(former.name) is former:
+        former = object.__getattribute__(server, "_clusterkit_process")
+        if (
+            isinstance(former, Process)
+            and former is not self
+            and runtime.registry.get(former.name) is former
+        ):
             raise ConfigError(f"this instance is already running as {former.name!r}")
         object.__setattr__(server, "_clusterkit_process", self)
         return server

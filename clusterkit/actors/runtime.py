@@ -210,16 +210,10 @@ class Runtime:
             self._nursery.start_soon(task, *args, name=name)
 
     def start(
-        self,
-        name: str | None,
-        server: Callable[..., S] | S,
-        /,
-        *args: Any,
-        reserved: bool = False,
-        **kwargs: Any,
+        self, name: str, server: Callable[[], S] | S, *, reserved: bool = False
     ) -> Coroutine[Any, Any, ActorRef[S]]:
-        """Start an actor; see `ClusterNode.start`."""
-        return self.start_process(name, server, args, kwargs, reserved=reserved)
+        """Start an actor that takes no arguments; see `start_process`."""
+        return self.start_process(name, server, (), {}, reserved=reserved)
 
     async def start_process(
         self,
@@ -268,13 +262,11 @@ class Runtime:
         self.crashes.given_up.pop(process.name, None)
         if self.ending is not None:
             self.ending.add(process)
-        if type(process.server).init is GenServer.init:
-            self.spawn(process.run, name=process.name)
-        else:
+        self._nursery.start_soon(process.run, name=process.name)
+        if type(process.server).init is not GenServer.init:
             process.startup = startup = Startup(process)
-            self.spawn(process.run, name=process.name)
             await startup.wait()
-        return ActorRef(self, process.name, self.name, cls=type(process.server))
+        return ActorRef(self, process.name, self.name, None, type(process.server))
 
     async def stop(self, name: str) -> None:
         """Stop an actor; see `ClusterNode.stop`."""

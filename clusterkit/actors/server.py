@@ -97,9 +97,18 @@ class Caller:
 class _NotYet:
     """Stands in for the process until the actor runs; each use raises an error."""
 
-    def __get__(self, server: GenServer | None, owner: type) -> Any:
-        raise AttributeError(
-            f"{owner.__name__} has a node, a name and a caller when it runs, not in "
+    _class_name = ""  # a copy is asked for attributes before it has any
+
+    def __init__(self, class_name: str) -> None:
+        self._class_name = class_name
+
+    def __getattr__(self, _: str) -> Any:
+        raise self.error()
+
+    def error(self) -> AttributeError:
+        """Return that error."""
+        return AttributeError(
+            f"{self._class_name} has a node, a name and a caller when it runs, not in "
             "__init__ yet; use it in init() or later"
         )
 
@@ -144,7 +153,7 @@ class GenServer:
     _clusterkit_checks: bool = False
     _lingers: ClassVar[bool] = True  # whether a stop waits for open calls
     # Set by `Process`. Before that, each use raises an error that says so.
-    _clusterkit_process: Process = typed("Process", _NotYet())
+    _clusterkit_process: Process = typed("Process", _NotYet("GenServer"))
 
     def __init_subclass__(cls, **kwargs: Any) -> None:
         super().__init_subclass__(**kwargs)
@@ -158,6 +167,7 @@ class GenServer:
                 elif name in table:
                     del table[name]  # overridden by something unmarked
         cls._clusterkit_handlers = table
+        cls._clusterkit_process = typed("Process", _NotYet(cls.__name__))
         add_hints(cls)
         cls._has_concurrent = any(handler.concurrent for handler in table.values())
 
@@ -407,7 +417,10 @@ class _FormerName:
         self._name = name
 
     def __get__(self, server: GenServer | None, owner: type[GenServer]) -> Any:
-        return getattr(owner if server is None else server, self._name)
+        value = getattr(owner if server is None else server, self._name)
+        if isinstance(value, _NotYet):
+            raise value.error()
+        return value
 
 
 for _own in ("process", "handlers"):

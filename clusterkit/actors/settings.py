@@ -7,7 +7,7 @@ actor starts, since an instance may have set its own values.
 from __future__ import annotations
 
 from math import inf
-from operator import attrgetter, is_
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.config import POLICIES
@@ -57,7 +57,13 @@ settings_of: Final = attrgetter(*_CHECKS)
 
 def has_settings(actor: GenServer, settings: tuple[Any, ...]) -> bool:
     """Return whether an actor has the very objects that `settings_of` has returned."""
-    return all(map(is_, settings_of(actor), settings))
+    restart, mailbox, mailbox_policy, intensity = settings
+    return (
+        actor.restart is restart
+        and actor.mailbox is mailbox
+        and actor.mailbox_policy is mailbox_policy
+        and actor.intensity is intensity
+    )
 
 
 def check_settings(actor: Any, cls: type[GenServer]) -> None:

@@ -260,7 +260,7 @@ class ClusterNode(Messaging, Coordination):
         Cancellation:
             Stops the actor.
         """
-        return await self._runtime.start(name, server, *args, **kwargs)
+        return await self._runtime.start_process(name, server, args, kwargs)
 
     async def stop(self, name: str) -> None:
         """Stop an actor after it has handled its queued messages.

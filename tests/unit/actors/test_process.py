@@ -211,15 +211,30 @@ def test_an_invalid_class_attribute_is_refused_when_the_class_is_created(setting
         type("Wrong", (GenServer,), setting)
 
 
+@pytest.mark.parametrize("name", ["restart", "mailbox", "mailbox_policy", "intensity"])
 @virtual
-async def test_an_invalid_attribute_of_an_instance_is_refused_by_start():
+async def test_an_invalid_attribute_of_an_instance_is_refused_by_start(name):
     class Careless(GenServer):
         def __init__(self):
-            self.intensity = 3
+            setattr(self, name, -3)
 
     async with alone() as node:
-        with pytest.raises(ConfigError, match="intensity"):
+        with pytest.raises(ConfigError, match=f"{name} must be"):
             await node.start("x", Careless)
+
+
+@pytest.mark.parametrize("keyword", ["name", "server", "reserved", "siblings", "args"])
+@virtual
+async def test_start_passes_every_keyword_to_the_class(keyword):
+    received = {}
+
+    class Seats(GenServer):
+        def __init__(self, **kwargs):
+            received.update(kwargs)
+
+    async with alone() as node:
+        await node.start("seats", Seats, **{keyword: 3})
+    assert received == {keyword: 3}
 
 
 @virtual
