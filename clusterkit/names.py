@@ -29,18 +29,17 @@ MAX_ACTOR_NAME = MAX_NAME + 1 + MAX_KEY
 OWNER = "*"
 """Stands for the node of an entity: whichever owns its key at the time."""
 
-_NOT_IN_KEY = re.compile("[\\x00-\\x1f\\x7f-\\x9f\\ud800-\\udfff]")
 _LONGEST = sys.float_info.max
 _NAME = re.compile(rf"[A-Za-z0-9][A-Za-z0-9_.-]{{0,{MAX_NAME - 1}}}")
 _HOST = re.compile(r"[A-Za-z0-9_.:%-]{1,255}")
-_URL = re.compile(
-    r"https?://(\[[0-9A-Fa-f:.]+\]|[^][\s/?#@:\\]+)(:[0-9]{1,5})?([/?#]\S*)?",
-    re.IGNORECASE,
-)
-_SECRET_IN_URL = re.compile(r"([a-z][a-z0-9+.-]*:)?(//)?[^/?#]*@", re.IGNORECASE)
 _ADDRESS = re.compile(
     r"(?:\[(?P<ipv6>[^\[\]]+)\]|(?P<host>[^\[\]:]+))(?::(?P<port>[0-9]{0,5}))?"
 )
+
+# Compiled at first use: few programs need them, and they take 4 % of the import.
+_NOT_IN_KEY = r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]"
+_URL = r"(?i)https?://(\[[0-9A-Fa-f:.]+\]|[^][\s/?#@:\\]+)(:[0-9]{1,5})?([/?#]\S*)?"
+_USER_IN_URL = r"(?i)([a-z][a-z0-9+.-]*:)?(//)?[^/?#]*@"
 
 
 def check_name(name: object, what: str = "name") -> str:
@@ -75,9 +74,11 @@ def check_actor_name(name: object) -> str:
 
 def is_key(key: str) -> bool:
     """Return whether text is a valid key of an entity."""
-    if not 0 < len(key) <= MAX_KEY or _NOT_IN_KEY.search(key):
-        return False
-    return len(key.encode()) <= MAX_KEY
+    return (
+        0 < len(key) <= MAX_KEY
+        and (key.isprintable() or not re.search(_NOT_IN_KEY, key))
+        and len(key.encode()) <= MAX_KEY
+    )
 
 
 def entity_name(kind: object, key: object) -> str:
@@ -91,7 +92,7 @@ def entity_name(kind: object, key: object) -> str:
         raise ConfigError(f"a key must be text, not {key!r:.100}; write str(key)")
     if is_key(key):
         return prefix + key  # not formatted: a member of an enum would show its name
-    if found := _NOT_IN_KEY.search(key, 0, MAX_KEY):
+    if found := re.search(_NOT_IN_KEY, key[:MAX_KEY]):
         why = f"it has the character {found[0]!r}"
     elif key:
         why = f"it has more than {MAX_KEY} bytes of UTF-8; use a hash of it"
@@ -140,12 +141,16 @@ def check_url(url: object) -> str:
     Raises:
         ConfigError: It is not.
     """
-    if isinstance(url, str) and _SECRET_IN_URL.match(url):
+    if isinstance(url, str) and re.match(_USER_IN_URL, url):
         raise ConfigError(
             "the URL contains a user or password, and URLs are logged: pass the secret "
             "in CLUSTERKIT_MASTER_LIST_AUTH, or as auth= in a program"
         )
-    if isinstance(url, str) and url.isprintable() and (found := _URL.fullmatch(url)):
+    if (
+        isinstance(url, str)
+        and url.isprintable()
+        and (found := re.fullmatch(_URL, url))
+    ):
         check_port(int((found[2] or ":80")[1:]))
         return url
     raise ConfigError(f"{url!r:.200} is not an http or https URL")

@@ -20,7 +20,6 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, ClassVar, Literal, TypeVar, cast as typed
 
-from clusterkit.actors.argument_check import check_arguments
 from clusterkit.actors.handler_hints import add_hints
 from clusterkit.actors.handlers import Handler, Marked, event_name, own_handlers
 from clusterkit.actors.metadata import metadata_of
@@ -387,6 +386,8 @@ def _adding(server: GenServer, event: str, *, is_call: bool) -> Callable[[H], H]
         handler = Handler(function, event, is_call=is_call, bound=True)
         own_handlers(server)[event] = handler
         if server._clusterkit_checks:  # noqa: SLF001
+            from clusterkit.actors.argument_check import check_arguments  # noqa: PLC0415
+
             check_arguments(server)
         return function
 

@@ -17,9 +17,7 @@ from clusterkit.cluster.cookies.lookup import (
 )
 from clusterkit.errors import ConfigError
 from clusterkit.names import Address
-from clusterkit.net.certificate_reload import reloading_credentials
 from clusterkit.net.tcp import TcpTransport
-from clusterkit.net.tls import TlsTransport
 from clusterkit.net.tls_config import Tls
 from clusterkit.net.typed_path import typed_path
 
@@ -126,4 +124,9 @@ def chosen_tls(
 
 def _transport(tls: Tls | None) -> Transport:
     tcp = TcpTransport()
-    return tcp if tls is None else TlsTransport(tcp, reloading_credentials(tls))
+    if tls is None:
+        return tcp
+    from clusterkit.net.certificate_reload import reloading_credentials
+    from clusterkit.net.tls import TlsTransport
+
+    return TlsTransport(tcp, reloading_credentials(tls))

@@ -132,6 +132,7 @@ NOT_FOR_ONE_COMMAND = {
     "clusterkit.cluster.commands.server",
     "clusterkit.core.ring_membership",
     "clusterkit.net.kernel",
+    "clusterkit.net.pem",
     "clusterkit.net.link",
     "clusterkit.settings.table",
     "difflib",

@@ -60,6 +60,7 @@ print(*sys.modules)
 """
 
 FOR_A_NODE = (
+    "clusterkit.actors.argument_check",
     "clusterkit.actors.runtime",
     "clusterkit.cluster.assembly",
     "clusterkit.cluster.commands.server",
