@@ -142,7 +142,8 @@ class Config:
 
     idle_close: float = 60.0
     """How long a link carries nothing but Pings before it is closed, in clusters of
-    `full_mesh` members or more. The next message opens it again."""
+    `full_mesh` members or more. Links to neighbours stay open. The next message opens
+    it again."""
 
     full_mesh: int = 32
     """Number of members from which on nodes no longer keep a link to every other
@@ -225,8 +226,8 @@ class Config:
 
     gossip_interval: float = 1.0
     """How often the ring runs an anti-entropy round: a digest to one member, which
-    repairs what differs. A shorter interval spreads missed updates sooner and costs
-    more traffic."""
+    repairs what differs. It is left out if recent Pings show that nothing differs. A
+    shorter interval spreads missed updates sooner and costs more traffic."""
 
     gossip_fanout: int = 2
     """How many members each node forwards a new update to."""

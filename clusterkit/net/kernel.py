@@ -43,6 +43,7 @@ if TYPE_CHECKING:
     from clusterkit.net.peer import LinkStatistics, Observer, Peer
     from clusterkit.net.transport import Listener, Transport
     from clusterkit.wire.codec import Codec
+    from clusterkit.wire.session import Piggyback
 
 logger = logging.getLogger("clusterkit.net")
 
@@ -89,6 +90,7 @@ class Kernel:
         ended: Whether `run` has ended.
         remembered_incarnation: Returns the latest incarnation of a node that the ring
             remembers, 0 for none.
+        piggyback: Exchanges fields on the Pings and Pongs of later sessions of links.
         assembly: Memory that all peers share for incomplete large messages.
     """
 
@@ -125,6 +127,7 @@ class Kernel:
         self.last_session_number = 0
         self.ended = False
         self.remembered_incarnation: Callable[[str], int] = lambda _: 0
+        self.piggyback: Piggyback | None = None
         self.acceptor = Acceptor(self)
         self.assembly = Room(config.assembly_bytes)
         self._busy_poll = (

@@ -299,6 +299,8 @@ class Link(Peer):
         self.set_session_number(number)
         self.dialled_by_us = dialled_by_us
         session.traffic = self._traffic
+        if self._kernel.piggyback is not None:
+            session.carry(self._kernel.piggyback, self.name)
         self.connection = Connection(
             stream,
             session,

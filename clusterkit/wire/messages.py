@@ -135,12 +135,13 @@ UNTAKEN: Final = 31
 CROWDED: Final = 30
 
 UNNUMBERED: Final = 32
-# Ping and Pong are: kind, token. Bye is its kind alone. There is no Ack record: every
-# frame acknowledges, and an empty frame does nothing else.
+# Ping and Pong are: kind, token, and any piggybacked fields. Bye is its kind alone. There
+# is no Ack record: every frame acknowledges, and an empty frame does nothing else.
 PING: Final = 32
 PONG: Final = 33
 BYE: Final = 34
 TOKEN: Final = 1
+PIGGYBACK: Final = 2
 
 _INT, _STR, _LIST = (int,), (str,), (list,)
 _MAP = (dict, type(None))

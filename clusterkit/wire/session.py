@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from math import inf
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import msgpack
 
@@ -70,6 +70,7 @@ trip. A busy session would otherwise send none, and neither would an idle listen
 
 _BODY_AT = HEADER.size
 _DATA_OF: Final = itemgetter(0)
+_PACK: Final = msgpack.Packer().pack
 
 
 @frozen(kw_only=True)
@@ -84,6 +85,18 @@ class Limits:
     ping_after: float
     dead_after: float
     frame_timeout: float
+
+
+class Piggyback(Protocol):
+    """Adds fields to Pings and Pongs, and reads those that peers have added."""
+
+    def fields_for(self, peer: str) -> tuple[int, ...]:
+        """Return the fields for the next Ping or Pong to a peer."""
+        ...
+
+    def receive(self, peer: str, fields: list[Any], now: float) -> bool:
+        """Take a peer's unchecked fields; return whether it needs the connection."""
+        ...
 
 
 class Session:
@@ -101,7 +114,8 @@ class Session:
 
     Attributes:
         last_received: When the last byte arrived.
-        active: When the last numbered record was sent or received.
+        active: When the last numbered record was sent or received, or the peer last said
+            by piggyback that it needs the connection.
         ack_due: Until when an Ack may wait for a frame to go with; None if none is due.
         has_backlog: Whether the last bytes received were anything but one whole frame.
         peer_left: Whether the peer has sent a Bye.
@@ -150,12 +164,18 @@ class Session:
         self.traffic = Traffic()
         self._measure_at = now + MEASURE_EVERY
         self._timed_ping: tuple[int, float] | None = None  # number and time
+        self._piggyback: Piggyback | None = None
+        self._peer = ""
 
     def __repr__(self) -> str:
         return (
             f"<Session frames in={self._received_frames} out={self._sent_frames} "
             f"{'open' if self._may_send else 'waiting'}>"
         )
+
+    def carry(self, piggyback: Piggyback, peer: str) -> None:
+        """Exchange fields with a peer on all further Pings and Pongs."""
+        self._piggyback, self._peer = piggyback, peer
 
     def receive_data(self, data: bytes, now: float) -> Iterable[Batch]:
         """Parse received bytes; return the numbered records of each frame, and its size.
@@ -257,7 +277,7 @@ class Session:
             Its number, for comparison with `last_pong`.
         """
         self._pings += 1
-        self._queue_control([m.PING, self._pings])
+        self._queue_heartbeat(m.PING, self._pings)
         return self._pings
 
     def queue_bye(self) -> None:
@@ -268,7 +288,7 @@ class Session:
         outbox.
         """
         self._leaving = True
-        self._queue_control([m.BYE])
+        self._controls[m.BYE] = _PACK((m.BYE,))
 
     @property
     def has_work(self) -> bool:
@@ -302,8 +322,11 @@ class Session:
             self.round_trip = self.last_received - self._timed_ping[1]
             self._timed_ping = None
 
-    def _queue_control(self, record: Record) -> None:
-        self._controls[record[0]] = msgpack.packb(record)
+    def _queue_heartbeat(self, kind: int, token: int) -> None:
+        """Queue a Ping or a Pong."""
+        piggyback = self._piggyback
+        fields = () if piggyback is None else piggyback.fields_for(self._peer)
+        self._controls[kind] = _PACK((kind, token, *fields))
 
     def _owe_ack(self, records: int, size: int, now: float) -> None:
         self._bytes_in += size
@@ -392,13 +415,24 @@ class Session:
 
     def _act_on_controls(self, records: list[Record]) -> list[Record]:
         """Handle the records about the connection; return the others."""
+        others = []
         for record in records:
-            if record[0] == m.PING:
-                # A Pong that is queued before our Bye must not answer a later Ping.
-                if not (self._leaving and m.PONG in self._controls):
-                    self._queue_control([m.PONG, record[m.TOKEN]])
-            elif record[0] == m.PONG and not self.peer_left:
-                self._note_pong(record[m.TOKEN])
+            if record[0] < m.UNNUMBERED:
+                others.append(record)
             elif record[0] == m.BYE:
                 self.peer_left = True
-        return [record for record in records if record[0] < m.UNNUMBERED]
+            else:
+                self._receive_heartbeat(record)
+        return others
+
+    def _receive_heartbeat(self, record: Record) -> None:
+        """Handle a Ping or a Pong."""
+        if record[0] == m.PONG:
+            if not self.peer_left:
+                self._note_pong(record[m.TOKEN])
+        # A Pong that is queued before our Bye must not answer a later Ping.
+        elif not (self._leaving and m.PONG in self._controls):
+            self._queue_heartbeat(m.PONG, record[m.TOKEN])
+        piggyback, now = self._piggyback, self.last_received
+        if piggyback and piggyback.receive(self._peer, record[m.PIGGYBACK :], now):
+            self.active = now

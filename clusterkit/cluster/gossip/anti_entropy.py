@@ -4,6 +4,9 @@ A round starts once per `gossip_interval` with one member (`Neighbourhood.partne
 with each member whose link has just come up. If all hashes are equal, the round is a
 single call. Otherwise the `Sync` of each kind of data that differs repairs it: the
 ring, `node.state`, or the claims of the failure detector.
+
+If that member's Pings or Pongs show that it has the same data (`piggyback.py`), the round
+goes to a neighbour that has other data. Without one it is left out.
 """
 
 from __future__ import annotations
@@ -13,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import trio
 
+from clusterkit.cluster.gossip.piggyback import PiggybackedHashes
 from clusterkit.cluster.reserved_names import MEMBERS
 from clusterkit.errors import ClusterError
 from clusterkit.events import LinkUp
@@ -97,6 +101,9 @@ class AntiEntropy:
         self._polled: set[str] = set()
         self._repairs: set[tuple[str, int]] = set()
         self._members: frozenset[str] = frozenset()
+        runtime.kernel.piggyback = self._piggybacked = PiggybackedHashes(
+            self._combined_hash, neighbourhood, runtime.config.gossip_interval
+        )
         neighbourhood.on_change(self._follow_ring)
 
     def __repr__(self) -> str:
@@ -135,13 +142,27 @@ class AntiEntropy:
             await trio.sleep(interval * self._rng.uniform(0.9, 1.1))
             for sync in self._syncs:
                 sync.tidy()
-            partner = self._neighbourhood.partner()
+            partner = self._choose_partner()
             if partner is None:
                 continue
             if self._neighbourhood.keeps_link_to(partner):
                 self._start_round(partner)
             else:  # this dials the partner; the round starts when the link is up
                 self._send_ring_digest(partner)
+
+    def _choose_partner(self) -> str | None:
+        """Return the member for this round; None if the round would find nothing."""
+        partner, now = self._neighbourhood.partner(), self._runtime.now()
+        if partner is None or not self._piggybacked.agrees(partner, now):
+            return partner
+        differing = self._piggybacked.differing(now)
+        return self._rng.choice(differing) if differing else None
+
+    def _combined_hash(self) -> int:
+        combined = 0
+        for sync in self._syncs:
+            combined ^= sync.hash
+        return combined
 
     def _start_round(self, peer: str) -> None:
         if self._neighbourhood.is_member(peer) and peer not in self._polled:

@@ -171,14 +171,16 @@ class Neighbourhood:
         return name in self._members
 
     def record_poll(self, peer: str) -> None:
-        """Record that a member has started an anti-entropy round with this node."""
-        self._last_polls.pop(peer, None)
+        """Record that a member has chosen this node.
+
+        It has started an anti-entropy round, or says so on a Ping or Pong.
+        """
         self._last_polls[peer] = trio.current_time()
 
     def neighbours(self) -> tuple[str, ...]:
         """Return the members that this node has chosen, and those that have chosen it.
 
-        A member that polled this node lately has chosen it. It counts until one of the
+        A member with a recent `record_poll` has chosen it. It counts until one of the
         two closes the link: without a link, silence is no sign of a failure.
         """
         recent = trio.current_time() - POLL_EXPIRY * self._config.gossip_interval

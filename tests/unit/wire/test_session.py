@@ -466,3 +466,37 @@ def test_a_pong_before_a_bye_answers_no_ping_that_came_after_it():
 def test_a_session_tells_which_ping_the_peer_answered_before_its_bye():
     play = up().receives(pong(3), BYE, pong(4))
     assert play.session.last_pong == 3
+
+
+# Fields on Pings and Pongs (section 13.2 of the protocol).
+
+
+class Fields:
+    """A piggyback that sends 7, and keeps what it receives."""
+
+    def __init__(self, needs_connection):
+        self.needs_connection = needs_connection
+        self.received = []
+
+    def fields_for(self, peer):
+        return (7,)
+
+    def receive(self, peer, fields, now):
+        self.received.append((peer, fields, now))
+        return self.needs_connection
+
+
+@pytest.mark.parametrize("needs_connection", [False, True])
+def test_pings_and_pongs_carry_fields(needs_connection):
+    play, fields = up(), Fields(needs_connection)
+    play.session.carry(fields, "bar")
+    play.session.queue_ping()
+    play.sends([*PING, 7]).at(0.5).receives([*pong(1), 8, True])
+    play.at(0.75).receives([m.PING, 3]).sends([*pong(3), 7])
+    assert fields.received == [("bar", [8, True], 0.5), ("bar", [], 0.75)]
+    assert play.session.active == (0.75 if needs_connection else 0)
+
+
+def test_a_session_without_a_piggyback_ignores_fields():
+    play = up().at(0.5).receives([*PING, 8, True]).delivers().sends(pong(1))
+    assert play.session.active == 0
