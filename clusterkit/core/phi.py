@@ -161,7 +161,7 @@ class PhiAccrual:
             if spread:
                 self._keep(self.first + spread)
             self._has_arrived = True
-        elif self.phi(now) <= self.threshold:
+        elif self._is_tolerated(interval) or self.phi(now) <= self.threshold:
             self._keep(interval)
         self._last = max(now, self._last)
 
@@ -191,6 +191,10 @@ class PhiAccrual:
         if self.form == "exponential":
             return self._last + self.threshold * self.mean * log(10.0)
         return self._last + self.mean + self.pause + self._reach * self.deviation
+
+    def _is_tolerated(self, silence: float) -> bool:
+        """Return True for the usual silences, whose phi need not be computed."""
+        return silence <= self.pause and self.form == "normal"  # phi is 0.3 at most
 
     def _keep(self, interval: float) -> None:
         self._intervals.append(interval)

@@ -310,7 +310,7 @@ class Connection:
     async def _run_timer(self) -> None:
         """Send Acks and Pings when they are due; detach when the peer is dead."""
         while True:
-            await self._timer.wait(self.session.next_deadline)
+            await self._timer.wait_until(self.session.next_deadline)
             if not self.session.on_time(trio.current_time()):
                 # If a handler has blocked the event loop, the peer's bytes may have
                 # arrived. Let the reader receive them before judging again.

@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING, Protocol, cast
 import trio
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
 
 
 class Timer(Protocol):
     """Wakes one task at a deadline that can move."""
 
-    async def wait(self, due: Callable[[], float]) -> None:
+    def wait_until(self, due: Callable[[], float]) -> Awaitable[None]:
         """Sleep until the time that `due` returns, or an earlier one from `wake_by`.
 
         Some clocks then call `due` again, and let the task sleep on if the deadline has
@@ -49,7 +49,7 @@ class ScopeTimer:
         self._deadline = -inf
         self._due: Callable[[], float] | None = None
 
-    async def wait(self, due: Callable[[], float]) -> None:
+    async def wait_until(self, due: Callable[[], float]) -> None:
         """See `Timer`."""
         self._due = due
         self._deadline = due()

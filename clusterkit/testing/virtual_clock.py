@@ -10,7 +10,7 @@ delivery. After a run trio is as it was before.
 from __future__ import annotations
 
 from contextlib import contextmanager
-from heapq import heapify, heappop, heappush
+from heapq import heapify, heappop, heappush, heapreplace
 from itertools import count
 from math import inf
 from types import coroutine
@@ -80,13 +80,16 @@ class _Sleeper(Waiter):
 
     __slots__ = ("_clock", "deadline", "due")
 
-    def __init__(
-        self, clock: VirtualClock, due: Callable[[], float] | None = None
-    ) -> None:
+    def __init__(self, clock: VirtualClock) -> None:
         self.task = None
         self._clock = clock
         self.deadline = inf
-        self.due = due
+        self.due: Callable[[], float] | None = None
+
+    def until(self, deadline: float) -> Awaitable[None]:
+        """Return an awaitable in which the current task sleeps."""
+        self._clock.wake_at(deadline, self)
+        return self.wait()
 
     def _abort(self, _: object) -> trio.lowlevel.Abort:
         self.task = None
@@ -94,23 +97,18 @@ class _Sleeper(Waiter):
         return trio.lowlevel.Abort.SUCCEEDED
 
 
-class _Timer:
+class _Timer(_Sleeper):
     """The virtual clock's `Timer`; see `clusterkit.net.timer`."""
 
-    __slots__ = ("_clock", "_sleeper")
+    __slots__ = ()
 
-    def __init__(self, clock: VirtualClock) -> None:
-        self._clock = clock
-        self._sleeper: _Sleeper | None = None
-
-    async def wait(self, due: Callable[[], float]) -> None:
-        self._sleeper = _Sleeper(self._clock, due)
-        await self._clock.doze(self._sleeper, due())
+    def wait_until(self, due: Callable[[], float]) -> Awaitable[None]:
+        self.due = due
+        return self.until(due())
 
     def wake_by(self, deadline: float) -> None:
-        sleeper = self._sleeper
-        if sleeper and sleeper.task and deadline < sleeper.deadline:
-            self._clock.wake_at(deadline, sleeper)
+        if self.task and deadline < self.deadline:
+            self._clock.wake_at(deadline, self)
 
     def refresh(self) -> None:
         """Do nothing: the clock calls `due` before it wakes the task."""
@@ -198,25 +196,20 @@ class VirtualClock(Clock):
     async def sleep_until(self, deadline: float) -> None:
         """Sleep as `trio.sleep_until` does."""
         if self._now < deadline < inf:
-            await self.doze(_Sleeper(self), deadline)
+            await _Sleeper(self).until(deadline)
         else:
             await _sleep_until(deadline)
 
     async def sleep(self, seconds: float) -> None:
         """Sleep as `trio.sleep` does."""
         if 0 < seconds < inf:
-            await self.doze(_Sleeper(self), self._now + seconds)
+            await _Sleeper(self).until(self._now + seconds)
         else:
             await _sleep(seconds)
 
     def timer(self) -> _Timer:
         """Return a timer whose deadline can move; see `clusterkit.net.timer`."""
         return _Timer(self)
-
-    def doze(self, sleeper: _Sleeper, deadline: float) -> Awaitable[object]:
-        """Return an awaitable in which the current task, the sleeper's, sleeps."""
-        self.wake_at(deadline, sleeper)
-        return sleeper.wait()
 
     def wake_at(self, deadline: float, sleeper: _Sleeper) -> None:
         """Wake a sleeper at `deadline`, instead of the one it had."""
@@ -225,14 +218,17 @@ class VirtualClock(Clock):
 
     def _wake(self) -> None:
         """Wake the sleepers whose deadline has come."""
-        while self._asleep and self._asleep[0][0] <= self._now:
-            deadline, _, sleeper = heappop(self._asleep)
+        asleep, now = self._asleep, self._now
+        while asleep and asleep[0][0] <= now:
+            deadline, _, sleeper = asleep[0]
             if sleeper.task is None or deadline != sleeper.deadline:
-                continue
-            if sleeper.due is not None and (due := sleeper.due()) > self._now:
-                self.wake_at(due, sleeper)
-                continue
-            sleeper.wake()
+                heappop(asleep)
+            elif sleeper.due is not None and (due := sleeper.due()) > now:
+                sleeper.deadline = due
+                heapreplace(asleep, (due, next(self._order), sleeper))
+            else:
+                heappop(asleep)
+                sleeper.wake()
 
     def count_cancelled(self) -> None:
         """Count a cancelled sleeper; clean up the heap when it has many of them."""

@@ -125,6 +125,40 @@ class Session:
         traffic: Counts what is carried. A link replaces it with its own.
     """
 
+    __slots__ = (
+        "_ack_owed",
+        "_ack_records",
+        "_began",
+        "_bytes_in",
+        "_codec",
+        "_controls",
+        "_conversations",
+        "_leaving",
+        "_limits",
+        "_may_send",
+        "_measure_at",
+        "_peer",
+        "_piggyback",
+        "_pinged",
+        "_pings",
+        "_reader",
+        "_receive_seal",
+        "_received_frames",
+        "_receiver",
+        "_records_in",
+        "_send_seal",
+        "_sent_frames",
+        "_timed_ping",
+        "ack_due",
+        "active",
+        "has_backlog",
+        "last_pong",
+        "last_received",
+        "peer_left",
+        "round_trip",
+        "traffic",
+    )
+
     def __init__(
         self,
         conversations: Conversations,

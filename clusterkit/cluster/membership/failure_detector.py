@@ -119,13 +119,12 @@ class FailureDetector:
         self._sync.publish(self._liveness.expire(now), self._runtime.name)
         watched = self._watched(now)
         self._silence_detector.watch(watched, now)
-        peers = self._runtime.kernel.peers
-        connections = [(n, peers[n].connection) for n in watched if n in peers]
+        links = self._runtime.kernel.peers
         self._silence_detector.record_arrivals(
             [
-                (name, c.session.last_received)
-                for name, c in connections
-                if c is not None
+                (name, link.connection.session.last_received)
+                for name in watched
+                if (link := links.get(name)) and link.connection
             ]
         )
         for name in self._silence_detector.silent(now):

@@ -153,6 +153,20 @@ def test_outage_does_not_change_the_estimate(form):
     assert detector.samples == samples + 1
 
 
+@given(
+    form=st.sampled_from(["normal", "exponential"]),
+    gaps=st.lists(st.floats(0.001, 8.0), max_size=20),
+)
+def test_an_interval_is_kept_unless_it_made_the_peer_suspect(form, gaps):
+    now = 0.0
+    detector = detector_after([now], form=form, threshold=1.0)
+    for gap in gaps:
+        now += gap
+        expected = detector.samples + (not detector.is_suspect(now))
+        detector.arrive(now)
+        assert detector.samples == expected
+
+
 def test_arrivals_out_of_order_do_no_harm():
     detector = detector_after([1.0, 2.0, 1.5, 3.0])
     assert detector.phi(2.5) == detector.phi(3.0)

@@ -76,6 +76,8 @@ class LaterSession(Session):
         sent: The kinds of records that all such sessions have sent.
     """
 
+    __slots__ = ()
+
     sent = set()
 
     def _close(self, parts):

@@ -168,21 +168,21 @@ async def check_timer(timer):
         timer.wake_by(began + seconds)
 
     timer.wake_by(began)  # no task sleeps, so this does nothing
-    await timer.wait(due)
+    await timer.wait_until(due)
     assert trio.current_time() == pytest.approx(began + 1)
     wanted[0] = 10.0
     async with trio.open_nursery() as nursery:
         nursery.start_soon(move_up, 1, 4)
         nursery.start_soon(move_up, 1.5, 3)
         nursery.start_soon(move_up, 2, 7)  # later than 3, so this does nothing
-        await timer.wait(due)
+        await timer.wait_until(due)
         assert trio.current_time() == pytest.approx(began + 3)
     wanted[0] = 6.0
-    await timer.wait(due)  # the former deadlines do not wake it again
+    await timer.wait_until(due)  # the former deadlines do not wake it again
     assert trio.current_time() == pytest.approx(began + 6)
     wanted[0] = 60.0
     with trio.move_on_after(1) as scope:
-        await timer.wait(due)
+        await timer.wait_until(due)
     assert scope.cancelled_caught
     timer.wake_by(began)
     with trio.move_on_after(1) as scope:
@@ -201,7 +201,7 @@ def test_a_timer_sleeps_on_when_its_deadline_has_moved_back():
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(put_off)
-            await new_timer().wait(lambda: wanted[0])
+            await new_timer().wait_until(lambda: wanted[0])
         assert sim.now == 3
 
     played(main)
@@ -233,7 +233,7 @@ def test_a_timer_that_has_slept_on_can_still_be_moved_up():
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(move)
-            await timer.wait(lambda: wanted[0])
+            await timer.wait_until(lambda: wanted[0])
         assert sim.now == 3
 
     played(main)
