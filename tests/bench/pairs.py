@@ -8,6 +8,8 @@ the median ratio to the row above. Handlers are plain where the commit allows th
 
 A suffix turns middleware on in both nodes: `pairs.py . .+metrics --only W2,W3`. The others
 are `+tracing`, and `+unsampled` for tracing that records nothing.
+
+`--only sim` compares the simulator instead: virtual seconds a second, with 100 idle nodes.
 """
 
 from __future__ import annotations
@@ -24,14 +26,16 @@ from statistics import median
 from tempfile import TemporaryDirectory
 
 import measure
+import membership
 import node_b
 import observers
 import trio
 
 from clusterkit import GenServer, call, cast, create_cluster
 from clusterkit.errors import ConfigError
+from clusterkit.testing import simulate
 
-KEYS = ("w1_p50_us", "w2_cps", "w3_mps", "w4_mbps", "w5_call", "w5_cast")
+KEYS = ("w1_p50_us", "w2_cps", "w3_mps", "w4_mbps", "w5_call", "w5_cast", "sim_speed")
 
 
 class Server(GenServer):
@@ -87,8 +91,15 @@ async def client(port):
             )
 
 
-def start(stack, variant):
-    """Start both nodes of a commit or folder; return the process that sends."""
+async def simulated(sim):
+    """Let a cluster idle for a while after each line of the standard input."""
+    nodes = await membership.formed(sim, 100)
+    while sys.stdin.readline():
+        measure.emit(await membership.quiet(sim, nodes))
+
+
+def start(stack, variant, workloads):
+    """Start the processes of a commit or folder; return the one that measures."""
     variant, names = observers.split(variant)
     folder = variant
     if not Path(variant).is_dir():
@@ -107,6 +118,8 @@ def start(stack, variant):
         stdout=subprocess.PIPE,
         text=True,
     )
+    if workloads == ["sim"]:
+        return stack.enter_context(spawn([sys.executable, __file__, "--sim"]))
     server = stack.enter_context(spawn([sys.executable, __file__, "--server"]))
     port = server.stdout.readline().split()[1]
     return stack.enter_context(spawn([sys.executable, __file__, "--client", port]))
@@ -115,7 +128,7 @@ def start(stack, variant):
 def compare(variants, workloads, slices):
     samples = [{} for _ in variants]
     with ExitStack() as stack:
-        clients = [start(stack, variant) for variant in variants]
+        clients = [start(stack, variant, workloads) for variant in variants]
         for workload in workloads * slices:
             for process, found in zip(clients, samples, strict=True):
                 print(workload, file=process.stdin, flush=True)
@@ -142,10 +155,15 @@ if __name__ == "__main__":
         trio.run(partial(node_b.serve, **observers.options()), {"srv": Server})
     elif sys.argv[1:2] == ["--client"]:
         trio.run(client, sys.argv[2])
+    elif sys.argv[1:] == ["--sim"]:
+        simulate(simulated, limit=float("inf"))
     else:
         parser = argparse.ArgumentParser(description=__doc__)
         parser.add_argument("variants", nargs="+")
         parser.add_argument("--slices", type=int, default=15)
         parser.add_argument("--only", default="W1,W2,W3,W4,W5")
         options = parser.parse_args()
-        compare(options.variants, options.only.split(","), options.slices)
+        only = options.only.split(",")
+        if "sim" in only and len(only) > 1:
+            parser.error("sim runs by itself")
+        compare(options.variants, only, options.slices)
