@@ -121,9 +121,9 @@ class Config:
     time and its own loses."""
 
     ping_after: float = 1.0
-    """How long a session is silent before this node sends a Ping. The end that accepted
-    the connection waits twice as long, since the other end's Pings break the silence,
-    but at most until halfway to `dead_after`."""
+    """How long a session is silent until a Pong is due; this node sends the Ping one
+    round trip before. The end that accepted the connection waits twice as long, since
+    the other end's Pings break the silence, but at most until halfway to `dead_after`."""
 
     dead_after: float = 3.0
     """How long a session is silent before it counts as dead and is closed, as when the
@@ -142,8 +142,8 @@ class Config:
 
     idle_close: float = 60.0
     """How long a link carries nothing but Pings before it is closed, in clusters of
-    `full_mesh` members or more. Links to neighbours stay open. The next message opens
-    it again."""
+    `full_mesh` members or more. The next message opens it again. Links to neighbours
+    stay open."""
 
     full_mesh: int = 32
     """Number of members from which on nodes no longer keep a link to every other

@@ -90,7 +90,7 @@ class Kernel:
         ended: Whether `run` has ended.
         remembered_incarnation: Returns the latest incarnation of a node that the ring
             remembers, 0 for none.
-        piggyback: Exchanges fields on the Pings and Pongs of later sessions of links.
+        piggyback: Adds fields to the Pings and Pongs of links. Set it before they are up.
         assembly: Memory that all peers share for incomplete large messages.
     """
 

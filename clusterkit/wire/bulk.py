@@ -17,9 +17,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Final, cast
 from weakref import WeakSet
 
-import msgpack
-
-from clusterkit.wire.frame import array_header, bin_header
+from clusterkit.wire.frame import array_header, bin_header, pack
 from clusterkit.wire.messages import FRAGMENT
 from clusterkit.wire.outbox_entry import Entry, Piece
 
@@ -39,9 +37,6 @@ from ending in a tiny piece."""
 
 MAX_UNDER_WAY: Final = 64
 """Large records of one conversation that may be started and not complete."""
-
-# One packer for all, as each allocates 256 KiB.
-_PACK = msgpack.Packer().pack
 
 
 class BulkEntry:
@@ -87,9 +82,9 @@ class BulkEntry:
         begin, end = self.sent, min(self.sent + PIECE, len(data))
         self.sent = end
         rest = len(data) - end
-        head = array_header(4 if begin else 6) + _PACK(FRAGMENT) + _PACK(self.id)
-        head += _PACK(rest) + bin_header(end - begin)
-        tail = b"" if begin else _PACK(kind) + _PACK(about)
+        head = array_header(4 if begin else 6) + pack(FRAGMENT) + pack(self.id)
+        head += pack(rest) + bin_header(end - begin)
+        tail = b"" if begin else pack(kind) + pack(about)
         whole = memoryview(cast("bytes", data))  # a queued record is never a Piece
         piece = Piece(head, whole[begin:end], tail)
         self._pieces.add(piece)

@@ -13,11 +13,13 @@ from __future__ import annotations
 from struct import Struct
 from typing import TYPE_CHECKING, Final
 
+import msgpack
+
 from clusterkit.errors import ProtocolError
 from clusterkit.wire.seal import TAG_BYTES
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from clusterkit.wire.seal import Buffer
 
@@ -28,6 +30,10 @@ MAX_FRAME: Final = 2**32 - 1
 
 SEALED_OVERHEAD: Final = HEADER.size + TAG_BYTES - LENGTH.size
 """What the length of a sealed frame counts beside its records."""
+
+pack: Final[Callable[[object], bytes]] = msgpack.Packer().pack
+"""Encodes values of msgpack's own types. `msgpack.packb` would allocate 256 KiB each
+time, even to answer a stranger."""
 
 _SHORT_ARRAYS: Final = [bytes([0x90 | count]) for count in range(16)]
 

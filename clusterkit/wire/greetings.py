@@ -21,7 +21,7 @@ from clusterkit.config import MIN_MESSAGE
 from clusterkit.errors import ConfigError, ProtocolError
 from clusterkit.frozen import frozen
 from clusterkit.names import check_host, check_name, check_port
-from clusterkit.wire.frame import LENGTH
+from clusterkit.wire.frame import LENGTH, pack
 from clusterkit.wire.seal import TAG_BYTES
 
 if TYPE_CHECKING:
@@ -43,9 +43,6 @@ higher number, which must still fit into its field."""
 
 _U64 = 2**64
 
-# One packer for all. A new one allocates 256 KiB, and `msgpack.packb` would create one
-# for every stranger that we answer.
-_PACK = msgpack.Packer().pack
 
 Role = Literal["member", "client"]
 
@@ -63,7 +60,7 @@ class Greeting:
         for field in fields(self):
             if values[field.name] == field.default:  # an optional field without a value
                 del values[field.name]
-        body: bytes = _PACK({"kind": self.kind, **values})
+        body = pack({"kind": self.kind, **values})
         return LENGTH.pack(len(body) + (TAG_BYTES if self.sealed else 0)) + body
 
     def __post_init__(self) -> None:

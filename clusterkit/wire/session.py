@@ -16,12 +16,16 @@ from math import inf
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
-import msgpack
-
 from clusterkit.errors import ProtocolError
 from clusterkit.frozen import frozen
 from clusterkit.wire import messages as m
-from clusterkit.wire.frame import HEADER, SEALED_OVERHEAD, FrameReader, array_header
+from clusterkit.wire.frame import (
+    HEADER,
+    SEALED_OVERHEAD,
+    FrameReader,
+    array_header,
+    pack,
+)
 from clusterkit.wire.outbox_entry import Piece
 from clusterkit.wire.receiver import (
     HAS_CONTROLS,
@@ -70,7 +74,6 @@ trip. A busy session would otherwise send none, and neither would an idle listen
 
 _BODY_AT = HEADER.size
 _DATA_OF: Final = itemgetter(0)
-_PACK: Final = msgpack.Packer().pack
 
 
 @frozen(kw_only=True)
@@ -322,7 +325,7 @@ class Session:
         outbox.
         """
         self._leaving = True
-        self._controls[m.BYE] = _PACK((m.BYE,))
+        self._controls[m.BYE] = pack((m.BYE,))
 
     @property
     def has_work(self) -> bool:
@@ -344,7 +347,9 @@ class Session:
         )
 
     def _ping_due(self) -> float:
-        return max(self.last_received, self._pinged) + self._limits.ping_after
+        # A round trip early, so that answers come every `ping_after` at any distance.
+        since = self.last_received - (self.round_trip or 0.0)
+        return max(since, self._pinged) + self._limits.ping_after
 
     def _may_add_ping(self) -> bool:
         return not self._leaving and m.PING not in self._controls
@@ -360,7 +365,7 @@ class Session:
         """Queue a Ping or a Pong."""
         piggyback = self._piggyback
         fields = () if piggyback is None else piggyback.fields_for(self._peer)
-        self._controls[kind] = _PACK((kind, token, *fields))
+        self._controls[kind] = pack((kind, token, *fields))
 
     def _owe_ack(self, records: int, size: int, now: float) -> None:
         self._bytes_in += size

@@ -12,7 +12,7 @@ from tests import waiting
 
 SOON = 3.0
 """Virtual seconds within which all members know of a change. It is sent to some at
-once, and each member polls another every second."""
+once, and members compare their hashes every second."""
 
 
 class Collector(GenServer):

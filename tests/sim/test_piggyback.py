@@ -6,17 +6,20 @@ import pytest
 import trio
 
 from clusterkit.cluster.gossip import neighbourhood
+from clusterkit.cluster.gossip.anti_entropy import AntiEntropy
 from clusterkit.cluster.gossip.neighbourhood import choose_neighbours
 from clusterkit.cluster.gossip.rumours import Rumours
+from clusterkit.cluster.membership.failure_detector import FailureDetector
 from clusterkit.config import Config
+from clusterkit.core.swim import DEAD
 from clusterkit.events import LinkDown, MemberSuspect
 from clusterkit.testing.sim import simulate
+from clusterkit.wire.session import Session
 
-from .rings import Collector, form, listening, until
+from .rings import form, listening, until
 
 NAMES = "abcdefghij"
 LARGE = Config(full_mesh=5, idle_close=3.0)
-both_sizes = pytest.mark.parametrize("config", [Config(), LARGE], ids=["mesh", "large"])
 
 
 @pytest.fixture(autouse=True)
@@ -24,8 +27,21 @@ def no_random_partners(monkeypatch):
     monkeypatch.setattr(neighbourhood, "RANDOM_PARTNER_SHARE", 0)
 
 
-async def idle(sim, config, names=NAMES, **options):
-    nodes = await form(sim, names, config=config, **options)
+@pytest.fixture
+def rounds(monkeypatch):
+    """Collect who runs a round of anti-entropy with whom."""
+    run_round, started = AntiEntropy._run_round, []
+
+    async def noted(self, peer):
+        started.append((self._runtime.name, peer))
+        await run_round(self, peer)
+
+    monkeypatch.setattr(AntiEntropy, "_run_round", noted)
+    return started
+
+
+async def idle(sim, config, names=NAMES):
+    nodes = await form(sim, names, config=config)
     await trio.sleep(12)
     return nodes
 
@@ -34,16 +50,7 @@ def sent(nodes):
     return sum(link.sent_messages for node in nodes for link in node.kernel.links())
 
 
-async def as_an_earlier_release(node):
-    """Let a node send no fields, and ignore those of others."""
-    node.kernel.piggyback = None
-    for link in node.kernel.peers.values():
-        if link.connection is not None:
-            link.connection.detach("closed")
-    await trio.sleep(3)
-
-
-@both_sizes
+@pytest.mark.parametrize("config", [Config(), LARGE], ids=["mesh", "large"])
 def test_an_idle_ring_sends_no_messages_and_keeps_its_links(config, sim_seed):
     async def main(sim):
         nodes = await idle(sim, config)
@@ -88,86 +95,143 @@ def test_a_link_that_neither_end_has_chosen_is_closed(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+async def set_key(node):
+    node.state.set("key", 1)
+    return lambda other: other.state.value(node.name, "key") == 1
+
+
+async def set_weight(node):
+    await node.gossip.update(node.address, 7)
+    return lambda other: other.ring.weight(node.name) == 7
+
+
+async def refute(node):
+    liveness = node.members._liveness
+    liveness.merge({node.name: liveness.own._replace(state=DEAD)}, trio.current_time())
+    return lambda other: other.members._liveness.claim(node.name) == liveness.own
+
+
+@pytest.mark.parametrize("change", [set_key, set_weight, refute])
 def test_every_node_of_a_mesh_repairs_a_lost_rumour_within_two_rounds(
-    sim_seed, monkeypatch
+    change, sim_seed, monkeypatch
 ):
     async def main(sim):
-        writer, *others = await idle(sim, Config())
+        writer, *others = await idle(sim, Config(gossip_fanout=1))
         monkeypatch.setattr(Rumours, "add", lambda *_: None)
-        writer.state.set("key", 1)
-        await until(lambda: all(n.state.value("a", "key") == 1 for n in others), 2.3)
+        has_it = await change(writer)
+        await until(lambda: all(map(has_it, others)), 2.3)
 
     simulate(main, seed=sim_seed)
 
 
-@both_sizes
-def test_nodes_that_send_no_fields_are_polled(config, sim_seed, monkeypatch):
+@pytest.mark.parametrize("full_mesh", [32, 5])
+def test_nodes_that_send_no_fields_are_polled(full_mesh, sim_seed, monkeypatch, rounds):
+    old = NAMES[::2]
+    carry = Session.carry
+
+    def unless_old(session, piggyback, peer):
+        if piggyback._neighbourhood._name not in old:
+            carry(session, piggyback, peer)
+
     async def main(sim):
-        nodes = await idle(sim, config)
-        old, new = nodes[::2], nodes[1::2]
-        async with listening(new[0], MemberSuspect) as suspicions:
-            for node in old:
-                await as_an_earlier_release(node)
-            monkeypatch.setattr(Rumours, "add", lambda *_: None)
-            for writer in (old[0], new[0]):
-                writer.state.set("key", 1)
-                await until(
-                    lambda: all(n.state.value(writer.name, "key") for n in nodes),  # noqa: B023
-                    20,
-                )
+        nodes = await idle(sim, Config(full_mesh=full_mesh))
+        rounds.clear()
+        async with listening(nodes[1], MemberSuspect) as suspicions:
+            await trio.sleep(25)
         assert suspicions == []
-
-    simulate(main, seed=sim_seed)
-
-
-def test_rounds_go_on_over_a_link_that_is_never_idle(sim_seed, monkeypatch):
-    async def main(sim):
-        a, b = await idle(sim, Config(), "ab", actors={"items": Collector})
+        assert {peer in old for name, peer in rounds if name not in old} == {True}
         monkeypatch.setattr(Rumours, "add", lambda *_: None)
-        for number in range(8):
-            a.state.set("key", number)
-            for _ in range(12):
-                await a.call("items@b", "all")
-                await trio.sleep(0.1)
-            assert b.state.value("a", "key") == number
+        for writer in nodes[:2]:
+            has_it = await set_key(writer)
+            await until(lambda: all(map(has_it, nodes)), 20)  # noqa: B023
+
+    monkeypatch.setattr(Session, "carry", unless_old)
+    simulate(main, seed=sim_seed)
+
+
+def test_rounds_go_on_over_links_that_are_never_idle(sim_seed, rounds):
+    async def main(sim):
+        a, *_ = await idle(sim, Config(), "abc")
+        rounds.clear()
+        for _ in range(200):
+            await a.ping("b")
+            await a.ping("c")
+            await trio.sleep(0.1)
+        assert sum(name == "a" for name, _ in rounds) >= 7  # of 20
 
     simulate(main, seed=sim_seed)
 
 
-def test_a_short_gossip_interval_still_gives_more_rounds(sim_seed):
+def test_a_short_gossip_interval_still_gives_more_rounds(sim_seed, rounds):
     async def main(sim):
-        nodes = await idle(sim, Config(gossip_interval=0.1), "ab")
-        before = sent(nodes)
+        await idle(sim, Config(gossip_interval=0.1), "abc")
+        rounds.clear()
         await trio.sleep(10)
-        assert sent(nodes) - before > 300  # of 400 calls and answers
+        assert len(rounds) > 200  # of 300
 
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.parametrize(
-    "fields", [(1,), ("1", True), (1.0, True), (None, None), ([1], {}), (1, 1)], ids=str
-)
-def test_invalid_fields_do_no_harm(fields, sim_seed, monkeypatch):
+@pytest.mark.parametrize("stopped", ["", "c"])
+def test_a_node_with_one_live_neighbour_keeps_polling_it(stopped, sim_seed, rounds):
     async def main(sim):
-        a, b = await idle(sim, Config(), "ab")
-        monkeypatch.setattr(b.kernel.piggyback, "fields_for", lambda _: fields)
-        async with listening(a, LinkDown) as events:
-            await trio.sleep(3)
-            before = sent([a])
-            await trio.sleep(5)
-        assert sent([a]) - before >= 4  # its rounds
-        assert events == []
+        await idle(sim, Config(), "ab" + stopped)
+        for name in stopped:
+            await sim.stop(name)
+        await trio.sleep(20)
+        rounds.clear()
+        await trio.sleep(10)
+        assert rounds.count(("a", "b")) >= 9
 
     simulate(main, seed=sim_seed)
 
 
-def test_a_node_outside_of_the_ring_gets_no_fields_and_leaves_none(sim_seed):
+@pytest.mark.parametrize("names", ["ab", "abc"])
+@pytest.mark.parametrize("delay", [0.3, 0.5])
+def test_distant_idle_members_are_not_probed(names, delay, sim_seed, monkeypatch):
     async def main(sim):
-        a, _ = await idle(sim, Config(), "ab")
-        assert a.kernel.piggyback.fields_for("stranger") == ()
-        assert not a.kernel.piggyback.receive("stranger", [1, True], sim.now)
-        assert repr(a.kernel.piggyback) == "<PiggybackedHashes of 1>"
+        nodes = await idle(sim, Config(), names)
+        sim.network.everywhere(delay=delay)
+        await trio.sleep(15)
+        monkeypatch.setattr(FailureDetector, "_probe", note_probe)
+        await trio.sleep(60)
+        assert probed == []
+        assert all(len(node.members.alive()) == len(names) for node in nodes)
+
+    async def note_probe(_, name):
+        probed.append(name)
+
+    probed = []
+    simulate(main, seed=sim_seed)
+
+
+def test_only_valid_fields_of_members_count(sim_seed):
+    async def main(sim):
+        a, *_ = await idle(sim, Config(), "abc")
+        hashes, now = a.kernel.piggyback, sim.now
+        own, _ = hashes.fields_for("b")
+        for fields in ([], [1], ["1", True], [1.0, True], [None, None], [[1], {}]):
+            assert not hashes.receive("b", fields, now)
+            assert hashes.agrees("b", now)
+        assert not hashes.receive("b", [own, 1], now)
+        assert hashes.receive("b", [own, True, "later"], now)
+        assert not hashes.receive("stranger", [own, True], now)
+        assert not hashes.agrees("stranger", now)
+        assert hashes.fields_for("stranger") == ()
         await a.gossip.remove("b")
-        await until(lambda: repr(a.kernel.piggyback) == "<PiggybackedHashes of 0>")
+        await until(lambda: repr(hashes) == "<PiggybackedHashes of 1>")
+
+    simulate(main, seed=sim_seed)
+
+
+def test_only_recent_hashes_of_chosen_neighbours_direct_a_round(sim_seed):
+    async def main(sim):
+        a, *_ = await idle(sim, LARGE)
+        hashes, now = a.kernel.piggyback, sim.now
+        for name in NAMES[1:]:
+            hashes.receive(name, [0, False], now)
+        chosen = choose_neighbours("a", NAMES[1:])
+        assert sorted(hashes.differing_peers(now + 1.4)) == sorted(chosen)
+        assert hashes.differing_peers(now + 1.6) == []
 
     simulate(main, seed=sim_seed)

@@ -6,7 +6,8 @@ single call. Otherwise the `Sync` of each kind of data that differs repairs it: 
 ring, `node.state`, or the claims of the failure detector.
 
 If that member's Pings or Pongs show that it has the same data (`piggyback.py`), the round
-goes to a neighbour that has other data. Without one it is left out.
+goes to a neighbour that has other data. Without one it is left out, unless this node has
+only a single neighbour.
 """
 
 from __future__ import annotations
@@ -155,7 +156,11 @@ class AntiEntropy:
         partner, now = self._neighbourhood.partner(), self._runtime.now()
         if partner is None or not self._piggybacked.agrees(partner, now):
             return partner
-        differing = self._piggybacked.differing(now)
+        # With one neighbour the failure detector has nobody to ask, and suspects it at
+        # once. The rounds shorten its silences.
+        if len(self._neighbourhood.reachable()) < 2:
+            return partner
+        differing = self._piggybacked.differing_peers(now)
         return self._rng.choice(differing) if differing else None
 
     def _combined_hash(self) -> int:

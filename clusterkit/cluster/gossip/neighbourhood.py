@@ -45,9 +45,8 @@ RANDOM_PARTNER_SHARE: Final = 1 / 300
 five minutes, at one round a second. They are rare because each opens a link that stays
 open for `idle_close`."""
 
-POLL_EXPIRY: Final = 5.0
-"""A member that polled this node within so many gossip intervals counts as a
-neighbour."""
+CHOOSER_EXPIRY: Final = 5.0
+"""Gossip intervals for which a member counts as a neighbour after `record_chooser`."""
 
 
 class Neighbourhood:
@@ -73,7 +72,7 @@ class Neighbourhood:
         self._members: frozenset[str] = frozenset()
         self._forgotten: frozenset[str] = frozenset()
         self._chosen: dict[str, None] = {}
-        self._last_polls: dict[str, float] = {}
+        self._choosers: dict[str, float] = {}
         self._dead: frozenset[str] = frozenset()
         self._listeners: list[Callable[[], None]] = []
         self.is_mesh = True
@@ -170,24 +169,24 @@ class Neighbourhood:
         """Return whether another node is a member."""
         return name in self._members
 
-    def record_poll(self, peer: str) -> None:
+    def record_chooser(self, peer: str) -> None:
         """Record that a member has chosen this node.
 
         It has started an anti-entropy round, or says so on a Ping or Pong.
         """
-        self._last_polls[peer] = trio.current_time()
+        self._choosers[peer] = trio.current_time()
 
     def neighbours(self) -> tuple[str, ...]:
         """Return the members that this node has chosen, and those that have chosen it.
 
-        A member with a recent `record_poll` has chosen it. It counts until one of the
-        two closes the link: without a link, silence is no sign of a failure.
+        A member that has chosen this node lately counts until one of the two closes the
+        link: without a link, silence is no sign of a failure.
         """
-        recent = trio.current_time() - POLL_EXPIRY * self._config.gossip_interval
+        recent = trio.current_time() - CHOOSER_EXPIRY * self._config.gossip_interval
         neighbours = self._chosen.copy()
-        for peer, when in list(self._last_polls.items()):
+        for peer, when in list(self._choosers.items()):
             if when < recent:
-                del self._last_polls[peer]
+                del self._choosers[peer]
             elif peer not in neighbours and not self._is_closed(peer):
                 neighbours[peer] = None
         # No call per name: the failure detector asks four times a second.

@@ -61,7 +61,7 @@ class PiggybackedHashes:
         self._received[peer] = fields[0], now + self._lifetime
         if fields[1] is not True:
             return False
-        self._neighbourhood.record_poll(peer)
+        self._neighbourhood.record_chooser(peer)
         return True
 
     def agrees(self, peer: str, now: float) -> bool:
@@ -69,7 +69,7 @@ class PiggybackedHashes:
         theirs, expiry = self._received.get(peer, (None, now))
         return now < expiry and theirs == self._own_hash()
 
-    def differing(self, now: float) -> list[str]:
+    def differing_peers(self, now: float) -> list[str]:
         """Return the chosen neighbours that have recently sent another hash."""
         own = self._own_hash()
         return [

@@ -205,13 +205,13 @@ class Members(MemberActor):
     @call
     def differing(self, hashes: list[int]) -> list[int]:
         """Return the positions of the hashes that differ from this node's."""
-        self._neighbourhood.record_poll(self._calling_member())
+        self._neighbourhood.record_chooser(self._calling_member())
         return self._checked(self._anti_entropy.differing, hashes)
 
     @call
     def compare(self, hash: int) -> Any:
         """Return None if a member's claims are this node's, else bucket hashes."""
-        self._neighbourhood.record_poll(self._calling_member())
+        self._neighbourhood.record_chooser(self._calling_member())
         hashes = self._liveness.hashes
         return None if hash == hashes.hash else hashes.each
 

@@ -64,7 +64,7 @@ class NodeState(StateKeys, MemberActor):
     @call
     def compare(self, hash: int) -> Any:
         """Return None if a member's keys are the same, else what to compare next."""
-        self._neighbourhood.record_poll(self._calling_member())
+        self._neighbourhood.record_chooser(self._calling_member())
         return self._answers.compare(hash)
 
     @call

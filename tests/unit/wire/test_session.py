@@ -370,6 +370,12 @@ def test_pings_repeat_and_are_numbered():
     up().is_due(1.0).sends(PING).is_due(2.0).sends([m.PING, 2])
 
 
+def test_the_round_trip_does_not_lengthen_the_time_between_pings():
+    play = up().is_due(1.0).sends(PING).at(1.6).receives(pong(1))
+    play.is_due(2.0).sends([m.PING, 2]).at(2.6).receives(pong(2))
+    play.at(2.8).receives().is_due(3.2).sends([m.PING, 3])
+
+
 def test_a_ping_is_answered_with_its_token():
     up().receives([m.PING, 77]).sends(pong(77)).is_silent()
 
