@@ -186,17 +186,18 @@ def test_a_node_with_one_live_neighbour_keeps_polling_it(stopped, sim_seed, roun
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.parametrize("names", ["ab", "abc"])
-@pytest.mark.parametrize("delay", [0.3, 0.5])
+@pytest.mark.parametrize("names", ["ab", "abcde"])
+@pytest.mark.parametrize("delay", [0.3, 0.45])
 def test_distant_idle_members_are_not_probed(names, delay, sim_seed, monkeypatch):
     async def main(sim):
         nodes = await idle(sim, Config(), names)
-        sim.network.everywhere(delay=delay)
-        await trio.sleep(15)
         monkeypatch.setattr(FailureDetector, "_probe", note_probe)
+        for step in range(1, 6):  # a sudden delay is a silence
+            sim.network.everywhere(delay=delay * step / 5)
+            await trio.sleep(3)
         await trio.sleep(60)
         assert probed == []
-        assert all(len(node.members.alive()) == len(names) for node in nodes)
+        assert [node.members.health for node in nodes] == [0] * len(names)
 
     async def note_probe(_, name):
         probed.append(name)
