@@ -75,7 +75,7 @@ def read(node, frames):
     """Let a node get these frames from `a` in one read."""
     connection = node.kernel.peers["a"].connection
     batches = [([[*record] for record in frame], 1000) for frame in frames]
-    with patch.object(connection.session, "receive_data", return_value=batches):
+    with patch.object(type(connection.session), "receive_data", return_value=batches):
         connection._deliver_data(b"")
 
 
