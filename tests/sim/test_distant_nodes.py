@@ -42,7 +42,8 @@ def test_a_distant_node_is_met_by_a_command(sim_seed, delay):
     async def main(sim):
         sim.network.everywhere(delay=delay, spread=delay / 10)
         a, b = await sim.start("a"), await sim.start("b")
-        await b.meet(a.address)
+        # A partial write of the welcome ends a handshake, and a second one takes time.
+        await b.meet(a.address, timeout=5 + 20 * delay)
         assert members(b) == "ab"
 
     simulate(main, seed=sim_seed)
