@@ -160,8 +160,8 @@ class Config:
     """How many bytes may be sent to a peer and not yet acknowledged; then the writer
     stops. A larger window allows more throughput, which is at most one window per round
     trip, and more bytes are sent again after a broken connection. Keep the window plus
-    64 KiB below `mailbox_bytes`: then a single sender never overruns a mailbox, since
-    the mailbox has room for what is on its way when it fills up."""
+    64 KiB below `mailbox_bytes`: then a single sender that stays connected never
+    overruns a mailbox, since that has room for what is on its way when it fills up."""
 
     window_records: int = 4_096
     """How many messages may be sent to a peer and not yet acknowledged. Keep the window
