@@ -121,9 +121,10 @@ class Config:
     time and its own loses."""
 
     ping_after: float = 1.0
-    """How long a session is silent until a Pong is due; this node sends the Ping one
-    round trip before. The end that accepted the connection waits twice as long, since
-    the other end's Pings break the silence, but at most until halfway to `dead_after`."""
+    """How long a session is silent before this node sends a Ping. The Ping goes one
+    round trip early, and at random up to a twentieth more, so that links do not ping in
+    step. The end that accepted the connection waits twice as long, since the other
+    end's Pings break the silence, but at most until halfway to `dead_after`."""
 
     dead_after: float = 3.0
     """How long a session is silent before it counts as dead and is closed, as when the

@@ -6,7 +6,7 @@ them, for dialers and listeners alike.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from clusterkit.errors import ProtocolError
 from clusterkit.net.tls_detection import refuse_tls
@@ -24,6 +24,9 @@ if TYPE_CHECKING:
     from clusterkit.wire.handshake import Dialer, Event, Handshake
 
 E = TypeVar("E")
+
+PING_JITTER: Final = 0.05
+"""Largest share by which a link shortens the time between its Pings."""
 
 
 async def secure(
@@ -129,6 +132,10 @@ def open_session(
         dialer: Whether this end has dialled.
     """
     to_listener, to_dialer = handshake.keys()
+    if dialer:
+        ping_after = _dialer_ping_after(config, conversations.outgoing.id)
+    else:
+        ping_after = _listener_ping_after(config)
     return Session(
         conversations,
         codec,
@@ -139,13 +146,26 @@ def open_session(
             window_records=config.window_records,
             ack_delay=config.ack_delay,
             ack_bytes=config.ack_bytes,
-            ping_after=config.ping_after if dialer else _listener_ping_after(config),
+            ping_after=ping_after,
             dead_after=config.dead_after,
             frame_timeout=config.frame_timeout,
         ),
         now,
         speaks_first=dialer,
     )
+
+
+def _dialer_ping_after(config: Config, conversation: int) -> float:
+    """Return the seconds between the dialer's Pings: a little less than `ping_after`.
+
+    Links that came up together would otherwise ping in step for ever. At an outage all
+    their peers would be silent at once, before the node doubts its own health.
+
+    Args:
+        config: Has `ping_after`.
+        conversation: The link's random id of 64 bits.
+    """
+    return config.ping_after * (1 - PING_JITTER * conversation / 2**64)
 
 
 def _listener_ping_after(config: Config) -> float:

@@ -206,6 +206,16 @@ def test_distant_idle_members_are_not_probed(names, delay, sim_seed, monkeypatch
     simulate(main, seed=sim_seed)
 
 
+def test_links_that_came_up_together_do_not_ping_in_step(sim_seed):
+    async def main(sim):
+        nodes = await idle(sim, Config())
+        await trio.sleep(30)
+        ages = [link.last_seen for node in nodes for link in node.kernel.links()]
+        assert {int(4 * age) for age in ages} == {0, 1, 2, 3}
+
+    simulate(main, seed=sim_seed)
+
+
 def test_only_valid_fields_of_members_count(sim_seed):
     async def main(sim):
         a, *_ = await idle(sim, Config(), "abc")
