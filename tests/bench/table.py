@@ -28,8 +28,7 @@ class Row:
         title: Its name in the table, with the unit.
         workload: What measures it.
         versus: The peer beside which the ratio is taken.
-        kind: What the limits bound: the value, its ratio to `versus`, or its
-            difference.
+        kind: What the limits bound: the value, or its ratio to `versus`.
         sense: Whether a greater value is better.
         must: The limit that every release holds.
         aim: The limit that makes people switch.
@@ -40,7 +39,7 @@ class Row:
     title: str
     workload: str
     versus: str = ""
-    kind: Literal["value", "ratio", "difference"] = "value"
+    kind: Literal["value", "ratio"] = "value"
     sense: Literal["more", "less"] = "less"
     must: float | None = None
     aim: float | None = None
@@ -74,7 +73,7 @@ ROWS = (
     Row("ring_build_ms", "ring build, ms", "ring", "uhashring", must=250, aim=120),
     Row("ring_lookup_us", "ring lookup, µs", "ring", "uhashring", must=2, aim=1),
     Row("ring_add_ms", "ring add, ms", "ring", "uhashring", must=15, aim=4),
-    Row("import_ms", "import, ms", "import", "bare", "difference", must=41, aim=30),
+    Row("import_ms", "import beyond trio, ms", "import", must=41, aim=30),
     Row("cli_ms", "CLI command, ms", "cli", must=400, aim=250),
     Row("ov_sender_mb", "overload: sender, MiB more", "overload", must=32, aim=8),
     Row("ov_receiver_mb", "overload: receiver, MiB more", "overload", must=32, aim=8),
@@ -124,11 +123,9 @@ def judge(row: Row, middle: Mapping[str, Mapping[str, float]]) -> Verdict:
     if ours is None:
         return Verdict(None, None, "")
     ratio = ours / theirs if theirs else None
-    measured = ours
-    if row.kind != "value":
-        if theirs is None:
-            return Verdict(None, None, "")
-        measured = ours / theirs if row.kind == "ratio" else ours - theirs
+    measured = ratio if row.kind == "ratio" else ours
+    if measured is None:
+        return Verdict(None, None, "")
     return Verdict(ratio, measured, mark_of(row, measured))
 
 
@@ -158,7 +155,7 @@ def render(samples: Samples, rows: Sequence[Row]) -> str:
                 *[number(middle[peer].get(row.key)) for peer in peers],
                 spread,
                 row.versus,
-                beside(row, verdict),
+                beside(verdict),
                 limit(row, row.must),
                 limit(row, row.aim),
                 verdict.mark,
@@ -183,13 +180,9 @@ def number(value: float | None) -> str:
     return f"{value:.1f}" if value >= 10 else f"{value:.2f}"
 
 
-def beside(row: Row, verdict: Verdict) -> str:
-    """Return how we compare with the yardstick: `1.45 x`, or `+51`."""
-    if verdict.ratio is None:
-        return ""
-    if row.kind == "difference" and verdict.measured is not None:
-        return f"{verdict.measured:+.0f}"
-    return f"{number(verdict.ratio)} x"
+def beside(verdict: Verdict) -> str:
+    """Return how we compare with the yardstick: `1.45 x`."""
+    return "" if verdict.ratio is None else f"{number(verdict.ratio)} x"
 
 
 def limit(row: Row, value: float | None) -> str:
@@ -197,8 +190,6 @@ def limit(row: Row, value: float | None) -> str:
     if value is None:
         return ""
     sign = "≤" if row.sense == "less" else "≥"
-    if row.kind == "difference":
-        return f"+{value:.0f}"
     text = f"{value:.1f}" if row.kind == "ratio" else f"{value:,.0f}"
     return f"{sign} {text}{' x' if row.kind == 'ratio' else ''}"
 
