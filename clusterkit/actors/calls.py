@@ -16,8 +16,9 @@ from typing import TYPE_CHECKING, Any, cast
 
 import trio
 
+from clusterkit.actors.checkpoints import Run
 from clusterkit.errors import CallTimeout, ClusterError
-from clusterkit.net.parking import park, unpark
+from clusterkit.net.parking import WOKEN, park, unpark
 from clusterkit.wire.messages import REPLY
 
 if TYPE_CHECKING:
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
     from clusterkit.actors.local_peer import Origin
     from clusterkit.wire.messages import Record
 
-    MakePending: TypeAlias = "Callable[[int, Origin, str, str, float, float], Pending]"
+    MakePending: TypeAlias = "Callable[[], Pending]"
 
 
 class Pending:
@@ -59,7 +60,7 @@ class Pending:
         "value",
     )
 
-    def __init__(
+    def begin(
         self,
         id: int,
         peer: Origin,
@@ -68,6 +69,7 @@ class Pending:
         timeout: float,
         deadline: float,
     ) -> None:
+        """Set all attributes. This is no `__init__`, so `Outbound.call` can inline it."""
         self.id = id
         self.peer = peer
         self.actor = actor
@@ -109,6 +111,7 @@ class Calls:
     Attributes:
         pending: The calls, by number; the newest is the last.
         last_id: The number of the newest call; increase it before `open`.
+        reaps_at: When timeouts are looked for next.
     """
 
     def __init__(
@@ -123,7 +126,8 @@ class Calls:
         self._abandon = abandon
         self._deadlines: list[tuple[float, int]] = []  # a heap; with the calls' numbers
         self._reaper = trio.CancelScope()
-        self._reaps_at = -inf
+        self._reschedule = Run().reschedule
+        self.reaps_at = -inf
 
     def open(
         self,
@@ -137,10 +141,15 @@ class Calls:
     ) -> Pending:
         """Add call number `id`, as `make` returns it, and start its timeout."""
         deadline = now + timeout
-        if deadline < self._reaps_at:
-            self._reaps_at = self._reaper.deadline = deadline
-        pending = self.pending[id] = make(id, peer, actor, event, timeout, deadline)
+        if deadline < self.reaps_at:
+            self.reap_at(deadline)
+        pending = self.pending[id] = make()
+        pending.begin(id, peer, actor, event, timeout, deadline)
         return pending
+
+    def reap_at(self, deadline: float) -> None:
+        """Look for timeouts at `deadline`, instead of at `reaps_at`."""
+        self.reaps_at = self._reaper.deadline = deadline
 
     async def wait(self, pending: Pending) -> Any:
         """Wait until a call has ended; return its value.
@@ -187,17 +196,20 @@ class Calls:
 
         It stops at the first record that needs more than that.
         """
-        calls = self.pending
+        calls, reschedule = self.pending, self._reschedule
         before = len(calls)
         for record in records:
             if record[0] != REPLY:
                 break
             pending = calls.get(record[1])
-            if pending is None or pending.peer is not peer or pending.task is None:
+            if pending is None or pending.peer is not peer:
+                break
+            if (task := pending.task) is None:
                 break
             del calls[pending.id]
             pending.value = record[2]
-            unpark(pending.task, pending)
+            if task.custom_sleep_data is pending:  # `unpark`, inlined
+                reschedule(task, WOKEN)
         return before - len(calls)
 
     def fail(self, id: int, peer: Origin, error: BaseException) -> None:
@@ -225,8 +237,8 @@ class Calls:
         """Time out the calls that are due, until cancelled."""
         while True:
             self._update_heap()
-            self._reaps_at = self._deadlines[0][0] if self._deadlines else inf
-            with trio.CancelScope(deadline=self._reaps_at) as self._reaper:
+            self.reaps_at = self._deadlines[0][0] if self._deadlines else inf
+            with trio.CancelScope(deadline=self.reaps_at) as self._reaper:
                 await trio.sleep_forever()
             # If a handler has blocked the event loop, answers may have arrived that are
             # only read in this pass of the loop.

@@ -6,10 +6,10 @@ A coroutine costs a quarter of a small cast, even if it never waits.
 from __future__ import annotations
 
 import sys
-from collections.abc import Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from typing import Any, Final, NoReturn
 
-from trio.lowlevel import Task, cancel_shielded_checkpoint
+from trio.lowlevel import Task, cancel_shielded_checkpoint, reschedule
 
 RUNNING: Final[Any] = getattr(
     sys.modules.get("trio._core._run"), "GLOBAL_RUN_CONTEXT", None
@@ -24,12 +24,16 @@ class Run:
 
     Attributes:
         runner: trio's object for it; None if that is not known, or in a forked child.
+        reschedule: trio's function, for tasks of this run only. It checks no thread.
     """
 
-    __slots__ = ("runner",)
+    __slots__ = ("reschedule", "runner")
 
     def __init__(self) -> None:
         self.runner: object = getattr(RUNNING, "runner", None)
+        self.reschedule: Callable[[Task, Any], None] = getattr(
+            self.runner, "reschedule", reschedule
+        )
 
     def ready_task(self) -> Task | None:
         """Return the current task, if it is known to be of this run and not cancelled.

@@ -64,6 +64,7 @@ class Outbound:
         """Send with `kernel` from now on."""
         self._kernel = kernel
         self._calls = self._runtime.calls
+        self._encode = self._runtime.encode
         self._now = self._runtime.now
 
     async def call(  # noqa: C901, PLR0912 - not split up, as every call passes through
@@ -84,7 +85,7 @@ class Outbound:
             check_timeout(timeout)
             budget = m.budget_ms(timeout)
         calls, link = self._calls, self._kernel.peers.get(node)
-        if (  # `has_fast_path` and `_open_remote`, inlined: that saves a tenth of a call
+        if (  # `has_fast_path`, `_open_remote` and `Calls.open`, inlined for speed
             link is not None
             and link.connection is not None
             and (outbox := link.outbox).bytes < link.fast_path_bytes
@@ -94,12 +95,18 @@ class Outbound:
             and not (link.choked or metadata or self._kernel.ended)
         ):
             calls.last_id = call_id = calls.last_id + 1
-            encode, now = self._runtime.encode, self._now
+            encode, now = self._encode, self._now
             data = encode(
                 [CALL, actor, event, [*args], kwargs or None, call_id, budget],
                 link.max_message,
             )
-            pending = calls.open(call_id, link, actor, event, timeout, now(), Pending)
+            pending = calls.pending[call_id] = Pending()
+            pending.id, pending.peer, pending.timeout = call_id, link, timeout
+            pending.actor, pending.event = actor, event
+            pending.task = pending.value = pending.error = None
+            pending.deadline = deadline = now() + timeout
+            if deadline < calls.reaps_at:
+                calls.reap_at(deadline)
             if (size := len(data)) > MAX_WHOLE:
                 pending.ticket = outbox.append(data, CALL, call_id, actor)
             else:

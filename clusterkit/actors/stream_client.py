@@ -181,9 +181,8 @@ class ClientEnd(StreamEnd):
         calls = self._runtime.calls
         calls.last_id += 1
         event = self._asked[0]
-        pending = PendingStream(
-            calls.last_id, peer, actor, event, self.idle_timeout, inf
-        )
+        pending = PendingStream()
+        pending.begin(calls.last_id, peer, actor, event, self.idle_timeout, inf)
         pending.end = self
         return pending
 

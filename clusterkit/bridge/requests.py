@@ -319,11 +319,9 @@ class Call(_Message):
                 call.stop()
         return call.outcome()
 
-    def _make(
-        self, *args: Any, leave_hooks: Callable[..., None] | None = None
-    ) -> Pending:
+    def _make(self, leave_hooks: Callable[..., None] | None = None) -> Pending:
         self._leave_hooks = leave_hooks
-        pending = _PendingCall(*args)
+        pending = _PendingCall()
         pending.request = self
         return pending
 

@@ -36,7 +36,8 @@ def _request_to_sleep() -> object:
 
 
 _SLEEP: Final = _request_to_sleep()
-_WOKEN: Final[Any] = _Woken()
+WOKEN: Final[Any] = _Woken()
+"""What `reschedule` has to pass to a task that sleeps in `park`."""
 
 
 @coroutine
@@ -58,7 +59,7 @@ def unpark(task: Task, spot: object) -> None:
         RuntimeError: It does, and trio does not run in this thread. Nothing has changed.
     """
     if task.custom_sleep_data is spot:
-        reschedule(task, _WOKEN)
+        reschedule(task, WOKEN)
 
 
 def is_parked(task: Task, spot: object) -> bool:

@@ -145,8 +145,8 @@ class Codec:
             for value in values:
                 # Mostly a few leaves, or one flat map of them: save the call.
                 if type(value) is dict:
-                    for key in value:
-                        if type(key) is not str or type(value[key]) not in LEAVES:
+                    for key, item in value.items():
+                        if type(key) is not str or type(item) not in LEAVES:
                             check_value(value, MAX_DEPTH + 1)
                             break
                 elif type(value) not in LEAVES:

@@ -220,23 +220,28 @@ def all_plain(records: list[Any]) -> bool:  # noqa: C901, PLR0911, PLR0912 - a c
             kind, call_id, value = record
             if kind is not REPLY or type(call_id) is not int:
                 return False
-            values: Any = [value]
+            if type(value) is dict:  # as below, without a list for one value
+                for item in value.values():
+                    if type(item) not in LEAVES:
+                        return False
+            elif type(value) not in LEAVES:
+                return False
+            continue
+        if length == 5 and record[0] is CAST:
+            _, actor, event, values, kwargs = record
+        elif length == 7 and record[0] is CALL:
+            _, actor, event, values, kwargs, call_id, budget = record
+            if type(call_id) is not int or type(budget) is not int:
+                return False
         else:
-            if length == 5 and record[0] is CAST:
-                _, actor, event, values, kwargs = record
-            elif length == 7 and record[0] is CALL:
-                _, actor, event, values, kwargs, call_id, budget = record
-                if type(call_id) is not int or type(budget) is not int:
-                    return False
-            else:
-                return False
-            if (
-                type(actor) is not str
-                or type(event) is not str
-                or type(values) is not list
-                or kwargs is not None
-            ):
-                return False
+            return False
+        if (
+            type(actor) is not str
+            or type(event) is not str
+            or type(values) is not list
+            or kwargs is not None
+        ):
+            return False
         listed: list[Any] = values  # compiles to a faster loop
         for value in listed:
             if type(value) is dict:
