@@ -85,6 +85,6 @@ from clusterkit.locks.grant import Grant as Grant, JobRun as JobRun
 from clusterkit.names import NodeInfo as NodeInfo
 from clusterkit.net.tls_config import Tls as Tls, TlsContexts as TlsContexts
 from clusterkit.settings.loader import load_settings as load_settings
-from clusterkit.wire.extensions import register as register
+from clusterkit.wire.registration import register as register
 
 __version__ = _VERSION

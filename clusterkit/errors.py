@@ -7,7 +7,6 @@ between nodes and stands in `--json` output, and `exit_status`, the exit status 
 
 from __future__ import annotations
 
-import shlex
 import sys
 from typing import Any, ClassVar, Final, TypeVar
 
@@ -514,6 +513,8 @@ def not_installed(purpose: str, *packages: str) -> ConfigError:
         purpose: What they are needed for, as the beginning of a sentence with "needs".
         packages: Their names on the package index.
     """
+    import shlex  # noqa: PLC0415 - rarely needed
+
     python = shlex.quote(sys.executable or "python")
     names = " ".join(packages)
     return ConfigError(

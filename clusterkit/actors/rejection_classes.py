@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.errors import Rejected, subclasses
-from clusterkit.wire.extensions import same_source
+from clusterkit.wire.registration import same_source
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

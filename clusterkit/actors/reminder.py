@@ -8,7 +8,8 @@ from __future__ import annotations
 from datetime import datetime, timedelta  # noqa: TC003 - for `get_type_hints`
 
 from clusterkit.frozen import frozen
-from clusterkit.wire.extensions import register
+from clusterkit.wire.conversions import Conversion
+from clusterkit.wire.registration import register_conversion
 
 
 @frozen
@@ -31,9 +32,11 @@ class Reminder:
 
 
 # So that a handler can return its reminders. Applications keep the plain name.
-register(
+register_conversion(
     Reminder,
-    name="clusterkit.Reminder",
-    encode=lambda r: [r.name, r.due, r.missed, r.every],
-    decode=lambda fields: Reminder(*fields[:4]),
+    "clusterkit.Reminder",
+    Conversion(
+        lambda r: [r.name, r.due, r.missed, r.every],
+        lambda fields, _: Reminder(*fields[:4]),
+    ),
 )

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from clusterkit.actors.addressing import name_and_node, node_name, parse_target
 from clusterkit.actors.entity import Entity
-from clusterkit.actors.faults import describe
 from clusterkit.actors.handlers import no_event
 from clusterkit.actors.proxy import proxy_for
 from clusterkit.actors.ref import ActorRef
@@ -363,6 +362,8 @@ class Messaging(ABC):
         answers = await gather(self._members(nodes), send)
         failures = {a.node: a.error for a in answers if a.error is not None}
         if failures:
+            from clusterkit.actors.faults import describe  # noqa: PLC0415 - a quick import
+
             what = [f"{node} ({describe(error)})" for node, error in failures.items()]
             raise NotAllReached(f"not cast to {', '.join(what)}", failures)
 

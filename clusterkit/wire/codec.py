@@ -22,7 +22,7 @@ from clusterkit.errors import (
     MessageTooLarge,
     ProtocolError,
 )
-from clusterkit.wire import extensions as ext
+from clusterkit.wire import extensions as ext, registration
 from clusterkit.wire.conversions import MISSING, Aside
 from clusterkit.wire.frame import MAX_FRAME, array_header, bin_header
 from clusterkit.wire.messages import (
@@ -100,7 +100,7 @@ class Codec:
         self._take_ref = take_ref
         self._build: dict[int, Callable[[Any], Any]] = {
             **ext.WHOLE,
-            ext.RECORD: partial(ext.record_whole, self._open_aside),
+            ext.RECORD: partial(registration.record_whole, self._open_aside),
         }
         if make_ref is not None:
             self._build[ext.REF] = make_ref
@@ -263,7 +263,7 @@ class Codec:
                 items = sorted(map(self._pack_inside, parts))
                 return _extension((code, array_header(len(items)) + b"".join(items)))
             return _extension((code, self._pack_inside(parts)))
-        record = ext.record_parts(value)
+        record = registration.record_parts(value)
         if record is not None:
             return _extension((ext.RECORD, self._pack_record(value, record)))
         if type(value) is Aside:
@@ -391,7 +391,7 @@ class Codec:
 
     def _fault_of(self, value: Any) -> str | None:
         try:
-            record = ext.record_parts(value)
+            record = registration.record_parts(value)
             if record is not None:
                 value = record[1]
             if type(value) is dict:
@@ -437,7 +437,7 @@ def _named_values(record: Record) -> Iterator[tuple[str, Any]]:
 def _walk(value: Any, path: str, level: int) -> Iterator[tuple[str, Any, int]]:
     """Yield every value inside `value` with its path and level, outermost first."""
     yield path, value, level
-    if (record := ext.record_parts(value)) is not None:
+    if (record := registration.record_parts(value)) is not None:
         content = record[1]
         inside = (
             [(f"{path}.{name}", item) for name, item in content.items()]

@@ -2,7 +2,7 @@
 
 A conversion has two functions. `take` returns what is sent for an instance. `build`
 returns an instance for what has arrived, which may come from another version of the
-class. `register` in `extensions.py` gives a class its conversion.
+class. `register` in `registration.py` gives a class its conversion.
 
 An instance arrives with the values that its fields had. Its constructor runs all the
 same: it may refuse values, and it sets what is not a field. Fields that it has changed

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from clusterkit.wire import extensions as ext
+from clusterkit.wire import registration
 from clusterkit.wire.messages import LEAVES
 from clusterkit.wire.undecodable import Undecodable as Undecodable  # noqa: PLC0414
 
@@ -52,7 +52,7 @@ def check_container(value: Any, room: int) -> None:
 def check_value(value: Any, room: int) -> None:
     """Check a value that is not a leaf, and its items; see `check_container`."""
     if type(value) not in CONTAINERS:
-        record = ext.record_parts(value)
+        record = registration.record_parts(value)
         if record is None or type(record[1]) in LEAVES:
             return  # packing fails if the value cannot be sent
         value = record[1]

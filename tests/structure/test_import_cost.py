@@ -69,7 +69,9 @@ FOR_A_NODE = (
     "clusterkit.locks.locks",
     "clusterkit.net.kernel",
     "clusterkit.store.store",
+    "clusterkit.wire.extensions",
     "clusterkit.wire.session",
+    "decimal",
     "psycopg",
     "sqlite3",
 )

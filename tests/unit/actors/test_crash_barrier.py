@@ -10,7 +10,7 @@ import trio
 from clusterkit import GenServer, call, cast, register, stream
 from clusterkit.errors import BadArguments, EncodeError, RemoteFault
 from clusterkit.events import ServiceFailed
-from clusterkit.wire import extensions
+from clusterkit.wire import registration
 from tests.unit.nodes import alone, hearing, pair, statistics_of, virtual
 from tests.waiting import until
 
@@ -267,8 +267,8 @@ async def test_a_service_hook_that_panics_is_repeated():
 async def test_a_class_that_panics_on_its_way_fails_one_call_and_not_the_node(
     monkeypatch,
 ):
-    monkeypatch.setattr(extensions, "_registered", {})
-    monkeypatch.setattr(extensions, "_names", {})
+    monkeypatch.setattr(registration, "_registered", {})
+    monkeypatch.setattr(registration, "_names", {})
     register(Frail, encode=Frail.encode, decode=Frail.decode)
     async with pair() as (a, b):
         await b.start("x", Panicking, Panic())

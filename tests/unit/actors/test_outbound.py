@@ -20,7 +20,7 @@ from clusterkit.errors import (
 )
 from clusterkit.events import Undelivered
 from clusterkit.testing import MemoryNetwork
-from clusterkit.wire import extensions, messages as m
+from clusterkit.wire import messages as m, registration
 from tests.unit.nodes import (
     alone,
     cut_off,
@@ -186,7 +186,7 @@ def of_an_unknown_class(codec, kind, number=0):
     try:
         return codec.encode([*fields, number, 0])
     finally:
-        del extensions._registered["unheard-of"], extensions._names[Unknown]
+        del registration._registered["unheard-of"], registration._names[Unknown]
 
 
 @virtual

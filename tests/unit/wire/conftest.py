@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from clusterkit.wire import extensions as ext
+from clusterkit.wire import registration
 
 
 @pytest.fixture
 def own_names(monkeypatch):
     """Begin with no registered class."""
-    monkeypatch.setattr(ext, "_registered", {})
-    monkeypatch.setattr(ext, "_names", {})
+    monkeypatch.setattr(registration, "_registered", {})
+    monkeypatch.setattr(registration, "_names", {})

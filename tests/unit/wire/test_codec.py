@@ -14,8 +14,8 @@ import pytest
 from clusterkit.errors import EncodeError, MessageTooLarge, ProtocolError
 from clusterkit.wire import extensions as ext, messages as m
 from clusterkit.wire.codec import MAX_REASON, Codec
-from clusterkit.wire.extensions import register
 from clusterkit.wire.frame import array_header
+from clusterkit.wire.registration import register
 from clusterkit.wire.validation import MAX_DEPTH, Undecodable
 
 from .playbook import call, cast

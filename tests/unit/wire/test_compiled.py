@@ -15,9 +15,10 @@ import pytest
 from clusterkit.errors import EncodeError
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
-from clusterkit.wire.extensions import TUPLE, register
+from clusterkit.wire.extensions import TUPLE
 from clusterkit.wire.frame import FrameReader
 from clusterkit.wire.reassembly import Reassembly, Room
+from clusterkit.wire.registration import register
 from clusterkit.wire.seal import Sealer
 from clusterkit.wire.validation import Undecodable
 from tests import builds

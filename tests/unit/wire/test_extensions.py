@@ -14,7 +14,7 @@ import pytest
 from clusterkit.errors import ConfigError, EncodeError
 from clusterkit.names import NodeInfo
 from clusterkit.wire import extensions as ext, messages as m
-from clusterkit.wire.extensions import register
+from clusterkit.wire.registration import register
 
 from .carrying import carry, decode, encode
 

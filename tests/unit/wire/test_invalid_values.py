@@ -9,7 +9,7 @@ import pytest
 
 from clusterkit.wire import extensions as ext, messages as m, receiver
 from clusterkit.wire.codec import MAX_DEPTH, Codec
-from clusterkit.wire.extensions import register
+from clusterkit.wire.registration import register
 
 from .playbook import call, cast, play_session
 

@@ -20,7 +20,7 @@ import pytest
 from clusterkit import NodeInfo
 from clusterkit.actors.ref import ActorRef, take_ref
 from clusterkit.core.ring_registers import Entry, Record, Registers, Stamp
-from clusterkit.wire import extensions, messages as m
+from clusterkit.wire import extensions, messages as m, registration
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.conversation import Conversations
 from clusterkit.wire.frame import array_header
@@ -47,7 +47,7 @@ LIMITS = Limits(
 CODEC = Codec(2**24, take_ref=take_ref, make_ref=lambda parts: ActorRef(None, *parts))
 
 
-@extensions.register
+@registration.register
 @dataclass(frozen=True)
 class Purchase:
     item: str

@@ -12,9 +12,9 @@ import msgpack
 import pytest
 
 from clusterkit.errors import ConfigError, EncodeError, MessageTooLarge
-from clusterkit.wire import extensions as ext, messages as m
+from clusterkit.wire import extensions as ext, messages as m, registration
 from clusterkit.wire.codec import Codec
-from clusterkit.wire.extensions import register
+from clusterkit.wire.registration import register
 from clusterkit.wire.validation import Undecodable
 
 from .carrying import carry, decode, encode
@@ -112,7 +112,7 @@ def test_a_later_version_of_a_class_may_convert_an_earlier_form():
 
     register(name="Text")(Old)
     data = encode(Old("a b"))
-    ext._registered.clear()
+    registration._registered.clear()
     register(name="Text")(New)
     assert decode(data) == New(["a", "b"])
 
@@ -140,7 +140,7 @@ def test_a_field_whose_class_the_receiver_does_not_know_is_left_to_the_construct
     job = Job(1)
     job.state = Taxed(1)
     data = encode([job, 5])
-    del ext._registered["Taxed"]
+    del registration._registered["Taxed"]
     assert decode(data) == [Job(1), 5]
 
 
@@ -296,7 +296,7 @@ def test_a_conversion_works_in_a_decorator_and_with_a_name():
             self.x = x
 
     assert carry(Point((1, 2))).x == (1, 2)
-    assert "p" in ext._registered
+    assert "p" in registration._registered
 
 
 @pytest.mark.parametrize(
@@ -335,7 +335,7 @@ def test_a_registration_that_would_not_work_is_refused(what, options, message):
 def test_a_name_given_with_a_dataclass_is_read_and_the_class_name_is_sent():
     # The first release ignored the name; its nodes know the class's.
     register(Job, name="job/2")
-    assert ext._names[Job].name == "Job"
+    assert registration._names[Job].name == "Job"
     record = msgpack.ExtType(ext.RECORD, msgpack.packb(["job/2", {"id": 1}]))
     assert decode(msgpack.packb([m.REPLY, 1, record])) == Job(1)
 

@@ -1,0 +1,212 @@
+"""The classes that an application has registered, so that their instances can be sent.
+
+They travel as the extension type `RECORD`; `conversions.py` takes them apart.
+"""
+
+from __future__ import annotations
+
+import sys
+from dataclasses import is_dataclass
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, overload
+
+from clusterkit.errors import ENDS_PROGRAM, ConfigError
+from clusterkit.wire.conversions import Conversion, conversion_of
+from clusterkit.wire.messages import LEAVES
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.wire.conversions import Open
+
+T = TypeVar("T")
+C = TypeVar("C", bound=type[Any])
+
+
+class _Registered(NamedTuple):
+    name: str
+    cls: type[Any]
+    conversion: Conversion
+
+
+_registered: dict[str, _Registered] = {}
+_names: dict[type, _Registered] = {}
+
+
+@overload
+def register(cls: C, /) -> C: ...
+@overload
+def register(
+    cls: type[T],
+    /,
+    *,
+    name: str | None = None,
+    encode: Callable[[T], Any],
+    decode: Callable[[Any], T],
+) -> type[T]: ...
+@overload
+def register(
+    *,
+    name: str | None = None,
+    encode: Callable[[Any], Any] | None = None,
+    decode: Callable[[Any], Any] | None = None,
+) -> Callable[[C], C]: ...
+def register(
+    cls: Any = None,
+    /,
+    *,
+    name: str | None = None,
+    encode: Callable[[Any], Any] | None = None,
+    decode: Callable[[Any], Any] | None = None,
+) -> Any:
+    """Allow instances of a class as arguments and results.
+
+    Register the same class under the same name on both nodes. `register` works as a
+    decorator, with or without arguments. Dataclasses, enums and pydantic models need
+    none:
+
+        @register
+        @dataclass(frozen=True)
+        class Order:
+            item: str
+            count: int = 1
+
+    Any other class needs two functions:
+
+        register(Path, encode=str, decode=Path)
+
+    The fields of dataclasses and models are sent by name. So a later version of the
+    class may add a field with a default: it takes the default if an older node sends
+    the value. The receiver drops fields that it does not know.
+
+    Args:
+        cls: The class. Its subclasses must be registered themselves.
+        name: Its name on the wire; the class's name by default.
+        encode: Returns a value that can be sent, for an instance. It may run several
+            times for one message.
+        decode: Returns an instance, for what `encode` returned.
+
+    Returns:
+        The class itself. If a module was imported twice, as a script is that its own
+        actors import, both get the class that was registered first.
+
+    Raises:
+        ConfigError: Another class has the name, or the class needs `encode` and
+            `decode`.
+    """
+    if cls is None:
+        return lambda cls: register_conversion(
+            cls, name, _conversion(cls, encode, decode)
+        )
+    conversion = _conversion(cls, encode, decode)
+    as_before = encode is None and bool(is_dataclass(cls))
+    if name is None or not as_before:
+        return register_conversion(cls, name, conversion)
+    # The first release ignored the name here and sent the class's own. All nodes of a
+    # program must go on with that, so the given name is only read.
+    register_conversion(cls, name, conversion)
+    return register_conversion(cls, None, conversion)
+
+
+def _conversion(
+    cls: Any,
+    encode: Callable[[Any], Any] | None,
+    decode: Callable[[Any], Any] | None,
+) -> Conversion:
+    if not isinstance(cls, type):
+        raise ConfigError(f"{cls!r} is not a dataclass or another class")
+    if encode is None and decode is None:
+        found = conversion_of(cls)
+        if found is None:
+            raise ConfigError(
+                f"{cls!r} is not a dataclass, an enum or a pydantic model; register it "
+                "with encode= and decode="
+            )
+        return found
+    if encode is None or decode is None:
+        raise ConfigError(f"{cls!r} needs both encode= and decode=")
+    # Imported late: its `decimal` and `uuid` would slow down `import clusterkit`.
+    from clusterkit.wire.extensions import PARTS  # noqa: PLC0415
+
+    if cls in LEAVES or cls in PARTS or cls in (list, dict):
+        raise ConfigError(f"{cls!r} is sent without encode= and decode=")
+    return Conversion(encode, lambda content, _: decode(content))
+
+
+def register_conversion(
+    cls: type[Any], name: str | None, conversion: Conversion
+) -> type[Any]:
+    """Register a class without checking it; see `register`."""
+    name = name or cls.__name__
+    entry = _Registered(name, cls, conversion)
+    holder = _registered.get(name, entry)
+    # A reloaded module registers its class again: same module and name, new object.
+    if (holder.cls.__module__, holder.cls.__qualname__) == (
+        cls.__module__,
+        cls.__qualname__,
+    ):
+        _registered[name] = _names[cls] = entry
+        return cls
+    if not same_source(holder.cls, cls):
+        raise ConfigError(
+            f"{name!r} is registered for {_place_of(holder.cls)}; register "
+            f"{_place_of(cls)} under another name, on all nodes"
+        )
+    _names[cls] = holder
+    return holder.cls
+
+
+def same_source(one: type, other: type) -> bool:
+    """Return whether two modules of one file define a class each.
+
+    A script is the module `__main__`. If its actors import it, it is also a module
+    under its own name.
+    """
+    files = {
+        getattr(sys.modules.get(c.__module__), "__file__", None) for c in (one, other)
+    }
+    return (
+        one.__qualname__ == other.__qualname__ and len(files) == 1 and None not in files
+    )
+
+
+def _place_of(cls: type) -> str:
+    return f"{cls.__module__}.{cls.__qualname__}"
+
+
+def record_parts(value: object) -> list[Any] | None:
+    """Return `[name, content]` for an instance of a registered class, else None.
+
+    Raises:
+        ValueError: The instance cannot be taken apart.
+    """
+    entry = _names.get(type(value))
+    if entry is None:
+        return None
+    try:
+        return [entry.name, entry.conversion.take(value)]
+    except ENDS_PROGRAM:
+        raise
+    except BaseException as error:
+        # An application's `encode` may raise anything, and a field may have no value.
+        text = f"{type(error).__name__}: {error}"
+        raise ValueError(
+            f"{type(value).__qualname__} cannot be encoded: {text}"
+        ) from error
+
+
+def record_whole(open_aside: Open, parts: Any) -> object:
+    """Build an instance from what `record_parts` returned.
+
+    Args:
+        open_aside: Decodes the values that were sent as an `Aside`.
+        parts: The name of the class, and the content.
+
+    Raises:
+        ValueError: No class is registered here under that name.
+        TypeError: A field without a default is missing.
+    """
+    name, content = parts
+    entry = _registered.get(name)
+    if entry is None:
+        raise ValueError(f"class {name!r} is not registered on this node")
+    return entry.conversion.build(content, open_aside)
