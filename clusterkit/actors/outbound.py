@@ -64,7 +64,6 @@ class Outbound:
         """Send with `kernel` from now on."""
         self._kernel = kernel
         self._calls = self._runtime.calls
-        self._encode = self._runtime.encode
         self._now = self._runtime.now
 
     async def call(  # noqa: C901, PLR0912 - not split up, as every call passes through
@@ -95,7 +94,7 @@ class Outbound:
             and not (link.choked or metadata or self._kernel.ended)
         ):
             calls.last_id = call_id = calls.last_id + 1
-            encode, now = self._encode, self._now
+            encode, now = self._runtime.encode, self._now
             data = encode(
                 [CALL, actor, event, [*args], kwargs or None, call_id, budget],
                 link.max_message,
