@@ -6,7 +6,7 @@ import asyncio
 from functools import partial
 from math import inf
 from threading import TIMEOUT_MAX, Lock
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.actors.elsewhere import Elsewhere
 from clusterkit.bridge.requests import Ask, Call, Cast, Request, Task
@@ -18,6 +18,10 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping, Sequence
 
     from clusterkit.bridge.requests import Target
+
+SIGNAL_CHECK: Final = 1.0
+"""Seconds after which a wait without a timeout lets Python run signal handlers. A signal
+does not end a wait that it just precedes, or if another thread receives it."""
 
 
 class Bridge:
@@ -78,7 +82,10 @@ class Bridge:
         request.tell = waiting.release
         thread.post(request)
         try:
-            waiting.acquire(timeout=min(timeout + GRACE, TIMEOUT_MAX))
+            patience = SIGNAL_CHECK if timeout == inf else timeout + GRACE
+            while not waiting.acquire(timeout=min(patience, TIMEOUT_MAX)):
+                if timeout != inf:
+                    break
         except BaseException:
             self._withdraw(request)
             if undo is not None:

@@ -88,6 +88,20 @@ def terminated(seed):
     node.serve_forever()
 
 
+def signalled_elsewhere(seed):
+    """Let another thread receive SIGTERM, so that the main thread is not woken."""
+    node = join(seed)
+
+    def signal_self():
+        main = threading.main_thread().ident
+        while sys._current_frames()[main].f_code.co_name != "carry":
+            time.sleep(0.001)
+        signal.pthread_kill(threading.get_ident(), signal.SIGTERM)
+
+    threading.Thread(target=signal_self, daemon=True).start()
+    node.serve_forever()
+
+
 def forked(seed):
     node = join(seed)
     parent = node.name

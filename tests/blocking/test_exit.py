@@ -48,6 +48,7 @@ async def expect_farewell(hub, losses):
         ("script", {0}),
         ("error", {1}),
         ("interrupted", {1, -signal.SIGINT}),
+        ("signalled_elsewhere", {0}),
         ("forked", {0}),
         ("block_forked", {0}),
     ],
@@ -76,6 +77,7 @@ async def test_a_second_signal_ends_the_process_at_once():
         async with program("stubborn", hub.address) as process:
             assert await process.stdout.receive_some() in {b"serving", b"serving\n"}
             name = f"web-{process.pid}"
+            await until(lambda: name in hub.members.alive())
             process.terminate()
             await until(lambda: hub.state.value(name, "_status") == "ending")
             process.terminate()
