@@ -10,12 +10,18 @@ from __future__ import annotations
 
 import re
 import sys
+from datetime import timedelta
 from ipaddress import IPv6Address, ip_address
 from math import inf
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
+
+T = TypeVar("T")
+
+Duration: TypeAlias = float | timedelta
+"""A length of time as a program passes it: seconds, or a `timedelta`."""
 
 MAX_NAME = 128
 """Maximum length of a node, ring or actor name, in (ASCII) characters."""
@@ -123,16 +129,25 @@ def check_port(port: object, *, lowest: int = 1) -> int:
     raise ConfigError(f"port {port!r} is not a whole number from {lowest} to 65535")
 
 
-def check_timeout(timeout: object) -> None:
-    """Check that a timeout is a number of seconds from 0 to infinity.
+def to_seconds(value: T | timedelta) -> T | float:
+    """Return a `timedelta` as seconds, and any other value as it is, unchecked."""
+    return value.total_seconds() if isinstance(value, timedelta) else value
+
+
+def check_timeout(timeout: object) -> float:
+    """Return a `Duration` from 0 to infinity as seconds.
 
     Raises:
-        ConfigError: It is not a number, is below 0, or is NaN.
+        ConfigError: It is neither a number nor a `timedelta`, is below 0, or is NaN.
     """
-    if not isinstance(timeout, (int, float)) or not timeout >= 0:
-        raise ConfigError(f"a timeout must be a number of seconds, not {timeout!r}")
-    if inf > timeout > _LONGEST:
+    seconds = to_seconds(timeout)
+    if not isinstance(seconds, (int, float)) or not seconds >= 0:
+        raise ConfigError(
+            f"a timeout must be a number of seconds or a timedelta, not {timeout!r}"
+        )
+    if inf > seconds > _LONGEST:
         raise ConfigError("the timeout is too large; use math.inf for no limit")
+    return seconds
 
 
 def check_url(url: object) -> str:
