@@ -117,10 +117,12 @@ class Coordination:
         Args:
             name: Identifies the job in the store; text as for `lock`.
             task: An async function that takes a `JobRun`. It runs under a lock.
-            every: A time of day, as "02:00" or "02:00:30". Or an interval in seconds or
-                as a timedelta, counted from 1970, so that 3600 is each full hour. None
-                runs the task now, unless it has ever succeeded.
-            zone: The zone of a time of day, such as "Europe/Berlin"; by default UTC.
+            every: A time of day, as "02:00" or "02:00:30". Or a cron line, as
+                "0 8 * * mon" or "@monthly". Or an interval in seconds or as a timedelta,
+                counted from 1970, so that 3600 is each full hour. None runs the task
+                now, unless it has ever succeeded.
+            zone: The zone of a time of day or a cron line, such as "Europe/Berlin"; by
+                default UTC.
             ttl: As for `lock`.
             attempts: How often a run may begin before it is given up. It begins again
                 if it was interrupted, and after 10 s, doubling, if the task raised. A
