@@ -103,7 +103,8 @@ class Activation(EntityProcess):
 
     def is_idle(self) -> bool:
         """Return whether it has nothing to do."""
-        return self.has_key and self.is_waiting() and not self.has_open_calls()
+        has_work = self.mailbox.queue or self.has_open_calls()
+        return self.has_key and self.is_waiting() and not has_work
 
     def close(self, reason: str) -> None:
         """Stop the entity after its current message."""

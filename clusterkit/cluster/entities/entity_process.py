@@ -30,7 +30,10 @@ from clusterkit.errors import (
     NotSaved,
     RemoteFault,
     Stale,
+    StoreDown,
     StoreError,
+    StoreFull,
+    StoreReadOnly,
 )
 from clusterkit.names import OWNER
 from clusterkit.wire import messages as m
@@ -124,7 +127,9 @@ class EntityProcess(Process):
             if not is_crash(error):
                 log_node_ended(self.name, "init", error)
                 raise
-            self._refuse_all(RemoteFault(type(error).__name__, text_of(error)))
+            # After an outage the next start can succeed, so the casts wait for it.
+            refuse = self.refuse_calls if _is_outage(error) else self._refuse_all
+            refuse(RemoteFault(type(error).__name__, text_of(error)))
             return self.report_crash(error, None)
         if self.exit_reason == "normal":  # each start for these messages would end so
             self._refuse_all(ActorDown("the entity has called exit() in init"))
@@ -315,3 +320,10 @@ class EntityProcess(Process):
         self.release_senders()
         self.server, self.stored = self.kind.placeholder, None
         self.crash = self.window = None
+
+
+def _is_outage(error: BaseException) -> bool:
+    """Return whether a start has failed for a state of the store that passes."""
+    if isinstance(error, NotSaved):
+        return error.__cause__ is None or _is_outage(error.__cause__)
+    return isinstance(error, (StoreDown, StoreFull, StoreReadOnly, Stale))
