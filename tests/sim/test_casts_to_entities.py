@@ -29,6 +29,9 @@ def journal(got, *, in_init=None):
         def load(self, value):
             self.count = value
 
+        async def handle_reminder(self, reminder):
+            pass
+
         @cast
         async def put(self, number):
             got.setdefault(self.key, []).append(number)
