@@ -50,11 +50,12 @@ if TYPE_CHECKING:
     from clusterkit.actors.runtime import Runtime
     from clusterkit.events import DropReason
 
-# Record kinds that never leave the process: [INFO, message], [STOP] and
-# [FAILED, error, event].
+# Record kinds that never leave the process: [INFO, message], [STOP],
+# [FAILED, error, event] and [BETWEEN, function], which runs between two handlers.
 INFO: Final = 0
 STOP: Final = -1
 FAILED: Final = -2
+BETWEEN: Final = -3
 
 NOTHING: Final[list[Any]] = []
 """Stands in for the last message while the actor is idle."""
@@ -237,6 +238,7 @@ class Loop:
                     else:
                         await self._call_slow_path(handler, record, origin, deadline)
                 else:
+                    since -= kind == BETWEEN  # it does not count as a message
                     await self._handle_other(record, origin)
             except BaseException as error:  # the crash barrier
                 if not is_crash(error):
@@ -310,6 +312,8 @@ class Loop:
             raise record[1]
         if record[0] == STOP:
             self.exit_reason = "shutdown"
+        elif record[0] == BETWEEN:
+            record[1]()
         else:
             await result_of(self.server.handle_info(record[1]))
 
