@@ -294,6 +294,11 @@ class Config:
     held_after: float = 0.5
     """How long an actor may block the event loop before the log names it."""
 
+    stuck_after: float = 60.0
+    """How long a handler or the run of a job may wait before the log names it and the
+    line where it waits. This cancels nothing; a `time_limit` does. `math.inf` turns the
+    warning off."""
+
     busy_poll: bool = True
     """Whether the node stays awake for a fraction of a millisecond after a read, as long
     as further messages usually come that soon. That makes calls much faster, but above a

@@ -1,0 +1,136 @@
+"""Finds the line at which the application's code waits, and limits for how long.
+
+A task that waits is a chain of coroutines, each of which awaits the next. That chain is
+read only when it is needed, so running code pays nothing for it.
+"""
+
+from __future__ import annotations
+
+import sys
+from math import inf
+from traceback import walk_tb
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+import trio
+
+from clusterkit.errors import ConfigError
+from clusterkit.names import to_seconds
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Iterable, Iterator
+    from types import FrameType
+
+    from trio.lowlevel import Task
+
+R = TypeVar("R")
+
+_RUNTIME: Final = frozenset({"clusterkit", "trio", "contextlib"})
+"""Packages that run the application's code, and are not a part of it."""
+
+
+def awaitables(task: Task) -> Iterator[Any]:
+    """Yield the coroutine of a task, what that awaits, and so on."""
+    each: Any = task.coro
+    while each is not None:
+        yield each
+        each = getattr(each, "cr_await", None) or getattr(each, "gi_yieldfrom", None)
+
+
+def frame_of(awaitable: object) -> FrameType | None:
+    """Return the frame of a coroutine; None if it has ended, or is something else."""
+    return getattr(awaitable, "cr_frame", None) or getattr(awaitable, "gi_frame", None)
+
+
+def application_coroutine(task: Task) -> Any:
+    """Return the outermost coroutine of the application in a task, or None."""
+    for each in awaitables(task):
+        frame = frame_of(each)
+        if frame is not None and _package(frame) not in _RUNTIME:
+            return each
+    return None
+
+
+def with_descendants(task: Task, skipped: int = 0) -> list[Task]:
+    """Return a task and all tasks below it, except in its first `skipped` nurseries."""
+    tasks = [task]
+    for each in tasks:  # the list grows meanwhile
+        for nursery in each.child_nurseries[skipped if each is task else 0 :]:
+            tasks += nursery.child_tasks
+    return tasks
+
+
+def waiting_line(task: Task) -> str | None:
+    """Return where a task waits in the application's code, as `file:line`."""
+    frames = filter(None, map(frame_of, awaitables(task)))
+    return _application_line((frame, frame.f_lineno) for frame in frames)
+
+
+def raising_line(error: BaseException) -> str | None:
+    """Return where an error has entered the application's code, as `file:line`."""
+    return _application_line(walk_tb(error.__traceback__))
+
+
+def _application_line(stack: Iterable[tuple[FrameType, int]]) -> str | None:
+    """Return the innermost line of a stack that is not in a library.
+
+    If all of it is installed like a library, the outermost package is the application.
+    """
+    lines = [(frame, n) for frame, n in stack if _package(frame) not in _RUNTIME]
+    if not lines:
+        return None
+    own = [line for line in lines if not _is_library(line[0])] or [
+        line for line in lines if _package(line[0]) == _package(lines[0][0])
+    ]
+    frame, number = own[-1]
+    return f"{frame.f_code.co_filename}:{number}"
+
+
+def _package(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__")).partition(".")[0]
+
+
+def _is_library(frame: FrameType) -> bool:
+    path = frame.f_code.co_filename
+    is_installed = "site-packages" in path or "dist-packages" in path
+    return is_installed or _package(frame) in sys.stdlib_module_names
+
+
+def check_time_limit(limit: object) -> float | None:
+    """Return a `time_limit` as seconds; None if there is none.
+
+    Raises:
+        ConfigError: It is no length of time above 0.
+    """
+    seconds = to_seconds(limit)
+    if seconds is None:
+        return None
+    if (
+        type(seconds) is bool
+        or not isinstance(seconds, (int, float))
+        or not seconds > 0
+    ):
+        raise ConfigError(
+            f"time_limit must be a number of seconds above 0 or a timedelta, not {limit!r}"
+        )
+    return inf if seconds > sys.float_info.max else seconds
+
+
+async def within(limit: float, what: str, work: Awaitable[R]) -> R:
+    """Await the application's code, and cancel it after `limit` seconds.
+
+    Args:
+        limit: Its `time_limit`.
+        what: Its name, for the error.
+        work: Its coroutine.
+
+    Raises:
+        TimeoutError: It was cancelled for that. The text says where it waited.
+    """
+    with trio.move_on_after(limit):
+        try:
+            return await work
+        except BaseException as error:
+            line = raising_line(error)
+            raise
+    where = f"; it waited at {line}" if line else ""
+    raise TimeoutError(f"{what} took longer than its time_limit of {limit:g} s{where}")
