@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from clusterkit.locks.claim import Claim
     from clusterkit.locks.lease import Lease
     from clusterkit.locks.status import LockStatus
+    from clusterkit.names import Duration
 
 
 class AioLock:
@@ -93,10 +94,10 @@ class AioCoordination:
         self,
         name: str,
         *,
-        ttl: float = TTL,
+        ttl: Duration = TTL,
         shared: bool = False,
         reentrant: bool = False,
-        timeout: float = TIMEOUT,
+        timeout: Duration = TIMEOUT,
     ) -> AioLock:
         """Return a lock, for `async with`; see `ClusterNode.lock`.
 
@@ -111,12 +112,15 @@ class AioCoordination:
         name: str,
         *,
         size: int,
-        ttl: float = TTL,
+        previous_size: int | None = None,
+        ttl: Duration = TTL,
         reentrant: bool = False,
-        timeout: float = TIMEOUT,
+        timeout: Duration = TIMEOUT,
     ) -> AioLock:
         """Return a semaphore, for `async with`; see `ClusterNode.semaphore`."""
-        terms = semaphore_terms(name, size, ttl, timeout, reentrant=reentrant)
+        terms = semaphore_terms(
+            name, size, previous_size, ttl, timeout, reentrant=reentrant
+        )
         return AioLock(self._bridge, terms)
 
     async def once(
@@ -126,7 +130,7 @@ class AioCoordination:
         *,
         every: str | time | float | timedelta | None = None,
         zone: str | tzinfo | None = None,
-        ttl: float = TTL,
+        ttl: Duration = TTL,
         attempts: int = 3,
     ) -> AioJob:
         """Take part in a job, whose task runs in this loop; see `ClusterNode.once`."""

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 
     from clusterkit.locks.claim import Claim
     from clusterkit.locks.status import LockStatus
+    from clusterkit.names import Duration
 
 _NOT_PLAIN: Final = (
     "the task of this job is async, but runs in a thread; give a plain function, or use "
@@ -96,10 +97,10 @@ class BlockingCoordination:
         self,
         name: str,
         *,
-        ttl: float = TTL,
+        ttl: Duration = TTL,
         shared: bool = False,
         reentrant: bool = False,
-        timeout: float = TIMEOUT,
+        timeout: Duration = TIMEOUT,
     ) -> BlockingLock:
         """Return a lock, for `with`; see `ClusterNode.lock`.
 
@@ -114,12 +115,15 @@ class BlockingCoordination:
         name: str,
         *,
         size: int,
-        ttl: float = TTL,
+        previous_size: int | None = None,
+        ttl: Duration = TTL,
         reentrant: bool = False,
-        timeout: float = TIMEOUT,
+        timeout: Duration = TIMEOUT,
     ) -> BlockingLock:
         """Return a semaphore, for `with`; see `ClusterNode.semaphore`."""
-        terms = semaphore_terms(name, size, ttl, timeout, reentrant=reentrant)
+        terms = semaphore_terms(
+            name, size, previous_size, ttl, timeout, reentrant=reentrant
+        )
         return BlockingLock(self._bridge, terms)
 
     def once(
@@ -129,7 +133,7 @@ class BlockingCoordination:
         *,
         every: str | time | float | timedelta | None = None,
         zone: str | tzinfo | None = None,
-        ttl: float = TTL,
+        ttl: Duration = TTL,
         attempts: int = 3,
     ) -> BlockingJob:
         """Take part in a job, whose task runs in a thread; see `ClusterNode.once`.

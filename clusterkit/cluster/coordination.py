@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from clusterkit.locks.grant import TIMEOUT, TTL
+from clusterkit.locks.terms import lock_terms, semaphore_terms
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -14,6 +15,7 @@ if TYPE_CHECKING:
     from clusterkit.locks.jobs import Job, Jobs
     from clusterkit.locks.lock import Lock
     from clusterkit.locks.locks import Locks
+    from clusterkit.names import Duration
 
 
 class Coordination:
@@ -26,10 +28,10 @@ class Coordination:
         self,
         name: str,
         *,
-        ttl: float = TTL,
+        ttl: Duration = TTL,
         shared: bool = False,
         reentrant: bool = False,
-        timeout: float = TIMEOUT,
+        timeout: Duration = TIMEOUT,
     ) -> Lock:
         """Return a lock among all nodes with this store; `async with` takes it.
 
@@ -43,7 +45,7 @@ class Coordination:
         Args:
             name: Any text of 1 to 1,024 bytes without NUL.
             ttl: Seconds of the lease: how long others wait for a holder that has died.
-                Each third of it costs one write.
+                Each third of it costs one write. A waiter that has died costs at most 5 s.
             shared: Whether to hold it as a reader, together with other readers.
             reentrant: Whether a task that holds the lock may enter this block, too. It
                 keeps its token and ttl. Child tasks do not hold their parent's locks.
@@ -67,16 +69,18 @@ class Coordination:
         Cancellation:
             Leaves the queue, or releases the lock.
         """
-        return self._locks.lock(name, ttl, timeout, shared=shared, reentrant=reentrant)
+        terms = lock_terms(name, ttl, timeout, shared=shared, reentrant=reentrant)
+        return self._locks.lock(terms)
 
     def semaphore(
         self,
         name: str,
         *,
         size: int,
-        ttl: float = TTL,
+        previous_size: int | None = None,
+        ttl: Duration = TTL,
         reentrant: bool = False,
-        timeout: float = TIMEOUT,
+        timeout: Duration = TIMEOUT,
     ) -> Lock:
         """Return a semaphore among all nodes with this store; `async with` takes a slot.
 
@@ -86,14 +90,19 @@ class Coordination:
         Args:
             name: As for `lock`. A lock of the same name is unrelated.
             size: Most holders at a time. It can change while nobody holds or waits.
+            previous_size: The size that other nodes still use during a deploy. Each
+                node then enters by its own size, so the greater one is the limit.
             ttl: As for `lock`.
             reentrant: As for `lock`.
             timeout: As for `lock`.
 
         Raises:
-            SizeDiffers: The semaphore is in use with another size.
+            SizeDiffers: The semaphore is in use with neither of these sizes.
         """
-        return self._locks.semaphore(name, size, ttl, timeout, reentrant=reentrant)
+        terms = semaphore_terms(
+            name, size, previous_size, ttl, timeout, reentrant=reentrant
+        )
+        return self._locks.lock(terms)
 
     def once(
         self,
@@ -102,7 +111,7 @@ class Coordination:
         *,
         every: str | time | float | timedelta | None = None,
         zone: str | tzinfo | None = None,
-        ttl: float = TTL,
+        ttl: Duration = TTL,
         attempts: int = 3,
     ) -> Job:
         """Let one of the nodes that call this run a task, each time that it is due.

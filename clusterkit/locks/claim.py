@@ -11,6 +11,7 @@ import trio
 from clusterkit.errors import LockTimeout, StoreDown, StoreError
 from clusterkit.locks import claim_sql
 from clusterkit.locks.lease import Lease
+from clusterkit.locks.owner import Owner
 from clusterkit.logs import log
 
 if TYPE_CHECKING:
@@ -37,7 +38,7 @@ class Claim:
 
     Attributes:
         terms: What is asked for.
-        owner: Identifies the row: a random number and the node's name.
+        owner: Identifies the row.
         lease: The lease, after `acquire` has returned.
         blocks: Number of open blocks that hold the claim.
     """
@@ -46,7 +47,8 @@ class Claim:
 
     def __init__(self, database: Database, terms: Terms, node: str) -> None:
         self.terms = terms
-        self.owner = f"{database.rng.getrandbits(96):024x} {node}"
+        size = terms.size if terms.previous_size else 0
+        self.owner = Owner(f"{database.rng.getrandbits(96):024x}", node, size)
         self.blocks = 0
         self._database = database
         self._interval = terms.ttl / 3
@@ -66,7 +68,7 @@ class Claim:
         """Whether `release` was called."""
         return self._wanted.cancel_called
 
-    async def acquire(self, released: Sequence[str]) -> None:
+    async def acquire(self, released: Sequence[Owner]) -> None:
         """Join the queue, and wait for the grant; see `claim_sql.join`."""
         late = 0
         while late < LATE_GRANTS:
@@ -124,7 +126,7 @@ class Claim:
         finally:
             self._gone.set()
 
-    async def _ask(self, released: Sequence[str]) -> bool:
+    async def _ask(self, released: Sequence[Owner]) -> bool:
         """Renew the claim, or join the queue if it has none; return if it is granted."""
         terms, transact, place = self.terms, self._database.transact, None
         self._may_have_row = True
@@ -137,11 +139,15 @@ class Claim:
             self._ticket, self._asked = 0, trio.current_time()
             place = await transact(partial(claim_sql.join, terms, self.owner, released))
         self._ticket = place.ticket
+        if place.clock_went_back:
+            log(logger, logging.WARNING, "lock_clock_went_back", lock=terms.key)
+        if place.other_size:
+            raise claim_sql.size_differs(terms, place.other_size)
         return place.is_granted
 
     async def _wait(self) -> None:
         """Read the queue until the claim seems to fit, or has to be renewed."""
-        terms, renewal = self.terms, self._asked + self._interval
+        terms, renewal = self.terms, self._asked + self.terms.waiter_ttl / 3
         pause = expiry = FIRST_POLL
         while True:
             with trio.move_on_at(
@@ -163,7 +169,8 @@ class Claim:
 
         This goes on after the lease is over, because a block may take long to end.
         """
-        work = partial(claim_sql.renew, self.terms, self.owner, self._ticket)
+        place = claim_sql.Place(self._ticket, is_granted=True)
+        work = partial(claim_sql.renew, self.terms, self.owner, place)
         # Less than the lease, so that a connection that hangs leaves time for another.
         timeout = min(self._interval, self._database.timeout)
         due, is_failing = self._asked + self._interval, False

@@ -2,6 +2,7 @@
 
 A claim is granted when its weight and that of all earlier claims fit into the size. An
 expired claim counts until it is deleted, so a renewal and a takeover never both succeed.
+A waiter has a short lease, and gets its whole ttl in the transaction that grants it.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from clusterkit.errors import SizeDiffers
+from clusterkit.locks.owner import Owner, parse_owner
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -24,21 +26,23 @@ _NEXT_TICKET: Final = """
 insert into ck_lock as kept (name, size, last) values (:name, :size, {wall})
 on conflict (name) do update set last = {most}(kept.last + 1, excluded.last)
 returning last, size"""
-_RESIZE: Final = """
-update ck_lock set size = :size where name = :name
-and not exists (select 1 from ck_claim where name = :name) returning size"""
+_RESIZE: Final = "update ck_lock set size = :size where name = :name"
+_OWNERS: Final = "select owner from ck_claim where name = :name"
 _INSERT: Final = """
 insert into ck_claim (name, ticket, owner, weight, ttl, expires)
 values (:name, :ticket, :owner, :weight, :ttl, {now} + :ttl)"""
 _RENEW: Final = """
+update ck_claim set owner = :owner, ttl = :ttl, expires = {now} + :ttl
+where name = :name and ticket = :ticket and owner in (:holder, :waiter) returning 1"""
+# It is not deleted, because its holder may live. A second is more than clocks are slewed.
+_SHORTEN: Final = """
 update ck_claim set expires = {now} + ttl
-where name = :name and ticket = :ticket and owner = :owner returning 1"""
+where name = :name and expires > {now} + ttl + 1000000 returning 1"""
 _AHEAD: Final = """
 select coalesce(sum(weight), 0) from ck_claim where name = :name and ticket < :ticket"""
 _DELETE_DEAD: Final = "delete from ck_claim where name = :name and {dead}"
-_DELETE: Final = (
-    "delete from ck_claim where name = :name and owner = :owner returning 1"
-)
+_DELETE: Final = """
+delete from ck_claim where name = :name and owner in (:holder, :waiter) returning 1"""
 _AWAIT_JOINS: Final = "select 1 from ck_lock where name = :name {for_update}"
 
 LIVING_AHEAD: Final = """
@@ -54,14 +58,23 @@ where name = :name and not {dead} order by ticket"""
 
 
 class Place(NamedTuple):
-    """A claim's place in the queue."""
+    """A claim's place in the queue.
+
+    Attributes:
+        ticket: Its number in line.
+        is_granted: Whether it fits.
+        clock_went_back: Whether other claims were to last for longer than their ttl.
+        other_size: The size with which a semaphore is in use, if that refuses the claim.
+    """
 
     ticket: int
     is_granted: bool
+    clock_went_back: bool = False
+    other_size: int = 0
 
 
 def join(
-    terms: Terms, owner: str, released: Sequence[str], transaction: Transaction
+    terms: Terms, owner: Owner, released: Sequence[Owner], transaction: Transaction
 ) -> Place:
     """Add a claim to the queue; with a timeout of 0, only if it is granted.
 
@@ -70,46 +83,47 @@ def join(
         owner: Identifies the claim.
         released: Owners whose releases may still be on their way.
         transaction: Runs the statements.
-
-    Raises:
-        SizeDiffers: There are claims with another size.
     """
     execute, name = transaction.execute, terms.key
-    [(ticket, size)] = execute(_NEXT_TICKET, name=name, size=terms.size)
+    # Nodes that know only the previous size refuse any other in the lock's row.
+    shown = terms.previous_size or terms.size
+    [(ticket, size)] = execute(_NEXT_TICKET, name=name, size=shown)
     execute(_DELETE_DEAD, name=name)
     # Also its own: after a lost answer the claim would wait for itself.
     for each in (owner, *released):
-        execute(_DELETE, name=name, owner=each)
-    if size != terms.size and not execute(_RESIZE, name=name, size=terms.size):
-        raise size_differs(terms, size)
+        execute(_DELETE, name=name, **_texts(each))
+    if size not in (accepted := {terms.size, shown}):
+        sizes = {parse_owner(o).size or size for (o,) in execute(_OWNERS, name=name)}
+        if others := sizes - accepted:
+            return _behind(terms, ticket, transaction)._replace(other_size=max(others))
+        execute(_RESIZE, name=name, size=shown)
     place = _place(terms, ticket, transaction)
     if place.is_granted or terms.timeout:
-        weight, ttl = terms.weight, round(terms.ttl * 1e6)
-        execute(_INSERT, name=name, ticket=ticket, owner=owner, weight=weight, ttl=ttl)
+        execute(_INSERT, weight=terms.weight, **_row(terms, owner, place))
     return place
 
 
 def advance(
-    terms: Terms, owner: str, ticket: int, transaction: Transaction
+    terms: Terms, owner: Owner, ticket: int, transaction: Transaction
 ) -> Place | None:
-    """Remove expired claims, and renew a waiting one; None if it has expired."""
+    """Remove expired claims, and renew or grant a waiting one; None if it has expired."""
     # In this order, or two expired waiters would each hold the row that the other needs.
     transaction.execute(_DELETE_DEAD, name=terms.key)
-    if not renew(terms, owner, ticket, transaction):
-        return None
-    return _place(terms, ticket, transaction)
+    place = _place(terms, ticket, transaction)
+    return place if renew(terms, owner, place, transaction) else None
 
 
-def renew(terms: Terms, owner: str, ticket: int, transaction: Transaction) -> bool:
-    """Give a claim its whole ttl again; return whether it is still there."""
-    return bool(transaction.execute(_RENEW, name=terms.key, ticket=ticket, owner=owner))
+def renew(terms: Terms, owner: Owner, place: Place, transaction: Transaction) -> bool:
+    """Give a claim its whole lease again; return whether it is still there."""
+    row = _row(terms, owner, place)
+    return bool(transaction.execute(_RENEW, **row, **_texts(owner)))
 
 
-def release(terms: Terms, owner: str, ticket: int, transaction: Transaction) -> None:
+def release(terms: Terms, owner: Owner, ticket: int, transaction: Transaction) -> None:
     """Remove a claim, if it is there. `ticket` is 0 if its join was not answered."""
     if not ticket:
         transaction.execute(_AWAIT_JOINS, name=terms.key)
-    transaction.execute(_DELETE, name=terms.key, owner=owner)
+    transaction.execute(_DELETE, name=terms.key, **_texts(owner))
     transaction.notify(FREED, terms.key)
 
 
@@ -117,10 +131,34 @@ def size_differs(terms: Terms, size: int) -> SizeDiffers:
     """Return the error for a semaphore that is in use with another size."""
     return SizeDiffers(
         f"{terms} is in use with size {size}, not {terms.size}; give it the same size "
-        "everywhere, or change the size while nobody uses it"
+        f"everywhere, or pass previous_size={size} to change the size"
     )
 
 
 def _place(terms: Terms, ticket: int, transaction: Transaction) -> Place:
     [(ahead,)] = transaction.execute(_AHEAD, name=terms.key, ticket=ticket)
-    return Place(ticket, ahead + terms.weight <= terms.size)
+    if ahead + terms.weight <= terms.size:
+        return Place(ticket, is_granted=True)
+    return _behind(terms, ticket, transaction)
+
+
+def _behind(terms: Terms, ticket: int, transaction: Transaction) -> Place:
+    """Return a place that is not granted, and see that the claims before it can expire."""
+    shortened = transaction.execute(_SHORTEN, name=terms.key)
+    return Place(ticket, is_granted=False, clock_went_back=bool(shortened))
+
+
+def _row(terms: Terms, owner: Owner, place: Place) -> dict[str, object]:
+    return {
+        "name": terms.key,
+        "ticket": place.ticket,
+        "owner": owner.text(is_waiting=not place.is_granted),
+        "ttl": round((terms.ttl if place.is_granted else terms.waiter_ttl) * 1e6),
+    }
+
+
+def _texts(owner: Owner) -> dict[str, str]:
+    return {
+        "holder": owner.text(is_waiting=False),
+        "waiter": owner.text(is_waiting=True),
+    }

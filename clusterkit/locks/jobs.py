@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from clusterkit.locks.grant import JobRun
     from clusterkit.locks.locks import Locks
     from clusterkit.locks.schedule import Every
+    from clusterkit.names import Duration
     from clusterkit.store.store import Store
 
 _ENDING: Final = "this node shuts down"
@@ -72,7 +73,7 @@ class Jobs:
         task: Callable[[JobRun], object],
         every: Every,
         zone: str | tzinfo | None,
-        ttl: float,
+        ttl: Duration,
         attempts: int,
     ) -> Job:
         """Take part in a job; see `ClusterNode.once`."""

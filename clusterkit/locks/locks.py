@@ -17,9 +17,10 @@ from clusterkit.locks import claim_sql
 from clusterkit.locks.claim import Claim
 from clusterkit.locks.lock import Lock
 from clusterkit.locks.status import LockStatus, status_of
-from clusterkit.locks.terms import Terms, lock_terms, semaphore_terms
 
 if TYPE_CHECKING:
+    from clusterkit.locks.owner import Owner
+    from clusterkit.locks.terms import Terms
     from clusterkit.store.database import Database
     from clusterkit.store.store import Store
 
@@ -47,20 +48,9 @@ class Locks:
     def __repr__(self) -> str:
         return f"<Locks held={len(self._held)} waiting={len(self._waits)}>"
 
-    def lock(
-        self, name: str, ttl: float, timeout: float, *, shared: bool, reentrant: bool
-    ) -> Lock:
-        """Return a lock; see `ClusterNode.lock`."""
+    def lock(self, terms: Terms) -> Lock:
+        """Return a lock or semaphore; see `ClusterNode.lock`."""
         self._store.database()  # raises without a store
-        terms = lock_terms(name, ttl, timeout, shared=shared, reentrant=reentrant)
-        return Lock(self, terms)
-
-    def semaphore(
-        self, name: str, size: int, ttl: float, timeout: float, *, reentrant: bool
-    ) -> Lock:
-        """Return a semaphore; see `ClusterNode.semaphore`."""
-        self._store.database()  # raises without a store
-        terms = semaphore_terms(name, size, ttl, timeout, reentrant=reentrant)
         return Lock(self, terms)
 
     async def acquire(self, terms: Terms, caller: object) -> Claim:
@@ -85,7 +75,8 @@ class Locks:
 
     async def status(self, terms: Terms) -> LockStatus:
         """Read who holds and who waits."""
-        database, released = self._store.database(), set(self._released(terms))
+        database = self._store.database()
+        released = {owner.word for owner in self._released(terms)}
         rows = await database.read(claim_sql.QUEUE, name=terms.key)
         return status_of(terms, rows, released)
 
@@ -142,7 +133,7 @@ class Locks:
             if not claims:
                 del self._claims[claim.terms.key]
 
-    def _released(self, terms: Terms) -> list[str]:
+    def _released(self, terms: Terms) -> list[Owner]:
         return [c.owner for c in self._claims.get(terms.key, ()) if c.is_released]
 
     def _on_freed(self, key: str) -> None:

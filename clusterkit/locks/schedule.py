@@ -14,6 +14,7 @@ from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
 from clusterkit.locks.cron_line import parse_cron_line
 from clusterkit.locks.terms import is_between
+from clusterkit.names import to_seconds
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -199,7 +200,7 @@ def _times_of(calendar: Calendar) -> str:
 
 
 def _interval(every: float | timedelta) -> Interval:
-    seconds = every.total_seconds() if isinstance(every, timedelta) else every
+    seconds = to_seconds(every)
     if not is_between(seconds, MIN_INTERVAL, MAX_INTERVAL):
         raise ConfigError(
             'every must be a time of day such as "02:00", a cron line, or seconds or a '

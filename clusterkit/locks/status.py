@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from clusterkit.frozen import frozen
+from clusterkit.locks.owner import parse_owner
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable
@@ -35,7 +36,7 @@ class LockStatus:
     """A snapshot of a lock or semaphore in the store.
 
     Attributes:
-        size: The size with which a semaphore is in use; None if unused, and for a lock.
+        size: The size of a semaphore's latest claim; None if unused, and for a lock.
         holders: The holders, the earliest first.
         waiters: The first waiter of each node, in the order in which they are served.
     """
@@ -48,15 +49,17 @@ class LockStatus:
 def status_of(
     terms: Terms, rows: Iterable[Row], released: Container[str]
 ) -> LockStatus:
-    """Return the status for the rows of `claim_sql.QUEUE`, without released owners."""
+    """Return the status for the rows of `claim_sql.QUEUE`, without released words."""
     holders: list[Claimant] = []
     waiters: list[Claimant] = []
     total, in_use = 0, None
-    for size, ticket, owner, weight, remaining_us in rows:
-        if owner not in released:
-            total += weight
+    for lock_size, ticket, text, weight, remaining_us in rows:
+        owner = parse_owner(text)
+        if owner.word not in released:
+            total, size = total + weight, owner.size or lock_size
             in_use = size if terms.kind == "semaphore" else None
-            node, remaining = owner.partition(" ")[2], max(0.0, remaining_us / 1e6)
-            claimant = Claimant(node, ticket, weight < size, remaining)
-            (holders if total <= size else waiters).append(claimant)
+            remaining = max(0.0, remaining_us / 1e6)
+            claimant = Claimant(owner.node, ticket, weight < size, remaining)
+            holds = total <= size and not owner.is_waiting
+            (holders if holds else waiters).append(claimant)
     return LockStatus(in_use, tuple(holders), tuple(waiters))

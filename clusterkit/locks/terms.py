@@ -6,12 +6,15 @@ Both are a queue of claims with weights. A semaphore has its size, and each clai
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
-from clusterkit.names import check_timeout
+from clusterkit.names import check_timeout, to_seconds
 from clusterkit.store.rows import check_text
+
+if TYPE_CHECKING:
+    from clusterkit.names import Duration
 
 MAX_SIZE: Final = 1_000_000
 """Most holders of a semaphore, and most readers of a lock."""
@@ -21,6 +24,9 @@ MIN_TTL: Final = 0.1
 
 MAX_TTL: Final = 86_400.0
 """Longest lease of a lock. It is renewed, so a lock can be held for longer."""
+
+WAITER_TTL: Final = 5.0
+"""Longest lease of a waiter, and so the most that one that has died holds up the queue."""
 
 
 @frozen
@@ -34,6 +40,7 @@ class Terms:
     ttl: float
     timeout: float
     reentrant: bool
+    previous_size: int | None = None
 
     def __str__(self) -> str:
         return f"{self.kind} {self.name!r:.100}"
@@ -43,31 +50,41 @@ class Terms:
         """The name in the store. Each kind has its own names."""
         return f"{self.kind}/{self.name}"
 
+    @property
+    def waiter_ttl(self) -> float:
+        """Seconds of the lease until the grant."""
+        return min(self.ttl, WAITER_TTL)
+
 
 def lock_terms(
-    name: str, ttl: float, timeout: float, *, shared: bool, reentrant: bool
+    name: str, ttl: Duration, timeout: Duration, *, shared: bool, reentrant: bool
 ) -> Terms:
     """Check the arguments of `ClusterNode.lock`."""
     weight = 1 if shared else MAX_SIZE
-    name = _check("lock", name, ttl, timeout)
+    name, ttl, timeout = _check("lock", name, ttl, timeout)
     return Terms("lock", name, MAX_SIZE, weight, ttl, timeout, reentrant)
 
 
 def semaphore_terms(
-    name: str, size: int, ttl: float, timeout: float, *, reentrant: bool
+    name: str,
+    size: int,
+    previous_size: int | None,
+    ttl: Duration,
+    timeout: Duration,
+    *,
+    reentrant: bool,
 ) -> Terms:
     """Check the arguments of `ClusterNode.semaphore`."""
-    if type(size) is not int or not 1 <= size <= MAX_SIZE:
-        raise ConfigError(
-            f"size must be an integer from 1 to {MAX_SIZE:,}, not {size!r:.100}"
-        )
-    name = _check("semaphore", name, ttl, timeout)
-    return Terms("semaphore", name, size, 1, ttl, timeout, reentrant)
+    _check_size("size", size)
+    if previous_size is not None:
+        _check_size("previous_size", previous_size)
+    name, ttl, timeout = _check("semaphore", name, ttl, timeout)
+    return Terms("semaphore", name, size, 1, ttl, timeout, reentrant, previous_size)
 
 
-def job_terms(name: str, ttl: float, timeout: float) -> Terms:
+def job_terms(name: str, ttl: Duration, timeout: float) -> Terms:
     """Check the arguments for the lock of a job."""
-    name = _check("job", name, ttl, timeout)
+    name, ttl, timeout = _check("job", name, ttl, timeout)
     return Terms("job", name, 1, 1, ttl, timeout, reentrant=False)
 
 
@@ -78,14 +95,23 @@ def is_between(value: object, least: float, most: float) -> bool:
     return least <= value <= most
 
 
-def _check(kind: str, name: str, ttl: float, timeout: float) -> str:
+def _check_size(option: str, size: int) -> None:
+    if type(size) is not int or not 1 <= size <= MAX_SIZE:
+        raise ConfigError(
+            f"{option} must be an integer from 1 to {MAX_SIZE:,}, not {size!r:.100}"
+        )
+
+
+def _check(
+    kind: str, name: str, ttl: Duration, timeout: Duration
+) -> tuple[str, float, float]:
     name = check_text(name, f"the name of a {kind}")
     if not name:
         raise ConfigError(f"the name of a {kind} must not be empty")
-    if not is_between(ttl, MIN_TTL, MAX_TTL):
+    seconds = to_seconds(ttl)
+    if not is_between(seconds, MIN_TTL, MAX_TTL):
         raise ConfigError(
             f"ttl must be {MIN_TTL:g} to {MAX_TTL:,g} seconds, not {ttl!r:.100}; the "
             "lease is renewed for as long as the work takes"
         )
-    check_timeout(timeout)
-    return name
+    return name, seconds, check_timeout(timeout)

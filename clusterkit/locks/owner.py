@@ -1,0 +1,37 @@
+"""`Owner`: the text in the column `owner` of a claim.
+
+It is a word, a space, and the node's name. The word also tells what the table has no
+column for; nodes that do not know those marks only compare it.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+
+class Owner(NamedTuple):
+    """The parts of a claim's owner.
+
+    Attributes:
+        word: Random; it identifies the claim.
+        node: The name of its node.
+        size: The claim's own size while a semaphore changes its size; otherwise 0.
+        is_waiting: Whether its node has yet to take the grant.
+    """
+
+    word: str
+    node: str
+    size: int = 0
+    is_waiting: bool = False
+
+    def text(self, *, is_waiting: bool) -> str:
+        """Return the column's value for a waiter or a holder."""
+        size = f"/{self.size}" if self.size else ""
+        return f"{self.word}{size}{'?' if is_waiting else ''} {self.node}"
+
+
+def parse_owner(text: str) -> Owner:
+    """Return the parts of a column's value."""
+    marked, _, node = text.partition(" ")
+    word, _, size = marked.removesuffix("?").partition("/")
+    return Owner(word, node, int(size or 0), marked.endswith("?"))
