@@ -92,21 +92,35 @@ class ClientServer(GenServer):
 
         Each message has the ring's name ("" without one), rfactor and pfactor, and a
         list of id, host, port, weight and state of each member. Then come the kinds of
-        entities that each host takes, by its id. The stream ends when the node begins to
-        shut down, so that clients find another one in time.
+        entities that each host takes, by its id.
+
+        The stream ends when the node begins to shut down, so that clients find another
+        one in time. Its last message has the hosts without this one.
         """
-        with self._readiness.until_ending():
-            async with self._node.events(*OF_MEMBERS, HostsChanged) as events:
-                sent = self._members()
-                await out.send(sent)
-                async for _ in events:
-                    with trio.move_on_after(GATHER):
-                        async for _ in events:
-                            pass
-                    found = self._members()
-                    if found != sent:
-                        await out.send(found)
-                        sent = found
+        readiness = self._readiness
+        if readiness.phase == "ending":
+            return
+        with readiness.delaying_end():
+            with readiness.until_ending():
+                await self._send_members(out)
+            await out.send(self._members())
+            out.end()
+            # The client closes the stream, behind its last call to the connected node.
+            # The actors must still run when that call arrives.
+            await trio.sleep_forever()
+
+    async def _send_members(self, out: Stream) -> None:
+        async with self._node.events(*OF_MEMBERS, HostsChanged) as events:
+            sent = self._members()
+            await out.send(sent)
+            async for _ in events:
+                with trio.move_on_after(GATHER):
+                    async for _ in events:
+                        pass
+                found = self._members()
+                if found != sent:
+                    await out.send(found)
+                    sent = found
 
     @stream
     async def events(self, out: Stream, kinds: Any) -> None:

@@ -44,6 +44,7 @@ class Readiness:
         self._ending = False
         self._online = True
         self._guests: dict[trio.CancelScope, None] = {}
+        self._awaited: set[trio.Event] = set()
         self._store = store
         self._flush = flush
 
@@ -54,6 +55,11 @@ class Readiness:
     def is_ready(self) -> bool:
         """Whether the node has started, is not shutting down, and is online."""
         return self.phase == "running" and self._online
+
+    @property
+    def is_online(self) -> bool:
+        """Whether the node is not kept offline, in any phase."""
+        return self._online
 
     @property
     def phase(self) -> Phase:
@@ -88,8 +94,19 @@ class Readiness:
             finally:
                 del self._guests[scope]
 
+    @contextmanager
+    def delaying_end(self) -> Iterator[None]:
+        """Let `end` wait until the block is left."""
+        left = trio.Event()
+        self._awaited.add(left)
+        try:
+            yield
+        finally:
+            self._awaited.remove(left)
+            left.set()
+
     async def end(self, deadline: float) -> None:
-        """Publish that the node shuts down, and wait until its neighbours know.
+        """Publish that the node shuts down; wait until neighbours and clients know.
 
         Args:
             deadline: When to return in any case, in trio's time.
@@ -103,3 +120,5 @@ class Readiness:
         self._store.set(STATUS, ENDING, None, use_reserve=True)
         with trio.move_on_at(deadline):
             await self._flush()
+            while self._awaited:
+                await next(iter(self._awaited)).wait()

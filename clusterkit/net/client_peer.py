@@ -57,12 +57,16 @@ class ClientPeer(Peer):
         """Wait until the tool has acknowledged all queued messages, then say Bye."""
         while self.connection is not None:
             if not len(self.outbox) and not self.conversations.outgoing.unacked:
+                self.connection.leave()
+                self.connection.flush()  # now, or the Bye would acknowledge later calls
                 await self.connection.finish()
                 return
             await trio.sleep(self._config.ack_delay)
 
     def _deliver(self, records: list[Record], size: int) -> None:
-        self._kernel.observer.deliver(self, records, size)
+        # The client takes a call that the Bye does not acknowledge as not sent.
+        if self.connection is not None and not self.connection.has_left:
+            self._kernel.observer.deliver(self, records, size)
 
     async def _run(self, connection: Connection) -> None:
         reason = await connection.run()
