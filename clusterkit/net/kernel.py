@@ -280,6 +280,12 @@ class Kernel:
         if link is not None and link.connection is None and not link.down:
             link.declare_down()
 
+    def declare_alive(self, name: str) -> None:
+        """Let messages dial a node that is down, because members report it alive."""
+        link = self.peers.get(name)
+        if link is not None and link.down:
+            link.dial_anew()
+
     def link_to(self, name: str) -> Link:
         """Return the link to a node; create it if there is none."""
         link = self.peers.get(name)

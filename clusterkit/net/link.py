@@ -184,6 +184,16 @@ class Link(Peer):
             self._reconnect = Reconnect(self, kernel.config, kernel.rng)
             kernel.spawn(self._reconnect.run)
 
+    def dial_anew(self) -> None:
+        """Forget that the peer is down; dial at once if the link needs a session."""
+        if self.connection is None and self._reconnect is not None:
+            if self.dial is None or (self.down and not self.dial.is_answered):
+                self.detach("dialled anew")  # do not wait for the end of a long pause
+            elif self.down:
+                self._reconnect.restart_timeout()
+        self.down = False
+        self.ensure_dialling()
+
     def dial_next(self, address: Address) -> None:
         """Dial a new hint next; do nothing if the link is not dialling."""
         if self._reconnect is not None:
@@ -238,15 +248,9 @@ class Link(Peer):
         """
         self.failure = self.given_up = None
         self.said_bye = False
-        if self.connection is None and self._reconnect is not None:
-            if self.dial is None or (self.down and not self.dial.is_answered):
-                self.detach("dialled anew")  # do not wait for the end of a long pause
-            elif self.down:
-                self.down = False
-                self._reconnect.restart_timeout()
         self.waiters += 1
         try:
-            self.ensure_dialling()
+            self.dial_anew()
             # A connection on which this node has said Bye is about to end.
             while self.connection is None or self.connection.has_left:
                 self._raise_failure()
@@ -503,7 +507,11 @@ class Link(Peer):
         self._report_down(reason)
         if self._kernel.me.role == "client":
             # The node has dropped this end's calls, and resumes nothing.
-            self.report_failed(self.conversations.restart())
+            failed = self.conversations.restart()
+            if connection.session.peer_left:
+                # A node handles nothing after its Bye, which acknowledges all before.
+                failed.dropped, failed.lost = failed.lost, []
+            self.report_failed(failed)
         self.wake_senders()  # without a connection they need not wait for room on it
         if connection.error is not None:
             self.count_breach(connection.error)

@@ -184,6 +184,8 @@ class MembershipSync:
             self._runtime.notify(event)
         if turn.after.state == DEAD:
             self._runtime.kernel.declare_dead(turn.name)
+        elif turn.before.state >= DEAD > turn.after.state:
+            self._runtime.kernel.declare_alive(turn.name)
         if turn.after.state >= DEAD:
             self._runtime.outbound.wake_senders(turn.name)
 
