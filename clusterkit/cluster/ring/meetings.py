@@ -110,10 +110,13 @@ class Meetings:
         self._begin_seeking(member)
 
     def _begin_seeking(self, seed: NodeInfo) -> None:
+        kernel = self._runtime.kernel
+        if seed.id != kernel.me.name and kernel.address_of(seed.id) is None:
+            kernel.set_address(seed)  # so that it can be called by name at once
         self.seeking[seed] = None
         if seed not in self._sought:
             self._sought.add(seed)
-            self._runtime.kernel.spawn(self._seek, seed)
+            kernel.spawn(self._seek, seed)
 
     async def meet(self, node: NodeInfo, timeout: float) -> bool:
         """Unite this node's ring with that of `node`; see `GossipRing.meet`."""
