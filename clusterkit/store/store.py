@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import logging
 from typing import TYPE_CHECKING, Any, Final
+
+import trio
 
 from clusterkit.errors import ConfigError, DecodeError, Stale
 from clusterkit.frozen import frozen
+from clusterkit.logs import Seldom, log
 from clusterkit.store.row_updates import RowUpdates
 from clusterkit.store.rows import Rows
 from clusterkit.store.sweep import sweep_hourly
 from clusterkit.store.table import Table
-from clusterkit.wire.stream_values import decode_value, encode_value
+from clusterkit.wire.conversions import Findings
+from clusterkit.wire.stored_values import decode_stored, encode_stored
 from clusterkit.wire.validation import Undecodable
 
 if TYPE_CHECKING:
@@ -18,6 +23,8 @@ if TYPE_CHECKING:
 
     from clusterkit.store.database import Database
     from clusterkit.wire.codec import Codec
+
+logger = logging.getLogger("clusterkit.store")
 
 RESERVED: Final = "_"
 """The first character of the kinds that clusterkit itself uses."""
@@ -63,6 +70,8 @@ class Store:
     ) -> None:
         self._codec = codec
         self._require_thread = require_thread
+        self._left_out: set[str] = set()
+        self._seldom = Seldom(trio.current_time)
         self._parts: tuple[Database, Rows, RowUpdates] | None = None
         if database is not None:
             rows = Rows(database)
@@ -179,18 +188,41 @@ class Store:
                 return 0 if data is None else saved
 
     def encode(self, value: Any) -> bytes:
-        """Return the bytes of a value; see `save`."""
-        return encode_value(self._codec, value)
+        """Return the bytes of a value that is stored or handed over; see `save`."""
+        return self._encode(value, Findings())
+
+    def encode_plain(self, value: Any) -> tuple[bytes, list[str]]:
+        """Encode a value in which a `Counter` and the like go as plain containers.
+
+        Returns:
+            The bytes, and the names of those classes.
+        """
+        findings = Findings(takes_subclasses=True)
+        return self._encode(value, findings), sorted(findings.made_plain)
 
     def decode(self, kind: str, key: str, data: bytes) -> Any:
-        """Return the value that a row holds; see `load`."""
-        value = decode_value(self._codec, data)
+        """Return the value that `encode` encoded; see `load`."""
+        findings = Findings()
+        value = decode_stored(self._codec, data, findings)
         if isinstance(value, Undecodable):
             raise DecodeError(
                 f"the stored value of {kind} {key!r:.100} cannot be decoded: "
                 f"{value.reason}"
             )
+        for cls, error in findings.unchecked.items():
+            if (more := self._seldom.due(cls)) is not None:
+                fields = {"cls": cls, "kind": kind, "key": key, "error": error}
+                log(logger, logging.WARNING, "value_unchecked", **fields, **more)
         return value
+
+    def _encode(self, value: Any, findings: Findings) -> bytes:
+        self._require_thread()  # the codec serves one thread
+        data = encode_stored(self._codec, value, findings)
+        for field in sorted(findings.left_out - self._left_out):
+            self._left_out.add(field)
+            remedy = "its value cannot be encoded, so the constructor sets it at a load"
+            log(logger, logging.WARNING, "field_not_stored", field=field, reason=remedy)
+        return data
 
     def database(self) -> Database:
         """Return the database, for SQL and background tasks.

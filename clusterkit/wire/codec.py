@@ -23,7 +23,7 @@ from clusterkit.errors import (
     ProtocolError,
 )
 from clusterkit.wire import extensions as ext, registration
-from clusterkit.wire.conversions import MISSING, Aside
+from clusterkit.wire.conversions import MISSING, Aside, Reader
 from clusterkit.wire.frame import MAX_FRAME, array_header, bin_header
 from clusterkit.wire.messages import (
     ARGS,
@@ -87,6 +87,9 @@ class Codec:
         max_message: Largest encoded record, in bytes.
         take_ref: Returns `[name, node]` for an actor reference, None for anything else.
         make_ref: Builds a reference from what `take_ref` returned.
+
+    Attributes:
+        reader: Has findings while the value at hand is a stored one.
     """
 
     def __init__(
@@ -98,15 +101,16 @@ class Codec:
     ) -> None:
         self.max_message = max_message
         self._take_ref = take_ref
+        self.reader = Reader(self._open_aside)
         self._build: dict[int, Callable[[Any], Any]] = {
             **ext.WHOLE,
-            ext.RECORD: partial(registration.record_whole, self._open_aside),
+            ext.RECORD: partial(registration.record_whole, self.reader),
         }
         if make_ref is not None:
             self._build[ext.REF] = make_ref
         self._packing: set[int] = set()  # the id() of instances
-        self._in_aside = self._has_asides = False
-        self._sends_asides = True
+        self._in_aside = self._has_optional = False
+        self._sends_optional = True
         self._depth = self._levels = 0  # of decoding, and of packing
         self._undecodable: Undecodable | None = None
         self._pack = self._packer()  # one for all messages
@@ -197,12 +201,12 @@ class Codec:
         Raises:
             MessageTooLarge: It is still too large, or has nothing to leave out.
         """
-        if self._has_asides:
-            self._has_asides = self._sends_asides = False
+        if self._has_optional:
+            self._has_optional = self._sends_optional = False
             try:
                 data = self._pack(record)
             finally:
-                self._sends_asides = True
+                self._sends_optional = True
             if len(data) <= most:
                 return data
         raise too_large(size, most)
@@ -263,18 +267,34 @@ class Codec:
                 items = sorted(map(self._pack_inside, parts))
                 return _extension((code, array_header(len(items)) + b"".join(items)))
             return _extension((code, self._pack_inside(parts)))
-        record = registration.record_parts(value)
+        record = registration.record_parts(
+            value,
+            is_stored=self.reader.findings is not None,
+            with_fingerprint=self._sends_optional,
+        )
         if record is not None:
+            self._has_optional = True
             return _extension((ext.RECORD, self._pack_record(value, record)))
         if type(value) is Aside:
-            return self._pack_aside(value.value)
+            return self._pack_aside(value)
         ref = self._take_ref(value) if self._take_ref is not None else None
         if ref is not None:
             return _extension((ext.REF, self._pack_inside(ref)))
         plain = plain_member(value)
-        if plain is None:
+        return self._plain_container(value) if plain is None else plain
+
+    def _plain_container(self, value: Any) -> Any:
+        """Return what to pack for a `Counter` or the like, where that is allowed."""
+        findings = self.reader.findings
+        base: Any = next((k for k in type(value).__mro__ if k in CONTAINERS), None)
+        # An `Aside` that is left out gets its class back from the constructor.
+        is_allowed = findings and findings.takes_subclasses and not self._in_aside
+        if base is None or findings is None or not is_allowed:
             raise TypeError(remedy(value))
-        return plain
+        plain = base(value.items() if base is dict else value)
+        check_value(plain, MAX_DEPTH + 1)
+        findings.made_plain.add(type(value).__name__)
+        return plain if base in (dict, list) else self._extend(plain)
 
     def _pack_record(self, value: Any, record: list[Any]) -> bytes:
         # `encode` has checked the depth of all values except those in an `Aside`. So only
@@ -287,21 +307,22 @@ class Codec:
         finally:
             self._packing.discard(id(value))
 
-    def _pack_aside(self, value: Any) -> bytes | None:
+    def _pack_aside(self, aside: Aside) -> bytes | None:
         """Return the encoding of a value, or None if it has none."""
-        if not self._sends_asides:
+        findings, label = self.reader.findings, aside.label
+        if not self._sends_optional and (findings is None or label is None):
             return None
-        self._has_asides = True
         nested, self._in_aside = self._in_aside, True
         try:
-            return self._pack_inside(value)
+            return self._pack_inside(aside.value)
         except _Endless:
             # Nothing smaller is left out: a part of a circle would arrive changed, and
             # a circle may have exponentially many parts.
             if nested:
                 raise
         except (*_PACK_ERRORS, RecursionError):
-            pass  # the receiver can do without it
+            if findings is not None and label is not None:
+                findings.left_out.add(label)
         finally:
             self._in_aside = nested
         return None

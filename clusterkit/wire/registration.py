@@ -10,13 +10,13 @@ from dataclasses import is_dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, overload
 
 from clusterkit.errors import ENDS_PROGRAM, ConfigError
-from clusterkit.wire.conversions import Conversion, conversion_of
+from clusterkit.wire.conversions import FINGERPRINT, Conversion, conversion_of
 from clusterkit.wire.messages import LEAVES
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from clusterkit.wire.conversions import Open
+    from clusterkit.wire.conversions import Reader
 
 T = TypeVar("T")
 C = TypeVar("C", bound=type[Any])
@@ -26,6 +26,7 @@ class _Registered(NamedTuple):
     name: str
     cls: type[Any]
     conversion: Conversion
+    stored_name: str
 
 
 _registered: dict[str, _Registered] = {}
@@ -33,7 +34,7 @@ _names: dict[type, _Registered] = {}
 
 
 @overload
-def register(cls: C, /) -> C: ...
+def register(cls: C, /, *, name: str | None = None) -> C: ...
 @overload
 def register(
     cls: type[T],
@@ -80,7 +81,9 @@ def register(
 
     Args:
         cls: The class. Its subclasses must be registered themselves.
-        name: Its name on the wire; the class's name by default.
+        name: Its name in messages and stored values; the class's name by default.
+            After `register(cls, name=…)` of a dataclass, messages have the class's name,
+            and both names are read.
         encode: Returns a value that can be sent, for an instance. It may run several
             times for one message.
         decode: Returns an instance, for what `encode` returned.
@@ -102,9 +105,9 @@ def register(
     if name is None or not as_before:
         return register_conversion(cls, name, conversion)
     # The first release ignored the name here and sent the class's own. All nodes of a
-    # program must go on with that, so the given name is only read.
+    # program must go on with that, so the given name is only read and stored.
     register_conversion(cls, name, conversion)
-    return register_conversion(cls, None, conversion)
+    return register_conversion(cls, None, conversion, stored_name=name)
 
 
 def _conversion(
@@ -133,11 +136,11 @@ def _conversion(
 
 
 def register_conversion(
-    cls: type[Any], name: str | None, conversion: Conversion
+    cls: type[Any], name: str | None, conversion: Conversion, stored_name: str = ""
 ) -> type[Any]:
     """Register a class without checking it; see `register`."""
     name = name or cls.__name__
-    entry = _Registered(name, cls, conversion)
+    entry = _Registered(name, cls, conversion, stored_name or name)
     holder = _registered.get(name, entry)
     # A reloaded module registers its class again: same module and name, new object.
     if (holder.cls.__module__, holder.cls.__qualname__) == (
@@ -173,7 +176,9 @@ def _place_of(cls: type) -> str:
     return f"{cls.__module__}.{cls.__qualname__}"
 
 
-def record_parts(value: object) -> list[Any] | None:
+def record_parts(
+    value: object, *, is_stored: bool = False, with_fingerprint: bool = False
+) -> list[Any] | None:
     """Return `[name, content]` for an instance of a registered class, else None.
 
     Raises:
@@ -183,7 +188,11 @@ def record_parts(value: object) -> list[Any] | None:
     if entry is None:
         return None
     try:
-        return [entry.name, entry.conversion.take(value)]
+        conversion = entry.conversion
+        content = conversion.take(value)
+        if with_fingerprint and conversion.fingerprint is not None:
+            fingerprint = conversion.fingerprint()
+            content[FINGERPRINT] = fingerprint.long if is_stored else fingerprint.short
     except ENDS_PROGRAM:
         raise
     except BaseException as error:
@@ -192,13 +201,14 @@ def record_parts(value: object) -> list[Any] | None:
         raise ValueError(
             f"{type(value).__qualname__} cannot be encoded: {text}"
         ) from error
+    return [entry.stored_name if is_stored else entry.name, content]
 
 
-def record_whole(open_aside: Open, parts: Any) -> object:
+def record_whole(reader: Reader, parts: Any) -> object:
     """Build an instance from what `record_parts` returned.
 
     Args:
-        open_aside: Decodes the values that were sent as an `Aside`.
+        reader: That of the codec.
         parts: The name of the class, and the content.
 
     Raises:
@@ -209,4 +219,4 @@ def record_whole(open_aside: Open, parts: Any) -> object:
     entry = _registered.get(name)
     if entry is None:
         raise ValueError(f"class {name!r} is not registered on this node")
-    return entry.conversion.build(content, open_aside)
+    return entry.conversion.build(content, reader)

@@ -1,0 +1,483 @@
+"""The conversions of dataclasses and pydantic models, which are sent field by field.
+
+An instance arrives with the values that its fields had. Its constructor runs all the
+same: it sets what is not a field, and checks what another version of the class has made.
+Fields that it has changed are set back afterwards.
+
+A constructor may refuse an instance that is in order: defaults and assignments are not
+validated, a `Json` field holds what was parsed, a `FutureDatetime` passes. Such an
+instance is built without the constructor, if `_Fields._is_trusted` allows that.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import sys
+from abc import ABC, abstractmethod
+from contextlib import suppress
+from enum import Enum
+from functools import cached_property, partial
+from types import MemberDescriptorType
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from clusterkit.wire.conversions import (
+    BESIDE,
+    FINGERPRINT,
+    MISSING,
+    Aside,
+    Conversion,
+)
+from clusterkit.wire.declared_types import fits, hints_of
+from clusterkit.wire.fingerprint import Fingerprint
+from clusterkit.wire.messages import LEAVES
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Mapping
+
+    from clusterkit.wire.conversions import Reader
+
+_NUMBERS: Final = frozenset({bool, int, float})
+_CONTAINERS: Final = (list, tuple, set, frozenset, dict)
+_HOOKS: Final = ("__init__", "__post_init__", "model_post_init", "__setattr__")
+
+_ODD_EXTRAS: Final = BESIDE + BESIDE
+"""The key for those extra values of a model whose names cannot be keys."""
+
+
+class _Field(NamedTuple):
+    annotation: Any
+    default: Any  # `MISSING` if there is none
+    factory: Callable[[], Any] | None
+    constraints: Any = ()
+
+    @property
+    def is_required(self) -> bool:
+        return self.default is MISSING and self.factory is None
+
+    def make_default(self) -> Any:
+        return _copy(self.default) if self.factory is None else self.factory()
+
+    def allows(self, value: Any) -> bool:
+        """Return whether a value has the declared type, or that of the default."""
+        if fits(value, self.annotation):
+            return True
+        with suppress(Exception):  # a factory may need the other fields
+            default = self.make_default()
+            if isinstance(default, _CONTAINERS):
+                return _equal(value, default)
+            return type(value) is type(default)
+        return False
+
+
+class _Fields(ABC):
+    """What the conversions of dataclasses and models share."""
+
+    def __init__(self, cls: Any) -> None:
+        self._cls = cls
+
+    def conversion(self) -> Conversion:
+        """Return the functions that `register` keeps."""
+        return Conversion(self._take, self._build, lambda: self._fingerprint)
+
+    @abstractmethod
+    def _take(self, instance: Any) -> dict[str, Any]: ...
+
+    @abstractmethod
+    def _build(self, content: Any, reader: Reader) -> Any: ...
+
+    @abstractmethod
+    def _declared(self) -> dict[str, _Field]:
+        """Return the fields that the constructor takes."""
+
+    @abstractmethod
+    def _construct(self, values: dict[str, Any]) -> Any: ...
+
+    @abstractmethod
+    def _assemble(self, values: dict[str, Any]) -> Any:
+        """Return an instance with these values, which nothing has checked."""
+
+    def _construct_leniently(self, values: dict[str, Any]) -> Any:
+        """Return an instance with equal values that has passed its checks, or None."""
+        return None
+
+    @cached_property
+    def _fields(self) -> dict[str, _Field]:
+        # Not at `register`: an annotation may name a class that is defined later.
+        return self._declared()
+
+    @cached_property
+    def _fingerprint(self) -> Fingerprint:
+        cls, fields = self._cls, self._fields
+        checks: list[Any] = [field.constraints for field in fields.values()]
+        checks += _own_methods(cls)
+        checks.append(getattr(cls, "model_config", None))
+        decorators = getattr(cls, "__pydantic_decorators__", None)
+        for kind in (
+            "validators",
+            "field_validators",
+            "root_validators",
+            "model_validators",
+        ):
+            checks += [(d.func, d.info) for d in getattr(decorators, kind, {}).values()]
+        types = {name: field.annotation for name, field in fields.items()}
+        return Fingerprint(types, checks)
+
+    def _instance(self, sent: dict[str, Any], content: Any, reader: Reader) -> Any:
+        """Return an instance whose fields have the values that were `sent`."""
+        ours, theirs = self._fingerprint, content.get(FINGERPRINT)
+        is_same = type(theirs) is bytes and theirs.startswith(ours.short)
+        before = _copy(sent)
+        inner: dict[int, Callable[[], None]] = {}
+        if is_same and ours.has_code:
+            _note_inner(sent.values(), inner)
+        try:
+            instance = self._construct(sent)
+        except Exception as error:
+            sent = _copy(before)
+            instance = self._construct_leniently(_copy(before))
+            if instance is None:
+                if not self._is_trusted(before, content, reader, is_same=is_same):
+                    raise
+                instance = self._assemble(sent)
+                if not is_same and reader.findings is not None:
+                    reader.findings.unchecked[self._cls.__name__] = type(error).__name__
+            elif not is_same:
+                return instance  # its values are equal, and of this version's types
+        _restore(instance, sent, before, exactly=is_same)
+        for restore in inner.values():
+            restore()
+        return instance
+
+    def _is_trusted(
+        self, values: dict[str, Any], content: Any, reader: Reader, *, is_same: bool
+    ) -> bool:
+        """Return whether values that the constructor has refused may do without it."""
+        is_stored = reader.findings is not None
+        if is_same and (is_stored or self._fingerprint.has_code):
+            return True  # the class's own code may have made a value of any type
+        if not (is_same or is_stored):
+            return False
+        fields = self._fields
+        lacking = [field for name, field in fields.items() if name not in values]
+        unknown = [k for k in content if k not in fields and not k.startswith(BESIDE)]
+        forbids = getattr(self._cls, "model_config", {}).get("extra") == "forbid"
+        if any(field.is_required for field in lacking):
+            return False
+        if unknown and (lacking or forbids):  # perhaps a field was renamed
+            return False
+        unchanged = self._fingerprint.same_fields(content.get(FINGERPRINT, b""))
+        return all(
+            name in unchanged or name not in values or field.allows(values[name])
+            for name, field in fields.items()
+        )
+
+
+class DataclassFields(_Fields):
+    """Converts the instances of a dataclass, also of one of pydantic."""
+
+    def __init__(self, cls: Any) -> None:
+        super().__init__(cls)
+        fields = dataclasses.fields(cls)
+        self._arguments = [f.name for f in fields if f.init]
+        self._known = frozenset(self._arguments)
+        self._others = {
+            f.name: f"{cls.__name__}.{f.name}" if f.compare else None
+            for f in fields
+            if not f.init
+        }
+        self._is_pydantic = "__pydantic_validator__" in vars(cls)
+        self._validates_by_name = self._is_pydantic and _pydantic_version() >= [2, 11]
+        self._is_plain = not (
+            self._is_pydantic
+            or _own_methods(cls)
+            or len(cls.__dataclass_fields__) > len(fields)  # it may have an `InitVar`
+            or any(_is_descriptor(getattr(cls, f.name, None)) for f in fields)
+        )
+
+    def conversion(self) -> Conversion:
+        """Return the functions; a constructor that only assigns needs no fingerprint."""
+        conversion = super().conversion()
+        return conversion._replace(fingerprint=None) if self._is_plain else conversion
+
+    def _take(self, instance: Any) -> dict[str, Any]:
+        content = {name: getattr(instance, name) for name in self._arguments}
+        for name, label in self._others.items():
+            value = getattr(instance, name, MISSING)
+            if value is not MISSING:
+                content[BESIDE + name] = Aside(value, label)
+        return content
+
+    def _build(self, content: Any, reader: Reader) -> Any:
+        known = self._known
+        sent = {name: value for name, value in content.items() if name in known}
+        if self._is_plain:
+            instance = self._cls(**sent)
+        else:
+            instance = self._instance(sent, content, reader)
+        for name in self._others:
+            value = _beside(content, name, reader)
+            if value is not MISSING:
+                object.__setattr__(instance, name, value)
+        return instance
+
+    def _declared(self) -> dict[str, _Field]:
+        return {name: self._all_fields[name] for name in self._arguments}
+
+    @cached_property
+    def _all_fields(self) -> dict[str, _Field]:
+        if self._is_pydantic:
+            return _pydantic_fields(self._cls.__pydantic_fields__)
+        hints, none = hints_of(self._cls), dataclasses.MISSING
+        return {
+            f.name: _Field(
+                hints.get(f.name, f.type),
+                MISSING if f.default is none else f.default,
+                None if f.default_factory is none else f.default_factory,
+            )
+            for f in dataclasses.fields(self._cls)
+        }
+
+    def _construct(self, values: dict[str, Any]) -> Any:
+        if not self._validates_by_name:
+            return self._cls(**values)
+        # As the constructor does, which takes only aliases.
+        instance = object.__new__(self._cls)
+        self._cls.__pydantic_validator__.validate_python(
+            values, self_instance=instance, by_alias=False, by_name=True
+        )
+        return instance
+
+    def _assemble(self, values: dict[str, Any]) -> Any:
+        instance = object.__new__(self._cls)
+        for name, field in self._all_fields.items():
+            if name in values:
+                object.__setattr__(instance, name, values[name])
+            elif not field.is_required:
+                object.__setattr__(instance, name, field.make_default())
+        with suppress(Exception):  # it sets what is not a field, until it refuses again
+            instance.__post_init__()
+        return instance
+
+
+class ModelFields(_Fields):
+    """Converts the instances of a pydantic model.
+
+    Validation is strict: what arrives has the types that the sender's instance had.
+    """
+
+    def _take(self, instance: Any) -> dict[str, Any]:
+        cls = type(instance)
+        content = {name: getattr(instance, name) for name in cls.model_fields}
+        odd: dict[str, Any] = {}
+        for name, value in (instance.model_extra or {}).items():
+            is_odd = name in content or name.startswith(BESIDE)
+            (odd if is_odd else content)[name] = value
+        given = instance.model_fields_set
+        unset = [name for name in content if name not in given]
+        if unset:
+            content[BESIDE] = unset
+        if odd:
+            content[_ODD_EXTRAS] = Aside(odd, f"{cls.__name__}.model_extra")
+        for name, value in (instance.__pydantic_private__ or {}).items():
+            content[BESIDE + name] = Aside(value, f"{cls.__name__}.{name}")
+        return content
+
+    def _build(self, content: Any, reader: Reader) -> Any:
+        sent = {k: v for k, v in content.items() if not k.startswith(BESIDE)}
+        model = self._instance(sent, content, reader)
+        if _ODD_EXTRAS in content and model.model_extra is not None:
+            odd = _beside(content, BESIDE, reader)
+            if odd is not MISSING:
+                model.model_extra.update(odd)
+                model.model_fields_set.update(odd)
+        model.model_fields_set.difference_update(content.get(BESIDE, ()))
+        for name in self._cls.__private_attributes__:
+            value = _beside(content, name, reader)
+            if value is not MISSING:
+                setattr(model, name, value)
+        return model
+
+    def _declared(self) -> dict[str, _Field]:
+        self._cls.model_rebuild(raise_errors=False)  # as its first validation does
+        return _pydantic_fields(self._cls.model_fields)
+
+    def _construct(self, values: dict[str, Any], *, strict: bool = True) -> Any:
+        cls = self._cls
+        data = values["root"] if cls.__pydantic_root_model__ else values
+        return cls.model_validate(data, strict=strict, by_alias=False, by_name=True)
+
+    def _construct_leniently(self, values: dict[str, Any]) -> Any:
+        fields = self._fields
+        given = {
+            name: _copy(value)
+            for name, value in values.items()
+            if name not in fields or not _equal(value, fields[name].default)
+        }
+        try:
+            model = self._construct(given, strict=False)
+        except Exception:  # noqa: BLE001 - the caller has the error of the strict attempt
+            return None
+        kept = {**(model.model_extra or {}), **vars(model)}
+        if not all(_equal(kept[n], v) for n, v in values.items() if n in kept):
+            return None
+        model.model_fields_set.update(values.keys() & kept.keys())
+        return model
+
+    def _assemble(self, values: dict[str, Any]) -> Any:
+        # Not `model_construct`, which reads aliases and lets `model_post_init` raise.
+        cls = self._cls
+        own: dict[str, Any] = {}
+        for name, info in cls.model_fields.items():
+            own[name] = (
+                values[name]
+                if name in values
+                else info.get_default(call_default_factory=True, validated_data=own)
+            )
+        extra, given = None, values.keys() & own.keys()
+        if cls.model_config.get("extra") == "allow":
+            extra, given = (
+                {n: v for n, v in values.items() if n not in own},
+                set(values),
+            )
+        model = cls.__new__(cls)
+        object.__setattr__(model, "__dict__", own)
+        object.__setattr__(model, "__pydantic_fields_set__", given)
+        if not cls.__pydantic_root_model__:
+            object.__setattr__(model, "__pydantic_extra__", extra)
+            object.__setattr__(model, "__pydantic_private__", None)
+        with suppress(
+            Exception
+        ):  # it sets the private attributes, and may refuse again
+            model.model_post_init(None)
+        return model
+
+
+def _pydantic_version() -> list[int]:
+    return [int(part) for part in sys.modules["pydantic"].VERSION.split(".")[:2]]
+
+
+def _pydantic_fields(infos: Mapping[str, Any]) -> dict[str, _Field]:
+    return {
+        name: _Field(
+            info.annotation,
+            MISSING if info.is_required() or info.default_factory else info.default,
+            info.default_factory,
+            info.metadata,
+        )
+        for name, info in infos.items()
+    }
+
+
+def _own_methods(cls: type) -> list[Any]:
+    """Return the methods of the application that run when an instance is made."""
+    methods: list[Any] = [
+        vars(base).get(name) for base in cls.__mro__ for name in _HOOKS
+    ]
+    return [
+        method
+        for method in methods
+        if hasattr(method, "__code__")
+        and not str(method.__module__).startswith("pydantic.")
+        and "__create_fn__" not in method.__code__.co_qualname  # from `dataclass`
+    ]
+
+
+def _is_descriptor(attribute: Any) -> bool:
+    kind = type(attribute)
+    return hasattr(kind, "__set__") and kind is not MemberDescriptorType
+
+
+def _beside(content: Mapping[str, Any], name: str, reader: Reader) -> Any:
+    data = content.get(BESIDE + name)
+    return reader.open_aside(data) if type(data) is bytes else MISSING
+
+
+def _note_inner(values: Iterable[Any], found: dict[int, Callable[[], None]]) -> None:
+    """Add a function for each instance inside `values` that sets its fields back."""
+    for value in values:
+        kind = type(value)
+        if kind in LEAVES or id(value) in found:
+            continue
+        if kind in _CONTAINERS:
+            _note_inner(value.values() if kind is dict else value, found)
+            continue
+        infos = getattr(kind, "__dataclass_fields__", None)
+        infos = infos or getattr(kind, "__pydantic_fields__", None)
+        if infos:
+            given: dict[str, Any] = {}
+            derived: dict[str, Any] = {}
+            for name, info in infos.items():
+                if (item := getattr(value, name, MISSING)) is not MISSING:
+                    (derived if info.init is False else given)[name] = item
+            found[id(value)] = partial(
+                _restore_inner, value, given, _copy(given), derived
+            )
+            _note_inner(given.values(), found)
+
+
+def _restore_inner(
+    instance: Any,
+    given: dict[str, Any],
+    before: dict[str, Any],
+    derived: dict[str, Any],
+) -> None:
+    _restore(instance, given, before, exactly=True)
+    # Such a field may not have arrived, and the outer constructor sets it: a parent.
+    _restore(instance, derived, derived, exactly=False)
+
+
+def _restore(
+    instance: Any, sent: Mapping[str, Any], before: Mapping[str, Any], *, exactly: bool
+) -> None:
+    """Set the fields back that the constructor has changed.
+
+    Args:
+        instance: The new instance.
+        sent: The values that the constructor was given.
+        before: Equal values that it could not change.
+        exactly: If false, a field that it has converted to another type stays converted:
+            so a later version of a class reads the form of an earlier one.
+    """
+    for name, value in sent.items():
+        got = getattr(instance, name, MISSING)
+        was = before[name]
+        if got is value and (was is value or got == was):
+            continue
+        kinds = {type(got), type(was)}
+        if _is_revived(got, was) and _equal(got, was):
+            continue
+        if exactly or got is MISSING or len(kinds) == 1 or kinds <= _NUMBERS:
+            extra = getattr(instance, "__pydantic_extra__", None)
+            if extra and name in extra:
+                extra[name] = was
+            else:
+                object.__setattr__(instance, name, was)
+
+
+def _is_revived(got: Any, was: Any) -> bool:
+    """Return whether `got` has a subclass, such as a `StrEnum`, for a plain value."""
+    kind = type(was)
+    if type(got) is not kind:
+        return isinstance(got, kind) and type(got) is not bool
+    if kind is dict:
+        return any(map(_is_revived, got.values(), was.values()))
+    if kind is set or kind is frozenset:
+        return any(isinstance(item, Enum) for item in got)
+    return (kind is list or kind is tuple) and any(map(_is_revived, got, was))
+
+
+def _equal(one: Any, other: Any) -> bool:
+    try:
+        return one is other or bool(one == other)
+    except Exception:  # noqa: BLE001 - as the arrays of numpy do
+        return False
+
+
+def _copy(value: Any) -> Any:
+    """Copy lists, maps and sets, also inside each other; return all else as it is."""
+    kind = type(value)
+    if kind is list or kind is tuple:
+        return kind(map(_copy, value))
+    if kind is dict:
+        return {key: _copy(item) for key, item in value.items()}
+    return value.copy() if kind is set else value
