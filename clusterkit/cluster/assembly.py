@@ -175,7 +175,9 @@ class Assembly:
         timeout = self._plan.config.store_timeout
         # Importing psycopg takes several tenths of a second.
         engine = await platform.run_blocking(platform.store_engine, location, timeout)
-        self._database = Database(engine, location, timeout, platform.rng)
+        self._database = Database(
+            engine, location, timeout, platform.rng, platform.wall_clock
+        )
         self._ending.at_cut(self._database.cut)
         await self._database.open()
 

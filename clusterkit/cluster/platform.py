@@ -41,8 +41,8 @@ class Platform:
         rng: Random numbers for jitter, ids and the choice of gossip partners.
         disk: Reads and writes the state file.
         store_engine: Returns the engine for a store's location and time limit.
-        wall_clock: Returns the seconds since 1970. Only incarnations and expiry
-            depend on it.
+        wall_clock: Returns the seconds since 1970. Incarnations and expiry depend on
+            it, and it confirms that the store's clock was ahead.
         run_blocking: Runs a function that computes for tens of milliseconds, or reads a
             file system that may hang. By default it runs in a thread, which is
             abandoned if the caller is cancelled. A simulation runs it in place, because

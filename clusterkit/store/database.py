@@ -15,6 +15,7 @@ end calls `drain`, `cut` and `aclose`.
 from __future__ import annotations
 
 import logging
+import time
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Final, TypeVar, get_args
@@ -53,6 +54,7 @@ class Database:
         location: Where the store is.
         timeout: The default time limit in seconds.
         rng: The node's random numbers.
+        wall_clock: Returns the seconds since 1970 on the node's clock, not the store's.
         id: The random id that the store got with its tables; "" before `open`.
         retries: Number of attempts that failed for a reason that may pass.
         durations: How long requests took with all their attempts, by mode.
@@ -61,11 +63,17 @@ class Database:
     """
 
     def __init__(
-        self, engine: Engine, location: StoreLocation, timeout: float, rng: Random
+        self,
+        engine: Engine,
+        location: StoreLocation,
+        timeout: float,
+        rng: Random,
+        wall_clock: Callable[[], float] = time.time,
     ) -> None:
         self.location = location
         self.timeout = timeout
         self.rng = rng
+        self.wall_clock = wall_clock
         self.id = ""
         self.retries = 0
         self.durations = {mode: Histogram() for mode in get_args(Mode)}
