@@ -15,6 +15,8 @@ from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
+import trio
+
 from clusterkit.cluster.entities.kind import MAX_KINDS
 from clusterkit.cluster.readiness import ENDING, STATUS
 from clusterkit.cluster.services.announcements import GONE
@@ -66,6 +68,7 @@ class Directory:
 
     Attributes:
         holders: The kinds of each holder, this node included.
+        changes: How often the hosts have changed, here or in the view of others.
     """
 
     def __init__(
@@ -76,6 +79,9 @@ class Directory:
         runtime: Runtime,
     ) -> None:
         self.holders: dict[str, tuple[str, ...]] = {}
+        self.changes = 0
+        self._changed = trio.lowlevel.ParkingLot()
+        self._own_claim = liveness.own
         self._announcements = announcements
         self._liveness = liveness
         self._gossip = gossip
@@ -140,6 +146,10 @@ class Directory:
         """Return whether this node shuts down, and no other holds keys of a kind."""
         return kind in (self._last_of or ())
 
+    async def changed(self) -> None:
+        """Wait until `changes` grows."""
+        await self._changed.park()
+
     def refresh(self) -> None:
         """Give the router a new placement if the hosts have changed."""
         router = self._runtime.router
@@ -147,7 +157,13 @@ class Directory:
             return
         self._unsettled.clear()
         placement = Placement((*self._open_hosts(), *self._as_last_host()))
-        if router.place(placement):
+        is_new = router.place(placement)
+        # A node that refutes its death sees the same hosts, but others had its keys.
+        if is_new or self._own_claim != self._liveness.own:
+            self._own_claim = self._liveness.own
+            self.changes += 1
+            self._changed.unpark_all()
+        if is_new:
             self._digest = placement.digest()
             self._fresh_until = self._runtime.now() + FRESH
             names = tuple(host.node.id for host in placement.hosts)

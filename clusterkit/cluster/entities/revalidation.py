@@ -2,7 +2,8 @@
 
 That happens in a partition. The store refuses the next save of such an entity, but one
 that is only read would answer from the past for as long as it is read. So a host compares
-versions soon after the hosts have changed, and at intervals.
+versions when the hosts change, when it learns that others took it for dead, and at
+intervals.
 """
 
 from __future__ import annotations
@@ -26,7 +27,9 @@ INTERVAL: Final = 30.0
 """Seconds between two comparisons at most."""
 
 AFTER_CHANGE: Final = 2.0
-"""Seconds after a change of the hosts. By then the other side has stopped saving."""
+"""Seconds after a change of the hosts. By then the other side knows of it, too."""
+
+LOOKS_AGAIN: Final = 0.25
 
 BATCH: Final = 1000
 """Keys in one query."""
@@ -45,16 +48,32 @@ and key in (select wanted.value from json_each(:keys) wanted)""",
 
 async def revalidate(host: EntityHost, kind: Kind) -> None:
     """End the stale entities of a kind, until cancelled."""
-    router = host.runtime.router
-    placement = router.placement
+    directory = host.directory
+    seen = directory.changes
     while True:
-        with trio.move_on_after(INTERVAL - AFTER_CHANGE):
-            if router.placement is placement:
-                await router.changed()
-        placement = router.placement
+        with trio.move_on_after(INTERVAL):
+            if directory.changes == seen:
+                await directory.changed()
+        before, seen = seen, directory.changes
+        await _close_stale_after_outage(host, kind)
+        if seen == before:
+            continue
         await trio.sleep(AFTER_CHANGE)
-        with suppress(StoreError):  # the store logs its outage; the next round follows
-            await close_stale(host, kind)
+        # A slow handler on the other side may save until that host is settled.
+        has_rivals = bool(directory.unsettled(kind.name))
+        await _close_stale_after_outage(host, kind)
+        if has_rivals:
+            with trio.move_on_after(INTERVAL):
+                while directory.changes == seen and directory.unsettled(kind.name):  # noqa: ASYNC110
+                    await trio.sleep(LOOKS_AGAIN)
+            await _close_stale_after_outage(host, kind)
+
+
+async def _close_stale_after_outage(host: EntityHost, kind: Kind) -> None:
+    while True:
+        with suppress(StoreError):  # the store logs its outage
+            return await close_stale(host, kind)
+        await trio.sleep(AFTER_CHANGE)
 
 
 async def close_stale(host: EntityHost, kind: Kind) -> None:
@@ -66,7 +85,7 @@ async def close_stale(host: EntityHost, kind: Kind) -> None:
 
 async def _compare(host: EntityHost, kind: Kind, batch: list[Activation]) -> None:
     before = {a.key: (a, a.stored, a.stored.saves) for a in batch if a.stored}
-    work = partial(_versions, kind.name, list(before))
+    work = partial(read_versions, kind.name, list(before))
     versions, _ = await host.store.database().request(work, "read")
     for key, (activation, stored, saves) in before.items():
         is_same = activation.stored is stored and stored.saves == saves
@@ -74,7 +93,10 @@ async def _compare(host: EntityHost, kind: Kind, batch: list[Activation]) -> Non
             activation.close("stale")
 
 
-def _versions(kind: str, keys: list[str], transaction: Transaction) -> dict[str, int]:
+def read_versions(
+    kind: str, keys: list[str], transaction: Transaction
+) -> dict[str, int]:
+    """Return the versions of those keys that have a value."""
     sql = _VERSIONS[transaction.dialect.engine]
     wanted = json.dumps(keys, ensure_ascii=False)
     [(found,)] = transaction.execute(sql, kind=kind, keys=wanted)
