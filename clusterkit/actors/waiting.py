@@ -30,7 +30,12 @@ _RUNTIME: Final = frozenset({"clusterkit", "trio", "contextlib"})
 
 def awaitables(task: Task) -> Iterator[Any]:
     """Yield the coroutine of a task, what that awaits, and so on."""
-    each: Any = task.coro
+    return chain(task.coro)
+
+
+def chain(coroutine: Any) -> Iterator[Any]:
+    """Yield a coroutine, what that awaits, and so on."""
+    each = coroutine
     while each is not None:
         yield each
         each = getattr(each, "cr_await", None) or getattr(each, "gi_yieldfrom", None)
@@ -41,11 +46,16 @@ def frame_of(awaitable: object) -> FrameType | None:
     return getattr(awaitable, "cr_frame", None) or getattr(awaitable, "gi_frame", None)
 
 
+def is_application(frame: FrameType) -> bool:
+    """Return whether a frame is of the application, or of a library that it uses."""
+    return _package(frame) not in _RUNTIME
+
+
 def application_coroutine(task: Task) -> Any:
     """Return the outermost coroutine of the application in a task, or None."""
     for each in awaitables(task):
         frame = frame_of(each)
-        if frame is not None and _package(frame) not in _RUNTIME:
+        if frame is not None and is_application(frame):
             return each
     return None
 
@@ -62,20 +72,20 @@ def with_descendants(task: Task, skipped: int = 0) -> list[Task]:
 def waiting_line(task: Task) -> str | None:
     """Return where a task waits in the application's code, as `file:line`."""
     frames = filter(None, map(frame_of, awaitables(task)))
-    return _application_line((frame, frame.f_lineno) for frame in frames)
+    return application_line((frame, frame.f_lineno) for frame in frames)
 
 
 def raising_line(error: BaseException) -> str | None:
     """Return where an error has entered the application's code, as `file:line`."""
-    return _application_line(walk_tb(error.__traceback__))
+    return application_line(walk_tb(error.__traceback__))
 
 
-def _application_line(stack: Iterable[tuple[FrameType, int]]) -> str | None:
+def application_line(stack: Iterable[tuple[FrameType, int]]) -> str | None:
     """Return the innermost line of a stack that is not in a library.
 
     If all of it is installed like a library, the outermost package is the application.
     """
-    lines = [(frame, n) for frame, n in stack if _package(frame) not in _RUNTIME]
+    lines = [(frame, n) for frame, n in stack if is_application(frame)]
     if not lines:
         return None
     own = [line for line in lines if not _is_library(line[0])] or [
@@ -132,5 +142,10 @@ async def within(limit: float, what: str, work: Awaitable[R]) -> R:
         except BaseException as error:
             line = raising_line(error)
             raise
+    raise TimeoutError(past_limit(what, limit, line))
+
+
+def past_limit(what: str, limit: float, line: str | None) -> str:
+    """Return the text of the error for code that was cancelled at its `time_limit`."""
     where = f"; it waited at {line}" if line else ""
-    raise TimeoutError(f"{what} took longer than its time_limit of {limit:g} s{where}")
+    return f"{what} took longer than its time_limit of {limit:g} s{where}"
