@@ -32,6 +32,7 @@ class CheckedHandler(Handler):
             is_call=handler.is_call,
             concurrent=handler.concurrent,
             cancellable=handler.cancellable,
+            time_limit=handler.time_limit,
             bound=handler.bound,
             is_stream=handler.is_stream,
         )

@@ -6,13 +6,14 @@ comes later finds no call; it is counted and dropped.
 
 Most calls are answered long before any deadline. So a call only notes its deadline, and
 makes sure that the reaper wakes by then. The reaper puts the calls that it finds into a heap.
+It wakes somewhat earlier, so that `cycles` can find out why a call is not answered.
 """
 
 from __future__ import annotations
 
 from heapq import heapify, heappop, heappush
 from math import inf
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 import trio
 
@@ -30,6 +31,9 @@ if TYPE_CHECKING:
 
     MakePending: TypeAlias = "Callable[[], Pending]"
 
+LEAD: Final = 1.0
+"""Seconds before its timeout at which a call is overdue; at most half of the timeout."""
+
 
 class Pending:
     """One call that waits for its answer.
@@ -45,10 +49,14 @@ class Pending:
         task: The task that waits, or has waited, for the answer.
         value: The answer, once there is one.
         error: The error that ended the call instead.
+        cycle: Describes the cycle of calls that it waits for. Only set if there is one.
     """
+
+    cycle: str
 
     __slots__ = (
         "actor",
+        "cycle",
         "deadline",
         "error",
         "event",
@@ -107,11 +115,12 @@ class Calls:
         last_id: The number before that of the first call.
         abandon: Called with each call that has timed out or was cancelled.
         late: Called with the peer whose answer came after the call had ended.
+        overdue: Called with each call that is about to time out, and its deadline.
 
     Attributes:
         pending: The calls, by number; the newest is the last.
         last_id: The number of the newest call; increase it before `open`.
-        reaps_at: When timeouts are looked for next.
+        reaps_at: When timeouts are looked for next, at the latest.
     """
 
     def __init__(
@@ -119,12 +128,15 @@ class Calls:
         last_id: int,
         abandon: Callable[[Pending], None],
         late: Callable[[Origin], None] = lambda _: None,
+        overdue: Callable[[Pending, float], None] = lambda *_: None,
     ) -> None:
         self.pending: dict[int, Pending] = {}
         self._late = late
         self.last_id = last_id
         self._abandon = abandon
-        self._deadlines: list[tuple[float, int]] = []  # a heap; with the calls' numbers
+        self._overdue = overdue
+        # A heap: when to look at a call next, its number, and its deadline.
+        self._deadlines: list[tuple[float, int, float]] = []
         self._reaper = trio.CancelScope()
         self._reschedule = Run().reschedule
         self.reaps_at = -inf
@@ -148,8 +160,10 @@ class Calls:
         return pending
 
     def reap_at(self, deadline: float) -> None:
-        """Look for timeouts at `deadline`, instead of at `reaps_at`."""
-        self.reaps_at = self._reaper.deadline = deadline
+        """Look for timeouts before `deadline`, which is earlier than `reaps_at`."""
+        overdue_at = _overdue_at(deadline, deadline - trio.current_time())
+        self._reaper.deadline = min(self._reaper.deadline, overdue_at)
+        self.reaps_at = deadline
 
     async def wait(self, pending: Pending) -> Any:
         """Wait until a call has ended; return its value.
@@ -237,8 +251,8 @@ class Calls:
         """Time out the calls that are due, until cancelled."""
         while True:
             self._update_heap()
-            self.reaps_at = self._deadlines[0][0] if self._deadlines else inf
-            with trio.CancelScope(deadline=self.reaps_at) as self._reaper:
+            wakes_at, _, self.reaps_at = (self._deadlines or [(inf, 0, inf)])[0]
+            with trio.CancelScope(deadline=wakes_at) as self._reaper:
                 await trio.sleep_forever()
             # If a handler has blocked the event loop, answers may have arrived that are
             # only read in this pass of the loop.
@@ -249,9 +263,14 @@ class Calls:
         self._update_heap()
         heap = self._deadlines
         while heap and heap[0][0] <= now:
-            pending = self.pending.get(heappop(heap)[1])
-            if pending is not None:
+            _, call_id, deadline = heappop(heap)
+            if (pending := self.pending.get(call_id)) is None:
+                continue
+            if deadline <= now:
                 self._time_out(pending)
+            else:
+                heappush(heap, (deadline, call_id, deadline))
+                self._overdue(pending, deadline)
 
     def _update_heap(self) -> None:
         """Add the new calls to the heap; remove ended ones if they are first or many."""
@@ -259,7 +278,8 @@ class Calls:
         for pending in reversed(calls.values()):
             if pending.deadline is None:
                 break  # this call and all older ones are in the heap
-            heappush(heap, (pending.deadline, pending.id))
+            overdue_at = _overdue_at(pending.deadline, pending.timeout)
+            heappush(heap, (overdue_at, pending.id, pending.deadline))
             pending.deadline = None
         if len(heap) > 2 * len(calls):
             heap[:] = [entry for entry in heap if entry[1] in calls]
@@ -269,9 +289,10 @@ class Calls:
 
     def _time_out(self, pending: Pending) -> None:
         self.take(pending.id)
-        pending.error = CallTimeout(
-            f"no answer within {pending.timeout:g} s", **pending.where()
-        )
+        text = f"no answer within {pending.timeout:g} s"
+        if hasattr(pending, "cycle"):
+            text = f"{text}: {pending.cycle}"
+        pending.error = CallTimeout(text, **pending.where())
         self._abandon(pending)
         self._wake(pending)
 
@@ -280,3 +301,7 @@ class Calls:
             unpark(pending.task, pending)
         else:
             pending.over()
+
+
+def _overdue_at(deadline: float, timeout: float) -> float:
+    return deadline - min(LEAD, max(timeout, 0) / 2)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from clusterkit.actors.lifecycle import halfway_to, stop_in_turn
 from clusterkit.errors import ActorDown, ChildGaveUp
 
 if TYPE_CHECKING:
@@ -31,6 +32,7 @@ class Children:
         supervisor: As given.
         members: The children, the oldest first.
         are_ending: Whether the supervisor is ending them.
+        ends_at: When children that are ending for good are cancelled.
     """
 
     def __init__(
@@ -40,7 +42,7 @@ class Children:
         self.members: list[SupervisedProcess] = []
         self.are_ending = False
         self._have_ended = False
-        self._ends_at = inf
+        self.ends_at = inf
         self._strategy = strategy
         self._time_to_end = time_to_end
         self._to_end: set[SupervisedProcess] = set()
@@ -146,25 +148,41 @@ class Children:
                     child.mailbox.wake()  # it checks whether it is its turn
             self._settled.unpark_all()
 
-    async def end(self, until: float) -> None:
+    def _begin_ending(self) -> None:
+        """Let no child begin from now on."""
+        self.are_ending = True
+        self._settled.unpark_all()
+
+    async def end(self, *, restarts: bool) -> None:
         """End all children for good, the latest first, each when the one before has.
 
         Args:
-            until: When to cancel the children that still run; `inf` to wait for them.
+            restarts: Whether the supervisor is to begin again. Then each child has its
+                time to end, and is cancelled after it.
         """
-        self.are_ending = True
-        self._settled.unpark_all()
-        self._ends_at = min(self._ends_at, until)
+        self._begin_ending()
         while self.members:
             child = self.members[-1]
             request = child.request_stop()
-            child.limit(self._ends_at)
+            if restarts:
+                child.limit(trio.current_time() + self._time_to_end)
             await request.done.wait()
         self._have_ended = True
 
+    async def hurry(self, until: float) -> None:
+        """Ask all children to stop by a time, however long `end` waits for one of them.
+
+        The supervisor has the first turn, for the messages that may still need them.
+        """
+        with trio.move_on_at(halfway_to(until)):
+            while not self.are_ending:
+                await self._settled.park()
+        self._begin_ending()
+        await stop_in_turn(self.members[::-1], until)
+
     def limit(self, until: float) -> None:
         """Cancel the children that are ending for good, if they still run at a time."""
-        self._ends_at = min(self._ends_at, until)
+        self.ends_at = min(self.ends_at, until)
         for child in self.members:
             if child.stop_request is not None:
                 child.limit(until)

@@ -45,6 +45,13 @@ class ConcurrentHandlers:
     def __repr__(self) -> str:
         return f"<ConcurrentHandlers {self._loop.name} running={len(self)}>"
 
+    def tasks(self) -> list[tuple[trio.lowlevel.Task, list[Any]]]:
+        """Return the tasks of the handlers that have begun, each with its message."""
+        callers = (
+            (t, t.context.get(concurrent_caller)) for t in self.nursery.child_tasks
+        )
+        return [(task, caller._record) for task, caller in callers if caller]  # noqa: SLF001
+
     def begin(self, handler: Handler, record: list[Any], origin: Any) -> None:
         """Start a handler for the message that the loop has just taken."""
         loop = self._loop
@@ -120,7 +127,7 @@ class ConcurrentHandlers:
         loop = self._loop
         if self.nursery.cancel_scope.cancel_called:  # the actor stops already
             loop.log_crash(error, record[m.EVENT])
-        else:
+        elif not loop.survives(error, record, origin):
             loop.exit(loop.report_crash(error, record, origin))
 
 

@@ -31,6 +31,7 @@ from clusterkit.actors.unfit_functions import (
     not_awaited,
     unfit,
 )
+from clusterkit.actors.waiting import check_time_limit, within
 from clusterkit.errors import BadArguments, ConfigError
 
 if TYPE_CHECKING:
@@ -45,6 +46,7 @@ if TYPE_CHECKING:
 
     from clusterkit.actors.handler_types import CallMethod, CastMethod
     from clusterkit.actors.server import GenServer
+    from clusterkit.names import Duration
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -76,6 +78,7 @@ class Handler:
         concurrent: Whether it runs beside other handlers, as a task in the actor's
             nursery.
         cancellable: Whether it is cancelled when its caller gives up.
+        time_limit: Seconds after which it is cancelled; None if none were given.
         calls: Numbers of positional arguments with which the message loop runs it on
             its fast path for calls: without keyword arguments or further checks. Empty
             if it never does.
@@ -99,6 +102,7 @@ class Handler:
         "is_stream",
         "plain_calls",
         "plain_casts",
+        "time_limit",
     )
 
     def __init__(
@@ -109,10 +113,13 @@ class Handler:
         is_call: bool,
         concurrent: bool = False,
         cancellable: bool = False,
+        time_limit: Duration | None = None,
         bound: bool = False,
         is_stream: bool = False,
     ) -> None:
-        self.is_plain = is_plain(function) and not (concurrent or cancellable)
+        self.time_limit = check_time_limit(time_limit)
+        has_options = concurrent or cancellable or time_limit is not None
+        self.is_plain = is_plain(function) and not has_options
         if not self.is_plain and not is_async(function):
             raise unfit(function)
         self.function = function
@@ -123,7 +130,7 @@ class Handler:
         self.bound = bound
         self.is_stream = is_stream
         self._signature = inspect.signature(function)
-        counts = _NEVER if self.cancellable or bound else _counts(self._signature)
+        counts = _NEVER if has_options or bound else _counts(self._signature)
         plain, awaited = (counts, _NEVER) if self.is_plain else (_NEVER, counts)
         self.calls: Container[int] = awaited if is_call else _NEVER
         self.casts: Container[int] = _NEVER if is_call else awaited
@@ -156,6 +163,8 @@ class Handler:
     ) -> Any:
         """Run the function for an actor."""
         value = self.function(*(args if self.bound else (server, *args)), **kwargs)
+        if self.time_limit is not None:
+            return await within(self.time_limit, f"handler {self.event!r}", value)
         if not self.is_plain:
             return await value
         if type(value) in COROUTINES:
@@ -270,6 +279,7 @@ class CallHandler(Marked, Generic[S_contra, P, R_co]):
         *,
         concurrent: bool = False,
         cancellable: bool = False,
+        time_limit: Duration | None = None,
     ) -> None:
         handler = Handler(
             function,
@@ -277,6 +287,7 @@ class CallHandler(Marked, Generic[S_contra, P, R_co]):
             is_call=True,
             concurrent=concurrent,
             cancellable=cancellable,
+            time_limit=time_limit,
         )
         super().__init__(handler)
 
@@ -307,9 +318,16 @@ class CastHandler(Marked, Generic[S_contra, P]):
         function: Callable[Concatenate[Any, P], Awaitable[None]],
         *,
         concurrent: bool = False,
+        time_limit: Duration | None = None,
     ) -> None:
-        event = event_of(function)
-        super().__init__(Handler(function, event, is_call=False, concurrent=concurrent))
+        handler = Handler(
+            function,
+            event_of(function),
+            is_call=False,
+            concurrent=concurrent,
+            time_limit=time_limit,
+        )
+        super().__init__(handler)
 
     def __call__(
         self, actor: S_contra, /, *args: P.args, **kwargs: P.kwargs
@@ -345,9 +363,19 @@ def call(
     function: Callable[Concatenate[S, P], R], /
 ) -> CallMethod[S, Callable[P, R]]: ...
 @overload
-def call(*, concurrent: bool = False, cancellable: bool = False) -> _CallDecorator: ...
 def call(
-    function: Any = None, /, *, concurrent: bool = False, cancellable: bool = False
+    *,
+    concurrent: bool = False,
+    cancellable: bool = False,
+    time_limit: Duration | None = None,
+) -> _CallDecorator: ...
+def call(
+    function: Any = None,
+    /,
+    *,
+    concurrent: bool = False,
+    cancellable: bool = False,
+    time_limit: Duration | None = None,
 ) -> Any:
     """Mark a method as a handler that answers calls.
 
@@ -366,6 +394,10 @@ def call(
         cancellable: Cancel it when its caller gives up, by a timeout or because it is
             cancelled itself. Any other handler runs to its end, so that no caller can
             interrupt a change of the actor's state half-way.
+        time_limit: Seconds, or a `timedelta`, from its start until it is cancelled. The
+            actor then crashes with a `TimeoutError`, since its state may be half changed.
+            Before that time the log does not call it stuck; so `math.inf` marks a handler
+            that rightly waits for long.
 
     Raises:
         ConfigError: The method yields, is plain but has one of these options, its name is
@@ -373,7 +405,10 @@ def call(
     """
     if function is None:
         return lambda function: CallHandler(
-            function, concurrent=concurrent, cancellable=cancellable
+            function,
+            concurrent=concurrent,
+            cancellable=cancellable,
+            time_limit=time_limit,
         )
     return CallHandler(function)
 
@@ -383,8 +418,16 @@ def cast(
     function: Callable[Concatenate[S, P], Nothing], /
 ) -> CastMethod[S, Callable[P, Nothing]]: ...
 @overload
-def cast(*, concurrent: bool = False) -> _CastDecorator: ...
-def cast(function: Any = None, /, *, concurrent: bool = False) -> Any:
+def cast(
+    *, concurrent: bool = False, time_limit: Duration | None = None
+) -> _CastDecorator: ...
+def cast(
+    function: Any = None,
+    /,
+    *,
+    concurrent: bool = False,
+    time_limit: Duration | None = None,
+) -> Any:
     """Mark a method as a handler for casts, which does not answer.
 
     A plain `def` is faster. As with `call`, it may run in the task that brings the cast.
@@ -392,13 +435,16 @@ def cast(function: Any = None, /, *, concurrent: bool = False) -> Any:
     Args:
         function: The method. The name of the attribute is the event.
         concurrent: Run it beside other handlers, as with `call`.
+        time_limit: Cancel it after this time and crash the actor, as with `call`.
 
     Raises:
         ConfigError: The method yields, is plain but has one of these options, its name is
             private, or `GenServer` uses it.
     """
     if function is None:
-        return lambda function: CastHandler(function, concurrent=concurrent)
+        return lambda function: CastHandler(
+            function, concurrent=concurrent, time_limit=time_limit
+        )
     return CastHandler(function)
 
 

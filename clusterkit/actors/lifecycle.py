@@ -9,6 +9,8 @@ import trio
 from clusterkit.errors import NodeDown
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from clusterkit.actors.process import Process
 
 
@@ -76,24 +78,25 @@ class StopRequest:
             raise NodeDown("this node has ended", "unknown")
 
 
-async def stop_in_turn(
-    actors: list[Process], requests: dict[Process, StopRequest], until: float
-) -> None:
-    """Stop actors one after the other, and return when all have stopped.
+async def stop_in_turn(actors: Sequence[Process], until: float) -> None:
+    """Ask actors to stop, one after the other.
 
     An actor is asked to stop when the one before it has stopped, or has used half of
     the time that was left. So an actor can rely on those after it in the list until it
-    has stopped, and one that hangs leaves time for the others.
+    has stopped, and one that hangs leaves time for the others. The children of a
+    supervisor take their turns before its own, by the same rule.
 
     Args:
         actors: In the order in which they stop.
-        requests: Receives the stop request of each actor.
         until: Latest time at which this returns. By then all have been asked to stop.
     """
     for process in actors:
-        request = requests[process] = process.request_stop()
-        with trio.move_on_at((trio.current_time() + until) / 2):
+        request = process.request_stop()
+        await process.hurry_children(until)
+        with trio.move_on_at(halfway_to(until)):
             await request.done.wait()
-    with trio.move_on_at(until):
-        for process in actors:
-            await requests[process].done.wait()
+
+
+def halfway_to(until: float) -> float:
+    """Return the end of one actor's turn, if all turns have to be over at a time."""
+    return (trio.current_time() + until) / 2

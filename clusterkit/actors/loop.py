@@ -152,6 +152,11 @@ class Loop:
             self.current_caller = Caller(self.runtime, item[1], item[0])
         return self.current_caller
 
+    def concurrent_tasks(self) -> list[tuple[trio.lowlevel.Task, list[Any]]]:
+        """Return the tasks of its concurrent handlers, each with its message."""
+        handlers = getattr(self, "concurrent_handlers", None)
+        return handlers.tasks() if handlers else []
+
     def exit(self, reason: str = "normal") -> None:
         """End the loop after the current message."""
         self.exit_reason = reason
@@ -348,19 +353,20 @@ class Loop:
         Returns:
             Why the loop ends; None if it goes on.
         """
+        if record[m.KIND] == m.CALL and is_an_answer(error):
+            self.runtime.inbound_calls.fail(origin, record, error)
+            self._send(origin)
+        elif not self.survives(error, record, origin):
+            return self.report_crash(error, record, origin)
+        return self.exit_reason
+
+    def survives(self, error: BaseException, record: list[Any], origin: Any) -> bool:
+        """Report a handler's error if it is no crash; return whether that is so."""
         if isinstance(error, StartRefused) and record[m.KIND] not in m.ASKS:
             # As if the handler had not tried: other actors may still need this one.
             crash_log.log_not_started(self.name)
-            return self.exit_reason
-        if (
-            record[m.KIND] != m.CALL
-            or not isinstance(error, CallError)
-            or not is_an_answer(error)
-        ):
-            return self.report_crash(error, record, origin)
-        self.runtime.inbound_calls.fail(origin, record, error)
-        self._send(origin)
-        return self.exit_reason
+            return True
+        return False
 
     def decline(self, record: list[Any], origin: Any) -> None:
         """Refuse a call while the actor stops; count it if its caller has given up."""

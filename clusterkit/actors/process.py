@@ -31,6 +31,7 @@ from clusterkit.actors.settings import (
 )
 from clusterkit.actors.statistics import ActorStatistics
 from clusterkit.actors.unknown_handler import unknown_handler
+from clusterkit.actors.waiting import waiting_line
 from clusterkit.errors import ActorDown, CallError, ConfigError, NodeDown, NoSuchHandler
 from clusterkit.events import ActorGaveUp, ActorRestarted, ActorWaits
 from clusterkit.logs import log
@@ -163,15 +164,27 @@ class Process(DirectLoop):
         """
         ending = self.request_stop()
         if not self.has_in_tree(trio.lowlevel.current_task()):
-            await ending.wait()
+            await self.runtime.wait_for(self, ending)
 
     def request_stop(self) -> StopRequest:
         """Ask the actor to stop, as `stop` does, without waiting for it."""
         if self.stop_request is None:
             self.stop_request = StopRequest()
+            if self.runtime.registry.get(self.name) is not self:  # it has ended
+                self.stop_request.done.set()
             self.resume()
             self.mailbox.put_internal([STOP])
         return self.stop_request
+
+    def apart_from(self, task: trio.lowlevel.Task) -> list[Process]:
+        """Return the largest parts of its tree that can stop while a task goes on."""
+        return [] if self.has_in_tree(task) else [self]
+
+    async def hurry_children(self, until: float) -> None:
+        """Ask all its children to stop by a time; a hook for supervisors."""
+
+    def limit_children(self, deadline: float) -> None:
+        """Keep time for `terminate` before the node ends; a hook for supervisors."""
 
     def disown(self) -> None:
         """Stop the actor soon, since the task that started it was cancelled."""
@@ -190,7 +203,8 @@ class Process(DirectLoop):
 
     def give_up(self) -> None:
         """Answer callers and fire monitors of an actor that did not stop in time."""
-        log(logger, logging.WARNING, "actor_cut", actor=self.name)
+        at = self.task and waiting_line(self.task)
+        log(logger, logging.WARNING, "actor_cut", actor=self.name, at=at)
         self.runtime.inbound_calls.fail_calls_to(self.name, "shutdown")
         self.runtime.monitors.ended(self.name, "shutdown")
 
@@ -244,33 +258,6 @@ class Process(DirectLoop):
             handler.check(args, None)
         elif type(server).handle_cast is GenServer.handle_cast:
             raise unknown_handler(server, event, "cast")
-
-    def send_after(self, seconds: float, message: Any) -> Callable[[], None]:
-        """Queue a message for `handle_info` later; return a function to cancel it."""
-        delay: object = seconds
-        if not isinstance(delay, (int, float)) or not delay >= 0:
-            raise ConfigError(
-                f"a timer needs a delay in seconds, 0 or more, not {seconds!r}"
-            )
-        self.runtime.thread.require()
-        if self.timers is None:
-            self.timers = {}
-        scope = trio.CancelScope()
-        self.timers[scope] = None
-        self.runtime.spawn(self._run_timer, scope, seconds, message, name=self.name)
-        return scope.cancel
-
-    async def _run_timer(
-        self, scope: trio.CancelScope, seconds: float, message: Any
-    ) -> None:
-        with scope:
-            await trio.sleep(seconds)
-        # A timer set before a restart must not fire after it, even if it was due
-        # already.
-        if self.timers is not None and scope in self.timers:
-            del self.timers[scope]
-            if not scope.cancelled_caught:
-                self.tell(message)
 
     async def run(self) -> None:
         """Run the actor, and restart it as often as it is allowed."""

@@ -17,6 +17,7 @@ from clusterkit.actors.argument_check import check_arguments
 from clusterkit.actors.backpressure import Backpressure
 from clusterkit.actors.calls import Calls
 from clusterkit.actors.crash_memory import CrashMemory
+from clusterkit.actors.cycles import Cycles
 from clusterkit.actors.drop_counts import DropCounts, DroppedCasts
 from clusterkit.actors.elsewhere import Elsewhere
 from clusterkit.actors.ending import Ending
@@ -37,6 +38,7 @@ from clusterkit.actors.router import Router
 from clusterkit.actors.server import GenServer
 from clusterkit.actors.stream import OpenStream
 from clusterkit.actors.stream_client import ClientEnd
+from clusterkit.actors.stuck import StuckHandlers
 from clusterkit.actors.supervised import SupervisedProcess
 from clusterkit.actors.supervisor import Supervisor
 from clusterkit.actors.thread_guard import ThreadGuard
@@ -98,8 +100,11 @@ class Runtime:
             this node hosts no such kind. Raises `MailboxFull` if it has no room.
         copies: As `copy_local`.
         calls: The calls of this node that wait for an answer.
+        cycles: Explains the timeouts of calls that wait for each other.
+        awaited: The actor whose start or stop a task waits for, by that task.
         inbound_calls: The calls that actors of this node have not answered yet.
         crashes: The latest crashes of actors.
+        stuck: The handlers that await for too long.
         drop_counts: Counts messages that were dropped or refused.
         dropped_casts: Logs casts that no actor or no handler took.
         spent_at_once: Seconds that messages have taken since one last had to take the
@@ -135,6 +140,7 @@ class Runtime:
         self.tools = LocalPeer(name)
         self.registry = Registry()
         self.crashes = CrashMemory()
+        self.stuck = StuckHandlers(self.registry, config.stuck_after)
         self.drop_counts = DropCounts(self.spawn, notify, config.refused_interval)
         self.dropped_casts = DroppedCasts(trio.current_time)
         self.backpressure = Backpressure(self)
@@ -148,8 +154,13 @@ class Runtime:
         self.inbound = Inbound(self)
         self.inbound_calls = InboundCalls(self)
         self.monitors = Monitors(self)
+        self.cycles = Cycles(self)
+        self.awaited: dict[trio.lowlevel.Task, Process] = {}
         self.calls = Calls(
-            first_call_id, self.outbound.abandon, self.inbound_calls.count_late_reply
+            first_call_id,
+            self.outbound.abandon,
+            self.inbound_calls.count_late_reply,
+            self.cycles.suspect,
         )
         # The clock's own method: `trio.current_time` adds two calls to it, and this is
         # used for every message.
@@ -186,6 +197,8 @@ class Runtime:
         """Run all actors until cancelled."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
+            if self.kernel.me.role != "client":  # a client has no actors
+                nursery.start_soon(self.stuck.run)
             task_status.started()
             try:
                 await self.calls.reap()
@@ -265,8 +278,17 @@ class Runtime:
         self._nursery.start_soon(process.run, name=process.name)
         if type(process.server).init is not GenServer.init:
             process.startup = startup = Startup(process)
-            await startup.wait()
+            await self.wait_for(process, startup)
         return ActorRef(self, process.name, self.name, None, type(process.server))
+
+    async def wait_for(self, process: Process, change: Startup | StopRequest) -> None:
+        """Wait for the start or the stop of an actor, and note that in `awaited`."""
+        task = trio.lowlevel.current_task()
+        self.awaited[task] = process
+        try:
+            await change.wait()
+        finally:
+            del self.awaited[task]
 
     async def stop(self, name: str) -> None:
         """Stop an actor; see `ClusterNode.stop`."""
@@ -301,18 +323,23 @@ class Runtime:
         """
         began, me = trio.current_time(), trio.lowlevel.current_task()
         drain_until = began + DRAIN_SHARE * (deadline - began)
-        requests: dict[Process, StopRequest] = {}
+        asked: set[Process] = set()
         stopped = self.begin_ending().stopped
         with trio.move_on_at(deadline):
-            while fresh := [p for p in self._roots() if p not in requests]:
+            while fresh := [p for p in self._roots() if p not in asked]:
+                asked.update(fresh)
                 stopped.update(p.name for p in fresh)
-                others = [p for p in reversed(fresh) if not p.has_in_tree(me)]
-                requests |= {p: p.request_stop() for p in fresh if p.has_in_tree(me)}
-                await stop_in_turn(others, requests, drain_until)
+                for process in fresh:
+                    if process.has_in_tree(me):
+                        process.request_stop()
+                others = [p for root in reversed(fresh) for p in root.apart_from(me)]
+                await stop_in_turn(others, drain_until)
+                with trio.move_on_at(drain_until):
+                    await _all_stopped(others)
                 for process in others:
                     process.abort_drain()
-                for process in others:
-                    await requests[process].done.wait()
+                    process.limit_children(deadline)
+                await _all_stopped(others)
         for process in list(self._of_the_user()):
             if not process.has_in_tree(me):
                 process.give_up()
@@ -387,6 +414,11 @@ class Runtime:
         body = array_header(1) + self.encode(record)
         copy: list[Any] = self.kernel.codec.decode(body)[0]
         return copy
+
+
+async def _all_stopped(actors: list[Process]) -> None:
+    for process in actors:
+        await process.request_stop().done.wait()
 
 
 def _factory(

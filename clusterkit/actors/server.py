@@ -24,6 +24,7 @@ from clusterkit.actors.handler_hints import add_hints
 from clusterkit.actors.handlers import Handler, Marked, event_name, own_handlers
 from clusterkit.actors.metadata import metadata_of
 from clusterkit.actors.settings import check_settings
+from clusterkit.actors.timers import start_timer
 from clusterkit.actors.unknown_handler import unknown_handler
 from clusterkit.wire import messages as m
 
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
     from clusterkit.actors.runtime import Runtime
     from clusterkit.cluster.node import ClusterNode
     from clusterkit.config import Policy
+    from clusterkit.names import Duration
 
 H = TypeVar("H", bound=Callable[..., object])
 
@@ -270,17 +272,17 @@ class GenServer:
         self._clusterkit_process.runtime.thread.require()
         self._clusterkit_process.exit()
 
-    def send_after(self, seconds: float, message: Any) -> Callable[[], None]:
+    def send_after(self, seconds: Duration, message: Any) -> Callable[[], None]:
         """Call `handle_info(message)` after a delay.
 
         Args:
-            seconds: The delay.
+            seconds: The delay, or a `timedelta`.
             message: Any object. It stays in this process.
 
         Returns:
             A function that cancels the timer, if it has not fired.
         """
-        return self._clusterkit_process.send_after(seconds, message)
+        return start_timer(self._clusterkit_process, seconds, message)
 
     def monitor(self, target: str | ActorRef[Any]) -> int:
         """Monitor an actor: when it stops, `handle_info` receives a `Down`.

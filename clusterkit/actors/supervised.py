@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import logging
 from math import inf
+from traceback import walk_tb
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast as typed
 
 import trio
 
 from clusterkit.actors.children import Children
+from clusterkit.actors.faults import describe, text_of
 from clusterkit.actors.mailbox import count
 from clusterkit.actors.process import Process
 from clusterkit.actors.settings import setting
 from clusterkit.actors.supervisor import Supervisor
-from clusterkit.errors import ActorDown
+from clusterkit.actors.waiting import raising_line
+from clusterkit.errors import ActorDown, RemoteFault
 from clusterkit.logs import log
+from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine
@@ -57,6 +61,7 @@ class SupervisedProcess(Process):
         "_ends_at",
         "_restarts_with_others",
         "_scope",
+        "_terminates",
         "children",
         "due",
         "is_up",
@@ -76,7 +81,7 @@ class SupervisedProcess(Process):
         self.children: Children | None = None
         self.runs = True
         self.is_up = False
-        self._restarts_with_others = False
+        self._restarts_with_others = self._terminates = False
         self.due = 0.0
         self._ends_at = inf
         self._scope = trio.CancelScope()
@@ -105,6 +110,8 @@ class SupervisedProcess(Process):
     def request_stop(self) -> StopRequest:
         """Ask the actor to stop, and wake the tasks that wait for it or its children."""
         request = super().request_stop()
+        if self.siblings is not None:
+            self.limit(self.siblings.ends_at)
         for children in (self.siblings, self.children):
             if children is not None:
                 children.proceed()
@@ -121,6 +128,26 @@ class SupervisedProcess(Process):
             name, server, args, kwargs, siblings=children
         )
 
+    def survives(self, error: BaseException, record: list[Any], origin: Any) -> bool:
+        """Fail only the message whose `start_child` has failed; the children go on."""
+        if super().survives(error, record, origin):
+            return True
+        if self.children is None or not _is_failed_start(error):
+            return False
+        is_call = record[m.KIND] in m.ASKS
+        if is_call:
+            fault = RemoteFault(type(error).__name__, text_of(error))
+            self.runtime.inbound_calls.fail(origin, record, fault)
+            origin.flush()
+        level = logging.WARNING if is_call else logging.ERROR  # no caller learns of it
+        fields = {
+            "actor": self.name,
+            "error": describe(error),
+            "at": raising_line(error),
+        }
+        log(logger, level, "child_not_started", **fields)
+        return True
+
     # End within a limited time.
 
     def end_run_within(self, seconds: float) -> None:
@@ -133,15 +160,42 @@ class SupervisedProcess(Process):
         """Cancel the actor if it still runs at a time, and first its children."""
         if until < self._ends_at:
             self._ends_at = until
-            self._scope.deadline = _share_of(until)
-            if self.children is not None:
-                self.children.limit(self._scope.deadline)
+            self._scope.deadline = until if self._terminates else _share_of(until)
+            self._limit_children(_share_of(until))
+
+    def _limit_children(self, until: float) -> None:
+        """Cancel the children at a time, and ask all of them to stop well before it."""
+        if self.children is not None and not self.children.have_ended():
+            self.children.limit(until)
+            self.runtime.spawn(self.children.hurry, _share_of(until), name=self.name)
+
+    def limit_children(self, deadline: float) -> None:
+        """Cancel children before the node ends, where a `terminate` waits for them."""
+        if type(self.server).terminate is not Supervisor.terminate:
+            self._limit_children(_share_of(deadline))
+        elif self.children is not None:
+            for child in self.children.members:
+                child.limit_children(deadline)
+
+    async def hurry_children(self, until: float) -> None:
+        """Ask all its children to stop by a time; see `Children.hurry`."""
+        if self.children is not None:
+            await self.children.hurry(until)
+
+    def apart_from(self, task: trio.lowlevel.Task) -> list[Process]:
+        """Return the largest parts of its tree that can stop while a task goes on."""
+        if (whole := super().apart_from(task)) or self.children is None:
+            return whole
+        latest_first = self.children.members[::-1]
+        return [each for child in latest_first for each in child.apart_from(task)]
 
     async def _begin(self) -> str | None:
         server = self.server
         if isinstance(server, Supervisor):
             patience = self.runtime.config.drain_timeout
             self.children = Children(self, server.strategy, patience)
+            if self._ends_at < inf:  # it was asked to end before it began
+                self._limit_children(_share_of(self._ends_at))
         reason = await self._within_limit(super()._begin())
         if reason is not None:
             if self.startup is not None and self.crash is None:
@@ -176,6 +230,7 @@ class SupervisedProcess(Process):
         return "shutdown"
 
     async def _terminate(self, reason: str) -> None:
+        self._terminates = True
         with trio.CancelScope(deadline=self._ends_at) as self._scope:
             await super()._terminate(reason)
 
@@ -207,11 +262,7 @@ class SupervisedProcess(Process):
         return reason if self.crash is None else type(self.crash).__name__
 
     async def _run_end_of(self, children: Children) -> None:
-        until = _share_of(self._ends_at)
-        if self.stop_request is None:
-            patience = self.runtime.config.drain_timeout
-            until = min(until, trio.current_time() + patience)
-        await children.end(until)
+        await children.end(restarts=self.stop_request is None)
         self.exit("shutdown")
 
     # Begin again in order.
@@ -226,7 +277,7 @@ class SupervisedProcess(Process):
 
     def _clean_up(self, reason: str) -> None:
         super()._clean_up(reason)
-        self.runs = False
+        self.runs = self._terminates = False
         self._ends_at = inf
         self._scope = trio.CancelScope()
         if self.siblings is not None:
@@ -284,6 +335,16 @@ class SupervisedProcess(Process):
         if self.crash is None and self.stop_request is None:
             self.end_run()
             self.exit(self.report_crash(error, None))
+
+
+def _is_failed_start(error: BaseException) -> bool:
+    """Return whether `start_child` has raised an error, or all errors of a group."""
+    start = SupervisedProcess.start_child.__code__
+    if any(frame.f_code is start for frame, _ in walk_tb(error.__traceback__)):
+        return True
+    return isinstance(error, BaseExceptionGroup) and all(
+        map(_is_failed_start, error.exceptions)
+    )
 
 
 def _share_of(until: float) -> float:

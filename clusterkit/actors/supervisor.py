@@ -103,8 +103,9 @@ class Supervisor(GenServer):
             ActorDown: This supervisor is ending, or an older child has crashed and the
                 `init` of the new one took too long to end with it.
             Exception: As for `node.start`; in particular whatever `__init__` or `init`
-                raised. If `init` of the supervisor does not catch it, the supervisor
-                has crashed, and the children that it has started end.
+                raised. If a handler does not catch it, only that message fails: a caller
+                gets a `RemoteFault`, and the supervisor and its children go on. If `init`
+                does not catch it, the supervisor has crashed, and its children end.
 
         Cancellation:
             Stops the child.

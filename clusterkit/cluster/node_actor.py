@@ -1,14 +1,16 @@
 """The actor `_node`: answers calls from other nodes about the node itself.
 
 Members can ping it, ask for its actors, its links and the fingerprints of its cookies,
-ask whether an actor takes a cast, and make it read its own cookie file again. They
-cannot send it cookies. `overview.queries` adds reports, traces and actions.
+ask whether an actor takes a cast or what holds up a call, and make it read its own cookie
+file again. They cannot send it cookies. `overview.queries` adds reports, traces and actions.
 """
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from clusterkit.actors.cycles import AWAITED
 from clusterkit.actors.faults import to_fault
 from clusterkit.actors.local_peer import LocalPeer
 from clusterkit.actors.server import GenServer
@@ -74,8 +76,13 @@ def node_actor(
         except ConfigError as error:
             raise Rejected(str(error)) from error
 
+    server.on_call(AWAITED)(partial(_awaited_calls, server))
     server.on_call("expect_cast")(_expecting_casts(server))
     return server
+
+
+async def _awaited_calls(server: GenServer, actor: object, id: object) -> object:
+    return server._clusterkit_process.runtime.cycles.awaited_calls(actor, id)  # noqa: SLF001
 
 
 def _expecting_casts(server: GenServer) -> Callable[[object, object, object], Any]:

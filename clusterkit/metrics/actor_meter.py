@@ -38,6 +38,11 @@ class ActorMeter(Events[Event]):
                 self._classes[self._label(process)][ActorRestarted] += restarts
         event_bus.subscribe(self)
 
+    @property
+    def labels(self) -> list[str]:
+        """The classes that have series, as of the last `samples`."""
+        return [*self._classes]
+
     def put(self, event: Event) -> None:
         """Count an event at once, while its actor still has its name."""
         if isinstance(event, (ActorRestarted, ActorGaveUp)):

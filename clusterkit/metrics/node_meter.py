@@ -13,6 +13,7 @@ from clusterkit.events import BusyReason, DropReason
 from clusterkit.metrics.actor_meter import ActorMeter
 from clusterkit.metrics.handler_meter import HandlerMeter
 from clusterkit.metrics.link_meter import LinkMeter
+from clusterkit.metrics.series import OTHER
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -55,6 +56,7 @@ class NodeMeter:
         yield from self._actors.samples()
         yield from self._links.samples(node.kernel.peers.values(), self._shares)
         yield from self._messages()
+        yield from self._stuck()
         yield from self._entities()
         yield from self._store()
 
@@ -70,6 +72,19 @@ class NodeMeter:
             yield "messages_refused_total", (reason,), counts.busy[reason]
         for reason, n in {"cookie": 0, **runtime.kernel.refusals.rejected}.items():
             yield "connections_rejected_total", (reason,), n
+
+    def _stuck(self) -> Iterator[Sample]:
+        host = self._node._features.entities
+        kinds = () if host is None else host.kinds.values()
+        counts = dict.fromkeys(
+            [*self._actors.labels, *(k.cls.__name__ for k in kinds)], 0
+        )
+        for process in self._runtime.stuck.processes():
+            name = type(process.server).__name__
+            label = name if name in counts else OTHER
+            counts[label] = counts.get(label, 0) + 1
+        for label, n in counts.items():
+            yield "handlers_stuck", (label,), n
 
     def _entities(self) -> Iterator[Sample]:
         host = self._node._features.entities
