@@ -144,3 +144,14 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, node: a}
             exp_annotations: {summary: "The store does not answer a."}
+  - interval: 1m
+    input_series:
+      - series: clusterkit_handlers_stuck{node="a", class="Cart"}
+        values: 0x15 1 1 0 0 0 1x20
+    alert_rule_test:
+      - {alertname: ClusterkitHandlerStuck, eval_time: 17m}
+      - alertname: ClusterkitHandlerStuck
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {severity: warning, node: a, class: Cart}
+            exp_annotations: {summary: "A handler of Cart hangs on a; see handler_stuck in the log."}

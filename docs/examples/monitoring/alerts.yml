@@ -32,6 +32,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The event loop of {{ $labels.node }} does not answer."
+      - alert: ClusterkitHandlerStuck
+        expr: clusterkit_handlers_stuck > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A handler of {{ $labels.class }} hangs on {{ $labels.node }}; see handler_stuck in the log."
       - alert: ClusterkitActorRestarting
         expr: increase(clusterkit_actor_restarts_total[5m]) > 3
         for: 5m
