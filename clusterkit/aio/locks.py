@@ -17,8 +17,9 @@ from clusterkit.bridge.requests import Ask, Task
 from clusterkit.cluster.coordination import locks_of
 from clusterkit.errors import NodeDown
 from clusterkit.locks.blocks import OpenBlocks
-from clusterkit.locks.grant import TIMEOUT, TTL, Grant, JobRun, lease_of
+from clusterkit.locks.grant import TIMEOUT, TTL, Grant, JobRun, lease_of, locate
 from clusterkit.locks.jobs import Job, check_task
+from clusterkit.locks.run_watch import coroutine_probe
 from clusterkit.locks.terms import Terms, lock_terms, semaphore_terms
 
 if TYPE_CHECKING:
@@ -132,6 +133,7 @@ class AioCoordination:
         zone: str | tzinfo | None = None,
         ttl: Duration = TTL,
         attempts: int = 3,
+        time_limit: Duration | None = None,
     ) -> AioJob:
         """Take part in a job, whose task runs in this loop; see `ClusterNode.once`."""
         check_task(task)
@@ -140,10 +142,19 @@ class AioCoordination:
         async def guarded(run: JobRun) -> None:
             async with _guard(lease_of(run), mail):
                 if isawaitable(result := task(run)):
+                    locate(run, coroutine_probe(result))
                     await result
 
-        options = {"every": every, "zone": zone, "ttl": ttl, "attempts": attempts}
-        start = partial(bridge.node.once, name, on_loop(mail.loop, guarded), **options)
+        start = partial(
+            bridge.node.once,
+            name,
+            on_loop(mail.loop, guarded),
+            every=every,
+            zone=zone,
+            ttl=ttl,
+            attempts=attempts,
+            time_limit=time_limit,
+        )
         job = await bridge.carry(Ask(start), undo=cancel_job)
         return AioJob(bridge, lambda _: job)
 

@@ -17,8 +17,9 @@ from clusterkit.bridge.requests import Ask, Task
 from clusterkit.cluster.coordination import locks_of
 from clusterkit.errors import ConfigError, NodeDown
 from clusterkit.locks.blocks import OpenBlocks
-from clusterkit.locks.grant import TIMEOUT, TTL, Grant, JobRun
+from clusterkit.locks.grant import TIMEOUT, TTL, Grant, JobRun, locate
 from clusterkit.locks.jobs import Job, check_task
+from clusterkit.locks.run_watch import thread_probe
 from clusterkit.locks.terms import Terms, lock_terms, semaphore_terms
 
 if TYPE_CHECKING:
@@ -135,6 +136,7 @@ class BlockingCoordination:
         zone: str | tzinfo | None = None,
         ttl: Duration = TTL,
         attempts: int = 3,
+        time_limit: Duration | None = None,
     ) -> BlockingJob:
         """Take part in a job, whose task runs in a thread; see `ClusterNode.once`.
 
@@ -146,13 +148,22 @@ class BlockingCoordination:
             raise ConfigError(_NOT_PLAIN)
 
         def checked(run: JobRun) -> None:
+            locate(run, thread_probe())
             run.check()
             if iscoroutine(result := task(run)):
                 result.close()
                 raise ConfigError(_NOT_PLAIN)
 
         bridge = Bridge(self._bridge.thread)  # the job stays with this process
-        options = {"every": every, "zone": zone, "ttl": ttl, "attempts": attempts}
-        start = partial(bridge.node.once, name, in_thread(checked), **options)
+        start = partial(
+            bridge.node.once,
+            name,
+            in_thread(checked),
+            every=every,
+            zone=zone,
+            ttl=ttl,
+            attempts=attempts,
+            time_limit=time_limit,
+        )
         job = bridge.carry(Ask(start), undo=cancel_job)
         return BlockingJob(bridge, lambda _: job)

@@ -312,7 +312,12 @@ class Assembly:
             self._status,
             self._store,
             self._locks,
-            Jobs(self._store, self._locks),
+            Jobs(
+                self._store,
+                self._locks,
+                plan.config.stuck_after,
+                lambda: self._features.readiness.is_online,
+            ),
             leaves=plan.leaves,
         )
         self.node.discovery = AutoJoin(

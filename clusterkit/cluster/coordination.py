@@ -113,6 +113,7 @@ class Coordination:
         zone: str | tzinfo | None = None,
         ttl: Duration = TTL,
         attempts: int = 3,
+        time_limit: Duration | None = None,
     ) -> Job:
         """Let one of the nodes that call this run a task, each time that it is due.
 
@@ -121,7 +122,8 @@ class Coordination:
 
         The store's clock says when it is due. A new job first runs at its next due time.
         After missed due times it runs once, for the latest; see `JobRun.missed`. A
-        shutdown gives a run a quarter of its time, and then cancels it.
+        shutdown gives a run a quarter of its time, and then cancels it. A changed
+        schedule counts from this call. An offline node begins no runs.
 
         Args:
             name: Identifies the job in the store; text as for `lock`.
@@ -136,6 +138,11 @@ class Coordination:
             attempts: How often a run may begin before it is given up. It begins again
                 if it was interrupted, and after 10 s, doubling, if the task raised. A
                 job without `every` that was given up starts anew at the next `once`.
+                An attempt that a shutdown or `Job.cancel` ends does not count, unless
+                `attempts` is 1.
+            time_limit: Seconds after which an attempt is cancelled, and has failed.
+                Without one, the log names a run that waits for `Config.stuck_after` in
+                one place; `math.inf` turns that off.
 
         Raises:
             ConfigError: The node has no store, has this job already, or an argument is
@@ -143,10 +150,11 @@ class Coordination:
             NodeDown: The node shuts down.
 
         Guarantees:
-            A run whose success was saved is never repeated. A node can crash just before
-            that save, so make the task idempotent, or pass `attempts=1`.
+            A run whose success was saved is never repeated, unless the store's clock
+            goes back by more than a minute. A node can crash just before that save, so
+            make the task idempotent, or pass `attempts=1`.
         """
-        return self._jobs.start(name, task, every, zone, ttl, attempts)
+        return self._jobs.start(name, task, every, zone, ttl, attempts, time_limit)
 
 
 def locks_of(node: Coordination) -> Locks:

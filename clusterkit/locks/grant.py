@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from clusterkit.errors import LockLost
+
 if TYPE_CHECKING:
     from datetime import datetime
 
     from clusterkit.locks.lease import Lease
+    from clusterkit.locks.run_watch import Probe, RunWatch
 
 TTL: Final = 30.0
 """Default seconds of a lease."""
@@ -53,11 +56,31 @@ class JobRun(Grant):
         attempt: 1 at first. If it is higher, a part of the work may be done already.
     """
 
-    def __init__(self, lease: Lease, due: datetime, missed: int, attempt: int) -> None:
+    def __init__(
+        self,
+        lease: Lease,
+        due: datetime,
+        missed: int,
+        attempt: int,
+        watch: RunWatch | None = None,
+    ) -> None:
         super().__init__(lease)
         self.due = due
         self.missed = missed
         self.attempt = attempt
+        self._watch = watch
+
+    def check(self) -> None:
+        """Raise `LockLost` if the grant is over, or the run is past its `time_limit`."""
+        super().check()
+        if self._watch is not None and self._watch.overrun:
+            raise LockLost(self._watch.overrun)
+
+
+def locate(run: JobRun, probe: Probe) -> None:
+    """Tell the watch of a run where a front runs its task."""
+    if (watch := run._watch) is not None:  # noqa: SLF001 - for the fronts
+        watch.probe = probe
 
 
 def lease_of(grant: Grant) -> Lease:

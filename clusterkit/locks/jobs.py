@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from clusterkit.actors.waiting import check_time_limit
 from clusterkit.errors import ConfigError, NodeDown
-from clusterkit.locks.runner import Runner
+from clusterkit.locks.runner import JobOptions, Runner
 from clusterkit.locks.schedule import parse_schedule
 from clusterkit.locks.terms import job_terms
 
@@ -56,9 +57,24 @@ class Job:
 
 
 class Jobs:
-    """The jobs of one node."""
+    """The jobs of one node.
 
-    def __init__(self, store: Store, locks: Locks) -> None:
+    Args:
+        store: The node's store.
+        locks: Its locks.
+        stuck_after: See `Config.stuck_after`.
+        is_online: Returns whether the node may begin runs.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        locks: Locks,
+        stuck_after: float,
+        is_online: Callable[[], bool],
+    ) -> None:
+        self._stuck_after = stuck_after
+        self._is_online = is_online
         self._store = store
         self._locks = locks
         self._runners: dict[Runner, None] = {}
@@ -75,10 +91,12 @@ class Jobs:
         zone: str | tzinfo | None,
         ttl: Duration,
         attempts: int,
+        time_limit: Duration | None,
     ) -> Job:
         """Take part in a job; see `ClusterNode.once`."""
         database = self._store.database()
         terms, schedule = job_terms(name, ttl, inf), parse_schedule(every, zone)
+        limit = check_time_limit(time_limit)
         check_task(task)
         if type(attempts) is not int or attempts < 1:
             raise ConfigError(
@@ -88,10 +106,16 @@ class Jobs:
             raise NodeDown(f"{terms} was not started: {_ENDING}", "not sent")
         if any(r.terms.key == terms.key and not r.stopped for r in self._runners):
             raise ConfigError(f"this node has {terms} already; cancel that one first")
-        runner = Runner(self._store, self._locks, terms, task, schedule, attempts)
+        options = JobOptions(terms, schedule, attempts, limit, self._stuck_after)
+        runner = Runner(self._store, self._locks, task, options, self._is_online)
         self._runners[runner] = None
         database.spawn_awaited(self._run, runner)
         return Job(runner)
+
+    def stuck(self) -> dict[str, bool]:
+        """Return for the name of each job whether a run of it is stuck on this node."""
+        stuck = {runner.terms.name for runner in self._runners if runner.is_stuck}
+        return {r.terms.name: r.terms.name in stuck for r in self._runners}
 
     def stop(self) -> bool:
         """Begin no more runs; return whether there are jobs to `finish`."""

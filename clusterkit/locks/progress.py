@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 from clusterkit.frozen import frozen
 
 if TYPE_CHECKING:
-    from clusterkit.locks.schedule import Schedule
+    from clusterkit.locks.schedule import Calendar, Interval, Schedule
 
 FIRST_RETRY: Final = 10
 LONGEST_RETRY: Final = 600
@@ -43,17 +43,26 @@ class Progress:
     ended: int = 0
     error: str = ""
 
-    def next_time(self, schedule: Schedule) -> float:
-        """Return from when on there is something to do; infinity for never."""
-        following = inf if schedule is None else schedule.next_after(self.due)
+    def fits(self, schedule: Interval | Calendar) -> bool:
+        """Return whether this schedule can have led to the latest run."""
+        return not self.attempt or schedule.next_after(self.due - 1) == self.due
+
+    def next_time(self, schedule: Schedule, since: int) -> float:
+        """Return from when on there is something to do; infinity for never.
+
+        Due times up to `since` do not count.
+        """
+        following = schedule.next_after(max(self.due, since)) if schedule else inf
         return min(following, self.retry) if self.is_open else following
 
-    def begun(self, schedule: Schedule, now: int, token: int) -> Progress:
+    def begun(self, schedule: Schedule, since: int, now: int, token: int) -> Progress:
         """Return the progress with a new attempt at the latest due time."""
-        due, count = schedule.catch_up(self.due, now) if schedule else (self.due, 0)
+        due, count = (
+            schedule.catch_up(max(self.due, since), now) if schedule else (0, 0)
+        )
         return replace(
             self,
-            due=due,
+            due=due if count else self.due,
             is_open=True,
             attempt=1 if count else self.attempt + 1,
             token=token,
@@ -65,9 +74,11 @@ class Progress:
         """Return the progress after the task has returned."""
         return replace(self, is_open=False, missed=0, ended=self.ended + 1, error="")
 
-    def postponed(self, now: int) -> Progress:
+    def postponed(self, now: int, handovers: int) -> Progress:
         """Return the progress after the task has raised, if attempts are left."""
-        pause = min(FIRST_RETRY << min(self.attempt - 1, 16), LONGEST_RETRY)
+        pause = min(
+            FIRST_RETRY << min(max(0, self.attempt - handovers - 1), 16), LONGEST_RETRY
+        )
         return replace(self, retry=now + pause * 1_000_000)
 
     def given_up(self, error: str) -> Progress:

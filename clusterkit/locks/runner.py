@@ -8,8 +8,9 @@ that has been replaced can no longer save its outcome.
 from __future__ import annotations
 
 import logging
-from dataclasses import asdict, replace
+from dataclasses import replace
 from datetime import UTC
+from functools import partial
 from inspect import isawaitable
 from math import inf
 from traceback import format_exception_only
@@ -20,20 +21,23 @@ import trio
 from clusterkit.actors.crash_barrier import split_crash
 from clusterkit.errors import (
     ClusterError,
-    DecodeError,
     JobFailed,
     LockLost,
     Stale,
     StoreError,
 )
+from clusterkit.frozen import frozen
 from clusterkit.locks.grant import JobRun, lease_of
+from clusterkit.locks.job_rows import HANDOVERS, ONCE, REPEATED, Handovers, JobRow
 from clusterkit.locks.lock import Lock
 from clusterkit.locks.progress import Progress
+from clusterkit.locks.run_watch import RunWatch
 from clusterkit.locks.schedule import as_datetime
+from clusterkit.locks.timetable import Timetable
 from clusterkit.logs import Seldom, log
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
 
     from clusterkit.locks.lease import Lease
     from clusterkit.locks.locks import Locks
@@ -43,15 +47,22 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("clusterkit.locks")
 
-ONCE: Final = "_once"
-REPEATED: Final = "_every"
-"""The kinds under which the store keeps the progress of jobs."""
-
 LONGEST_SLEEP: Final = 60.0
 """Most seconds between two readings of the store's clock, which may be set."""
 
 AFTER_ERROR: Final = 1.0
-"""Seconds before the store is asked again after an error."""
+"""Seconds before the store is asked again after an error, or by an offline node."""
+
+
+@frozen
+class JobOptions:
+    """The checked arguments of `ClusterNode.once`, and `Config.stuck_after`."""
+
+    terms: Terms
+    schedule: Schedule
+    attempts: int
+    time_limit: float | None
+    stuck_after: float
 
 
 class Runner:
@@ -68,12 +79,11 @@ class Runner:
         self,
         store: Store,
         locks: Locks,
-        terms: Terms,
         work: Callable[[JobRun], object],
-        schedule: Schedule,
-        attempts: int,
+        options: JobOptions,
+        is_online: Callable[[], bool],
     ) -> None:
-        self.terms = terms
+        self.terms = terms = options.terms
         self.stopped = ""
         self.over = trio.Event()
         self.task: trio.lowlevel.Task | None = None
@@ -81,13 +91,17 @@ class Runner:
         self._database = store.database()
         self._lock = Lock(locks, terms)
         self._work = work
-        self._schedule = schedule
-        self._attempts = attempts
-        self._row = ONCE if schedule is None else REPEATED, terms.name
+        self._options = options
+        self._is_online = is_online
+        self._schedule = schedule = options.schedule
+        self._timetable = Timetable(store, terms, schedule)
+        self._row = JobRow(store, REPEATED if schedule else ONCE, terms, Progress)
         self._created = trio.current_time()
         self._scope = trio.CancelScope()
         self._lease: Lease | None = None
-        self._version = 0
+        self._watch: RunWatch | None = None
+        self._to_hand_over: Handovers | None = None
+        self._handover: trio.Event | None = None
         self._unused_token: int | None = None
         self._seen: Progress | None = None
         self._outcomes = 0
@@ -96,6 +110,11 @@ class Runner:
 
     def __repr__(self) -> str:
         return f"<Runner of {self.terms} {self._seen}>"
+
+    @property
+    def is_stuck(self) -> bool:
+        """Whether a run on this node waits for too long."""
+        return self._watch is not None and self._watch.is_stuck
 
     async def run(self) -> None:
         """Take part in the job until it is over or stopped."""
@@ -114,6 +133,16 @@ class Runner:
         self.stopped = self.stopped or reason
         if self._lease is None:
             self._scope.cancel()
+        elif (
+            self._to_hand_over
+            and self._handover is None
+            and not self._database.is_closed
+        ):
+            # Now, because the process may end before the task does.
+            self._handover = trio.Event()
+            self._database.spawn_awaited(
+                self._hand_over, self._to_hand_over, self._handover
+            )
 
     def cancel(self, reason: str) -> None:
         """Begin no more runs, and cancel one that has begun."""
@@ -140,36 +169,62 @@ class Runner:
         except Stale:  # another node was first, and the next step reads what it saved
             return
         except ClusterError as error:
-            self._log_delay(error)
+            self._log_delay(error.code, error)
             if not self.stopped:
                 await trio.sleep(AFTER_ERROR)
 
     async def _step(self) -> None:
         progress, now = await self._read()
-        seconds = (progress.next_time(self._schedule) - now) / 1e6
+        await self._timetable.publish(progress, self._began(now), now)
+        seconds = self._seconds_until_due(progress, now)
         if seconds == inf:
             self.stop("it is over")
         elif seconds > 0:
             await trio.sleep(min(seconds, LONGEST_SLEEP))
+        elif self._is_online():
+            await self._attempt_under_lock()
         else:
-            async with self._lock as grant:
-                progress, now = await self._read()
-                if progress.next_time(self._schedule) <= now and not self.stopped:
-                    self._lease = lease_of(grant)
-                    try:
-                        await self._attempt(progress, now, self._lease)
-                    finally:
-                        self._lease = None
+            late = min(-seconds, trio.current_time() - self._created)
+            if late > LONGEST_SLEEP and not (progress.is_open and progress.attempt):
+                self._log_delay(
+                    "offline", "this node is offline, and no other begins it"
+                )
+            await trio.sleep(AFTER_ERROR)
 
-    async def _attempt(self, before: Progress, now: int, lease: Lease) -> None:
+    def _seconds_until_due(self, progress: Progress, now: int) -> float:
+        return (progress.next_time(self._schedule, self._timetable.since) - now) / 1e6
+
+    async def _attempt_under_lock(self) -> None:
+        async with self._lock as grant:
+            progress, now = await self._read()
+            if self._seconds_until_due(progress, now) > 0:
+                return
+            handovers = await self._handovers(progress)
+            if self._is_online() and not self.stopped:
+                self._lease = lease_of(grant)
+                try:
+                    await self._attempt(progress, handovers, now, self._lease)
+                finally:
+                    self._lease = self._to_hand_over = None
+                    if self._handover is not None:  # the next holder has to find it
+                        with trio.CancelScope(shield=True):
+                            await self._handover.wait()
+
+    async def _attempt(
+        self, before: Progress, handovers: int, now: int, lease: Lease
+    ) -> None:
         if before.is_open and before.token == self._unused_token:
             # This node saved that attempt, but did not learn it in time to begin.
             before = replace(before, attempt=before.attempt - 1)
-        progress = before.begun(self._schedule, now, lease.token)
-        if progress.attempt > self._attempts:
+        progress = before.begun(self._schedule, self._timetable.since, now, lease.token)
+        handovers = handovers if progress.due == before.due else 0
+        left = self._options.attempts + handovers - progress.attempt
+        if left < 0:
             reason = f"attempt {before.attempt} was interrupted"
             await self._save(self._give_up(before, reason))
             return
+        if self._options.attempts > 1:  # one attempt means at most once
+            self._to_hand_over = Handovers(progress.due, handovers + 1)
         self._unused_token, began = lease.token, trio.current_time()
         await self._save(progress)
         lease.check()
@@ -177,11 +232,35 @@ class Runner:
         error = await self._call(progress, lease)
         if not error:
             progress = progress.succeeded()
-        elif progress.attempt < self._attempts:
-            progress = progress.postponed(now + _microseconds_since(began))
+        elif self._handover is not None:
+            return  # the shutdown may have caused the error
+        elif left:
+            progress = progress.postponed(now + _microseconds_since(began), handovers)
         else:
             progress = self._give_up(progress, error)
-        await self._save_outcome(progress)
+        self._to_hand_over = None
+        await self._persistently(partial(self._save, progress))
+
+    async def _handovers(self, progress: Progress) -> int:
+        """Return how many attempts of an open run do not count."""
+        if not (progress.is_open and progress.attempt and self._options.attempts > 1):
+            return 0
+        saved = await JobRow(self._store, HANDOVERS, self.terms, Handovers).load()
+        return saved.count if saved and saved.due == progress.due else 0
+
+    async def _hand_over(self, handovers: Handovers, done: trio.Event) -> None:
+        row = JobRow(self._store, HANDOVERS, self.terms, Handovers)
+
+        async def save() -> None:
+            await row.load()
+            await row.save(handovers)
+
+        try:
+            await self._persistently(save)
+        except ClusterError as error:  # then the attempt counts, as after a crash
+            self._log_delay(error.code, error)
+        finally:
+            done.set()
 
     async def _call(self, progress: Progress, lease: Lease) -> str:
         """Run the task; return its error as text, or "" if it has none."""
@@ -191,10 +270,13 @@ class Runner:
         if missed and attempt == 1:
             log(logger, logging.WARNING, "job_missed", job=name, runs=missed)
         log(logger, logging.INFO, "job_started", **fields)
+        options = self._options
+        self._watch = RunWatch(self.terms, options.time_limit, options.stuck_after)
         try:
-            result = self._work(JobRun(lease, due, missed, attempt))
-            if isawaitable(result):
-                await result
+            with self._watch.over(self._database):
+                result = self._work(JobRun(lease, due, missed, attempt, self._watch))
+                if isawaitable(result):
+                    await result
         except BaseException as error:  # the task's error must not end the node
             crash, further = split_crash(error)
             if crash is None:
@@ -213,16 +295,16 @@ class Runner:
         log(logger, logging.ERROR, "job_given_up", job=self.terms.name, error=error)
         return progress.given_up(error)
 
-    async def _save_outcome(self, progress: Progress) -> None:
+    async def _persistently(self, save: Callable[[], Awaitable[None]]) -> None:
         """Save until it works, even without the lease: else the work is done again."""
         with trio.CancelScope(shield=True):
             while not self._database.is_closed:
                 try:
-                    await self._save(progress)
+                    await save()
                 except Stale:
                     raise
                 except StoreError as error:
-                    self._log_delay(error)
+                    self._log_delay(error.code, error)
                 else:
                     return
                 if not self._database.is_closed:
@@ -230,35 +312,26 @@ class Runner:
 
     async def _read(self) -> tuple[Progress, int]:
         """Return the progress and the store's time; save the first progress of a job."""
-        self._version, data = await self._store.load_encoded(*self._row)
+        progress = await self._row.load()
         [(now,)] = await self._database.read("select {wall}")
-        progress = None if data is None else self._decode(data)
         is_single = self._schedule is None
         is_first = self._seen is None
-        # The store may have been away since the job was started here.
-        began = now - _microseconds_since(self._created) if is_first else now
+        began = self._began(now) if is_first else now
         # A migration that was given up gets new attempts, since its code may be new.
         if progress is None or (is_single and progress.error and is_first):
             progress = Progress(began, is_open=is_single)
             await self._save(progress)
-        elif is_first and progress.due > began and not progress.is_open:
+        elif is_first and began < progress.due <= now and not progress.is_open:
             self._seen = Progress(began)  # so that `wait` counts a run of that time
         self._note(progress)
-        return progress, now
+        return self._timetable.corrected(progress, now), now
 
-    def _decode(self, data: bytes) -> Progress:
-        fields = self._store.decode(*self._row, data)
-        try:
-            return Progress(**fields)
-        except TypeError as error:
-            raise DecodeError(
-                f"the stored progress of {self.terms} has an unknown format; upgrade "
-                "clusterkit on this node"
-            ) from error
+    def _began(self, now: int) -> int:
+        """Return when the job was started here; the store may have been away since."""
+        return now - _microseconds_since(self._created)
 
     async def _save(self, progress: Progress) -> None:
-        data = self._store.encode(asdict(progress))
-        self._version = await self._store.save_encoded(*self._row, self._version, data)
+        await self._row.save(progress)
         self._note(progress)
 
     def _note(self, progress: Progress) -> None:
@@ -270,8 +343,8 @@ class Runner:
             self._outcomes += 1
             self._changed.unpark_all()
 
-    def _log_delay(self, error: ClusterError) -> None:
-        if (more := self._seldom.due(error.code)) is not None:
+    def _log_delay(self, cause: str, error: object) -> None:
+        if (more := self._seldom.due(cause)) is not None:
             name = self.terms.name
             log(logger, logging.WARNING, "job_delayed", job=name, error=error, **more)
 

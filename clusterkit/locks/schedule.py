@@ -184,6 +184,17 @@ def decode_calendar(text: str) -> Calendar:
     return Cron(parse_cron_line(times), zone) if at is None else Daily(at, zone)
 
 
+def describe(schedule: Interval | Calendar) -> str:
+    """Return a text that is the same on all nodes with this schedule."""
+    if isinstance(schedule, Interval):
+        return f"{schedule.length / 1e6} s"
+    zone = _name_of(schedule.zone)
+    if zone is None:  # its repr may differ from process to process
+        seasons = (datetime(2025, month, 1, tzinfo=schedule.zone) for month in (1, 7))
+        zone = "/".join(f"{day:%z}" for day in seasons)
+    return f"{zone} {_times_of(schedule)}"
+
+
 def _as_moment(local: datetime) -> int:
     return (local - _EPOCH) // _MICROSECOND
 

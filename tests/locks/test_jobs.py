@@ -202,6 +202,7 @@ async def test_bad_input_is_refused_at_once(sim):
         "zone": ["Mars/Olympus", "", "Europe", "../x", 1],
         "attempts": [0, 1.5, None],
         "ttl": [0],
+        "time_limit": [0, -1, nan, "3", True],
     }
     cases = [{key: value} for key, values in bad.items() for value in values]
     cases += [{"every": e, "zone": "UTC"} for e in (5, None, time(2, tzinfo=UTC))]

@@ -19,7 +19,10 @@ KINDS = {
 }
 
 
-@pytest.mark.parametrize("fault", ["crash", "pause", "outage"])
+@pytest.mark.parametrize(
+    "fault",
+    ["crash", *(pytest.param(f, marks=pytest.mark.long) for f in ("pause", "outage"))],
+)
 @pytest.mark.parametrize("kind", KINDS)
 @scenario
 async def test_a_dead_waiter_costs_seconds_and_is_never_the_holder(sim, kind, fault):

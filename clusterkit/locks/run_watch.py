@@ -1,0 +1,161 @@
+"""`RunWatch`: ends a run at its time limit, and warns of one that is stuck.
+
+A run waits in a task of trio, a task of asyncio, or a thread. A probe reads that place
+from the node's thread, and only when the watch looks.
+"""
+
+from __future__ import annotations
+
+import logging
+import sys
+import threading
+import time
+from contextlib import contextmanager, suppress
+from traceback import walk_stack
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+
+import trio
+
+from clusterkit.actors.waiting import (
+    application_line,
+    awaitables,
+    chain,
+    frame_of,
+    past_limit,
+    waiting_line,
+    with_descendants,
+)
+from clusterkit.logs import log
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from clusterkit.locks.terms import Terms
+    from clusterkit.store.database import Database
+
+logger = logging.getLogger("clusterkit.locks")
+
+LOOKS: Final = 4
+"""Number of looks at a run within `stuck_after`."""
+
+
+class Wait(NamedTuple):
+    """Where a run is. Two are equal if the run has not moved between them."""
+
+    line: str | None
+    marks: list[object]
+
+
+Probe: TypeAlias = "Callable[[], Wait]"
+
+
+def trio_probe() -> Probe:
+    """Return a probe for the current task of trio, and the tasks that it starts."""
+    task = trio.lowlevel.current_task()
+
+    def probe() -> Wait:
+        tasks = with_descendants(task)
+        line = next(filter(None, map(waiting_line, tasks)), None)
+        return Wait(line, [list(awaitables(each))[-1] for each in tasks])
+
+    return probe
+
+
+def thread_probe() -> Probe:
+    """Return a probe for the current thread."""
+    thread = threading.get_ident()
+    # Only its processor time tells a loop on one line from a wait. macOS has no such clock.
+    clock_of = getattr(time, "pthread_getcpuclockid", None)
+    clock = None if clock_of is None else clock_of(thread)
+
+    def probe() -> Wait:
+        frame = sys._current_frames().get(thread)  # noqa: SLF001 - documented
+        stack = [] if frame is None else list(walk_stack(frame))[::-1]
+        marks: list[object] = [*stack]
+        if clock is not None:
+            with suppress(OSError):  # the thread has just ended
+                marks.append(time.clock_gettime_ns(clock))
+        return Wait(application_line(stack), marks)
+
+    return probe
+
+
+def coroutine_probe(coroutine: Any) -> Probe:
+    """Return a probe for a coroutine of the current thread's asyncio loop."""
+    while_running = thread_probe()
+
+    def probe() -> Wait:
+        if getattr(coroutine, "cr_running", False):
+            return while_running()
+        waits = list(chain(coroutine))
+        frames = filter(None, map(frame_of, waits))
+        return Wait(application_line((f, f.f_lineno) for f in frames), waits[-1:])
+
+    return probe
+
+
+class RunWatch:
+    """Watches one attempt of a run. The task that makes it runs the attempt.
+
+    Attributes:
+        probe: Finds the run; a front that runs it elsewhere replaces this.
+        overrun: Why the run has to end; "" within its time limit.
+        is_stuck: Whether it waits for too long now.
+    """
+
+    def __init__(self, terms: Terms, limit: float | None, stuck_after: float) -> None:
+        self.probe = trio_probe()
+        self.overrun = ""
+        self.is_stuck = False
+        self._terms = terms
+        self._limit = limit
+        self._stuck_after = stuck_after
+        self._watching = trio.CancelScope()
+        self._warned: set[str | None] = set()
+
+    def __repr__(self) -> str:
+        return f"<RunWatch of {self._terms} is_stuck={self.is_stuck}>"
+
+    @contextmanager
+    def over(self, database: Database) -> Iterator[None]:
+        """Watch a block; cancel it at the time limit, and raise `TimeoutError`."""
+        try:
+            with trio.CancelScope() as block:
+                database.spawn(self._watch, block)
+                yield
+        finally:
+            self._watching.cancel()
+            self.is_stuck = False
+        if block.cancelled_caught:
+            raise TimeoutError(self.overrun)
+
+    async def _watch(self, block: trio.CancelScope) -> None:
+        with self._watching:
+            if self._limit is None:
+                await self._watch_waits()
+            else:
+                await self._enforce(self._limit, block)
+
+    async def _enforce(self, limit: float, block: trio.CancelScope) -> None:
+        await trio.sleep(limit)
+        self.overrun = past_limit(str(self._terms), limit, self.probe().line)
+        block.cancel()
+        await trio.sleep(self._stuck_after)
+        self._warn(self.probe().line, limit + self._stuck_after)
+
+    async def _watch_waits(self) -> None:
+        before, looks = None, 0
+        while True:
+            await trio.sleep(self._stuck_after / LOOKS)
+            wait = self.probe()
+            before, looks = wait, looks + 1 if wait == before else 0
+            self.is_stuck = False
+            if looks >= LOOKS:
+                self._warn(wait.line, self._stuck_after)
+
+    def _warn(self, line: str | None, seconds: float) -> None:
+        self.is_stuck = True
+        if line not in self._warned:
+            self._warned.add(line)
+            fields = {"job": self._terms.name, "seconds": f"{seconds:g}", "at": line}
+            log(logger, logging.WARNING, "job_stuck", **fields)
