@@ -8,8 +8,11 @@ The policy of the actor decides:
 - `drop_oldest`: the oldest cast in the mailbox is dropped. No Choke is sent.
 
 Calls never wait for room and are never dropped: a call that does not fit is answered
-with `MailboxFull`. No mailbox grows beyond twice its mark, the size at which it is
-full.
+with `MailboxFull`. That is so at twice the *mark*, the size at which a mailbox is full.
+
+Casts that were on their way before the Choke have been accepted by their senders. So a
+mailbox takes an *allowance* of them from each peer, whatever its mark. Only a peer that
+ignores the Choke can exceed that, and has its casts refused.
 """
 
 from __future__ import annotations
@@ -19,17 +22,40 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.actors.settings import setting
+from clusterkit.config import Config
 from clusterkit.errors import MailboxFull
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
     from clusterkit.actors.process import Process
     from clusterkit.actors.runtime import Runtime
+    from clusterkit.actors.server import GenServer
     from clusterkit.config import Policy
     from clusterkit.net.peer import Peer
     from clusterkit.wire.messages import Record
 
 _FULL: Final = "the mailbox is full"
+
+MIN_ALLOWANCES: Final = 16
+"""Allowances that a mailbox holds in all, or one for each peer if that is more. Clients
+that come and go would otherwise fill the memory, each with an allowance of its own."""
+
+
+class Excess:
+    """The casts that a peer has sent to a full mailbox.
+
+    Args:
+        conversation: The one in which the peer was sent a Choke.
+    """
+
+    __slots__ = ("bytes", "casts", "conversation")
+
+    def __init__(self, conversation: int) -> None:
+        self.conversation = conversation
+        self.casts = self.bytes = 0
+
+    def __repr__(self) -> str:
+        return f"<Excess casts={self.casts} bytes={self.bytes}>"
 
 
 class Backpressure:
@@ -41,27 +67,70 @@ class Backpressure:
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
+        # Two windows arrive before a Choke takes effect, at worst. A peer sends its outbox
+        # too if it shuts down or is of an earlier release. Its limits are not known here.
+        configs = runtime.config, Config()
+        self._casts = max(c.outbox_messages + 2 * c.window_records for c in configs)
+        self._bytes = max(
+            c.outbox_bytes + 2 * c.window_bytes + c.max_message for c in configs
+        )
 
-    def policy(self, process: Process) -> Policy:
+    def policy(self, server: GenServer) -> Policy:
         """Return the policy of an actor: its own, or the default of the node."""
-        own: Policy | None = setting(process.server, "mailbox_policy")
+        own: Policy | None = setting(server, "mailbox_policy")
         return own or self._runtime.config.mailbox_policy
 
-    def accepts(self, process: Process, peer: Peer) -> bool:
+    def accepts(self, process: Process, peer: Peer, cast: int | None = None) -> bool:
         """Return whether a full mailbox accepts one more message from a peer.
 
         If no room can be made, the peer receives a Choke, or with the policy
         `drop_oldest` a refusal.
+
+        Args:
+            process: The actor.
+            peer: The sender.
+            cast: The size of a cast in bytes; None for a call or stream.
         """
         if self.make_room(process):
             return True
-        policy, mailbox = self.policy(process), process.mailbox
+        policy, mailbox = self.policy(process.server), process.mailbox
         if policy == "drop_oldest":
             return False  # only calls are left, which are never dropped
-        if mailbox.choke(peer, peer.conversations.outgoing.id):
+        excess = self.choke(mailbox.chokes(), peer, process.name, policy)
+        if cast is None:
+            return not mailbox.overfull
+        beyond = len(mailbox.queue) - mailbox.mark, mailbox.bytes - mailbox.byte_mark
+        return self.allows(excess, cast, beyond)
+
+    def choke(
+        self, choked: dict[Peer, Excess], peer: Peer, actor: str, policy: Policy
+    ) -> Excess:
+        """Send a peer a Choke unless it is in `choked`; return its entry there."""
+        excess, conversation = choked.get(peer), peer.conversations.outgoing.id
+        if excess is None or excess.conversation != conversation:
+            excess = choked[peer] = Excess(conversation)
             extra = [policy] if policy == "raise" else []
-            self._runtime.post_control(peer, [m.CHOKE, process.name, *extra])
-        return not mailbox.overfull
+            self._runtime.post_control(peer, [m.CHOKE, actor, *extra])
+        return excess
+
+    def allows(self, excess: Excess, size: int, beyond: tuple[int, int]) -> bool:
+        """Count a cast of a choked peer; return whether it is within the allowance.
+
+        Args:
+            excess: What the peer has sent before.
+            size: Bytes of the cast.
+            beyond: Messages and bytes of all peers that wait beyond the mark.
+        """
+        kernel = self._runtime.kernel
+        peers = max(MIN_ALLOWANCES, len(kernel.peers) + len(kernel.clients))
+        if (
+            max(excess.casts, beyond[0] / peers) >= self._casts
+            or max(excess.bytes, beyond[1] / peers) >= self._bytes
+        ):
+            return False
+        excess.casts += 1
+        excess.bytes += size
+        return True
 
     def make_room(self, process: Process) -> bool:
         """Drop from a full mailbox what may be dropped; return whether there is room.
@@ -71,7 +140,9 @@ class Backpressure:
         """
         if process.make_room():
             return True
-        return self.policy(process) == "drop_oldest" and self._drop_oldest(process)
+        return self.policy(process.server) == "drop_oldest" and self._drop_oldest(
+            process
+        )
 
     async def wait_for_room(self, process: Process, event: str) -> None:
         """Wait until a cast from this node fits into a full mailbox.
@@ -83,7 +154,7 @@ class Backpressure:
         if self.make_room(process):
             return
         mine = process.waits_for(trio.lowlevel.current_task())
-        if self.policy(process) == "wait" and not mine:
+        if self.policy(process.server) == "wait" and not mine:
             with trio.move_on_after(self._runtime.config.busy_wait):
                 while process.mailbox.full:
                     await process.mailbox.wait_for_room()

@@ -17,10 +17,12 @@ import trio
 from clusterkit.actors.faults import text_of
 from clusterkit.events import Busy, BusyReason, Dropped, DropReason
 from clusterkit.logs import Seldom, log
+from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
+    from clusterkit.actors.process import Process
     from clusterkit.events import Event
 
 logger = logging.getLogger("clusterkit.actors")
@@ -93,6 +95,18 @@ class DropCounts:
         if n:
             self.dropped[reason] += n
             self._note((Dropped, reason, peer, _cut(actor)), n)
+
+    def drop_waiting(self, process: Process) -> None:
+        """Remove and count the casts that still wait for an actor when its node ends."""
+        if process.name.startswith("_"):  # no loss: other nodes repeat gossip
+            return
+        ended = process.ended or []
+        others = [item for item in ended if item[0][m.KIND] != m.CAST]
+        n, ended[:] = len(ended) - len(others), others
+        while process.mailbox.drop_oldest_cast() is not None:
+            n += 1
+        process.dropped += n
+        self.drop("actor_ended", actor=process.name, n=n)
 
     def refuse(self, reason: BusyReason, *, peer: str, actor: str) -> None:
         """Count a message that was refused with an error to its sender.

@@ -11,7 +11,7 @@ import logging
 from collections import Counter
 from itertools import repeat
 from math import inf
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast as typed
 
 import trio
 
@@ -30,6 +30,8 @@ from clusterkit.wire import messages as m
 from clusterkit.wire.codec import too_large
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from clusterkit.actors.process import Process
     from clusterkit.actors.runtime import Runtime
     from clusterkit.events import BusyReason, Event
@@ -42,9 +44,9 @@ logger = logging.getLogger("clusterkit.actors")
 MANY: Final = 8
 """Casts in a frame from which on it is faster to deliver all at once."""
 
-MAX_CHOKED: Final = 4096
+MAX_CHOKED: Final = 131_072
 """Actors of one peer for which its Chokes are remembered, since the peer chooses their
-names. Further Chokes are ignored, and the peer refuses the messages."""
+names. It is more than the default of `max_entities`. Further Chokes are ignored."""
 
 _TOO_MANY: Final = "too many calls from this node are open"
 _UNREAD: Final = "too many answers to this node are unread"
@@ -61,11 +63,15 @@ class Inbound:
         refused: Casts from this node that a full mailbox refused, by peer.
         streams: Handles the records of streams.
         each: Average size in bytes of the records in the current frame.
+        enlist: Returns an entity that waits for room on this full host, for a peer's
+            cast of some bytes; None if the cast is refused.
     """
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
         self.each = 0
+        self.enlist: Callable[[str, Peer, int], Process | None] = lambda *_: None
+        self._has_chokes = False
         self.undelivered: Counter[str] = Counter()
         self.refused: Counter[str] = Counter()
         self.streams = InboundStreams(runtime)
@@ -86,8 +92,9 @@ class Inbound:
 
     def deliver(self, peer: Peer, records: list[Record], size: int) -> None:
         """Handle the `records` of one frame of `size` bytes; there is at least one."""
-        outbox = peer.outbox  # `has_stopped_reading`, inlined
-        if len(outbox.queue) + len(outbox.control) > peer.max_waiting:
+        outbox = peer.outbox
+        waiting = len(outbox.queue) + len(outbox.control)  # at most, but found quickly
+        if waiting > peer.max_waiting and peer.has_stopped_reading:
             peer.cut_off("unread")
             return
         runtime = self._runtime
@@ -149,13 +156,13 @@ class Inbound:
         """Handle records of any kind, of `each` bytes; the rest is as for `open_call`."""
         runtime = self._runtime
         lookup, resolve = runtime.registry.get, runtime.calls.resolve
+        self.each = each
         for record in records:
             kind = record[0]
             if kind == m.REPLY:
                 resolve(record[1], peer, record[2])
                 continue
             if kind > m.CAST:
-                self.each = each
                 self._table[kind](peer, record)
                 continue
             process = lookup(record[1]) or self.activate(peer, record)
@@ -165,7 +172,9 @@ class Inbound:
             mailbox = process.mailbox
             if (
                 len(mailbox.queue) >= mailbox.mark or mailbox.bytes >= mailbox.byte_mark
-            ) and not runtime.backpressure.accepts(process, peer):
+            ) and not runtime.backpressure.accepts(
+                process, peer, each if kind == m.CAST else None
+            ):
                 runtime.backpressure.refuse(process, peer, record)
                 continue
             deadline = (
@@ -177,6 +186,17 @@ class Inbound:
                 mailbox.wake()
             mailbox.queue.append((record, peer, each, deadline))
             mailbox.bytes += each
+        if self._has_chokes:
+            self._hold_casts(peer)
+
+    def _hold_casts(self, peer: Peer) -> None:
+        """Apply the Chokes of a frame to the outbox, all in one pass."""
+        self._has_chokes = False
+        runtime, pending = self._runtime, self._runtime.calls.pending
+        for entry in peer.hold_casts(lambda n: getattr(pending.get(n), "actor", None)):
+            call = pending[typed("int", entry.about)]
+            error = runtime.backpressure.full(peer.name, call.actor, call.event)
+            self._fail(peer, call.id, error)
 
     def _deliver_casts(self, peer: Peer, records: list[Record], size: int) -> int:
         """Deliver many casts to one actor at once; return how many.
@@ -326,13 +346,15 @@ class Inbound:
         try:
             process = runtime.activate(actor)
         except MailboxFull as error:
-            if record[m.KIND] == m.CAST:
-                runtime.drop_counts.drop("mailbox_full", peer=peer.name, actor=actor)
-                runtime.post_control(peer, [m.REFUSED, actor, 1])
-            else:
+            if record[m.KIND] != m.CAST:
                 runtime.drop_counts.refuse("mailbox_full", peer=peer.name, actor=actor)
                 runtime.inbound_calls.refuse(peer, record, error)
-            return None
+                return None
+            process = self.enlist(actor, peer, self.each)
+            if process is None:
+                runtime.drop_counts.drop("mailbox_full", peer=peer.name, actor=actor)
+                runtime.post_control(peer, [m.REFUSED, actor, 1])
+            return process
         if process is None:
             self._no_such_actor(peer, record)
         return process
@@ -375,7 +397,11 @@ class Inbound:
         self._runtime.inbound_calls.cancel(peer, record[m.ANSWERS])
 
     def _on_monitor(self, peer: Peer, record: Record) -> None:
-        self._runtime.monitors.watch(peer, record[m.MONITOR_ID], record[m.MONITORED])
+        watcher = record[m.WATCHER] if len(record) > m.WATCHER else None
+        if type(watcher) is not str or len(watcher) > MAX_ACTOR_NAME:
+            watcher = None
+        monitors = self._runtime.monitors
+        monitors.watch(peer, record[m.MONITOR_ID], record[m.MONITORED], watcher)
 
     def _on_demonitor(self, peer: Peer, record: Record) -> None:
         self._runtime.monitors.unwatch(peer, record[m.MONITOR_ID])
@@ -386,14 +412,14 @@ class Inbound:
     def _on_choke(self, peer: Peer, record: Record) -> None:
         actor = record[m.ACTOR]
         if len(peer.choked) < MAX_CHOKED and len(actor) <= MAX_ACTOR_NAME:
+            self._has_chokes = True
             peer.outbox.end_burst()
             peer.choked[actor] = (
                 "raise" if record[m.POLICY : m.POLICY + 1] == ["raise"] else "wait"
             )
 
     def _on_unchoke(self, peer: Peer, record: Record) -> None:
-        peer.choked.pop(record[m.ACTOR], None)
-        peer.wake_senders()
+        peer.unchoke(record[m.ACTOR])
 
     def _on_refused(self, peer: Peer, record: Record) -> None:
         actor, n = text_of(record[m.ACTOR], MAX_TEXT), record[m.COUNT]
@@ -412,9 +438,8 @@ class Inbound:
 
     def _on_crowded(self, peer: Peer, record: Record) -> None:
         """Count a large message that was dropped for lack of room to assemble it."""
-        drop_counts, (_, kind, about) = self._runtime.drop_counts, record
-        if kind in m.ASKS:
+        drop_counts = self._runtime.drop_counts
+        if record[1] in m.ASKS:
             drop_counts.refuse("no_room", peer=peer.name, actor="")
         else:
-            actor = about if kind == m.CAST else ""
-            drop_counts.drop("no_room", peer=peer.name, actor=actor)
+            drop_counts.drop("no_room", peer=peer.name)

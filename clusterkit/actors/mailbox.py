@@ -1,8 +1,7 @@
 """The mailbox of an actor: a queue with a high-water mark, and the task that reads it.
 
-At the mark, senders are choked and wait on their side. Messages that were already on
-their way are still accepted, up to twice the mark; beyond that they are refused and
-reported. Any number of messages that arrive together wake the actor once.
+At the mark, senders are choked and wait on their side; `backpressure` decides on the
+messages that were already on their way. Any number of messages that arrive together wake the actor once.
 
 The messages of running concurrent handlers count as if they were still queued, since
 nothing else would limit the number of handlers. Internal messages, such as timers and
@@ -23,6 +22,7 @@ from clusterkit.wire import messages as m
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Iterable
 
+    from clusterkit.actors.backpressure import Excess
     from clusterkit.net.peer import Peer
 
 Item = tuple[list[Any], Any, int, float]
@@ -56,8 +56,7 @@ class Mailbox:
             internal message in the queue and lowered for each concurrent handler, so
             that one comparison tells whether the mailbox is full.
         byte_mark: As given.
-        choked: The peers that received a Choke, and the conversation that it was sent
-            in.
+        choked: The peers that received a Choke, and what they have sent since.
         refused: Casts refused since the last report, by peer.
         abandoned: Upper bound for the queued calls whose callers have given up.
         waited_for: Whether `release` has to be called when there is room again.
@@ -85,7 +84,7 @@ class Mailbox:
         self.mark = self._messages = mark
         self.byte_mark = byte_mark
         self.task: trio.lowlevel.Task | None = _NOBODY
-        self.choked: dict[Peer, int] | None = None
+        self.choked: dict[Peer, Excess] | None = None
         self.refused: dict[Peer, int] | None = None
         self.abandoned = 0
         self.waited_for = False
@@ -105,7 +104,7 @@ class Mailbox:
 
     @property
     def overfull(self) -> bool:
-        """Whether the mailbox is at twice its mark, and messages are refused."""
+        """Whether the mailbox is at twice its mark, and calls are refused."""
         length, twice = len(self.queue), self.mark + self._messages
         return length >= twice or self.bytes >= 2 * self.byte_mark
 
@@ -179,15 +178,12 @@ class Mailbox:
         self.waited_for = True
         await self._waiting.park()
 
-    def choke(self, peer: Peer, conversation: int) -> bool:
-        """Mark a peer as choked; return whether it still has to receive a Choke."""
+    def chokes(self) -> dict[Peer, Excess]:
+        """Return `choked`, to add a peer that needs an Unchoke when there is room."""
         if self.choked is None:
             self.choked = {}
-        if self.choked.get(peer) == conversation:
-            return False
-        self.choked[peer] = conversation
         self.waited_for = True
-        return True
+        return self.choked
 
     def release(self) -> list[Peer]:
         """Let local senders continue; return the peers that need an Unchoke."""

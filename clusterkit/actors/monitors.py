@@ -65,8 +65,9 @@ class Monitors:
         self._of_process: dict[Process, dict[int, None]] = {}
         self._of_peer: dict[Any, dict[int, None]] = {}
         # Set on actors of this node. By the name of the actor: the peer that set the
-        # monitor, and the number that it has there. And the names by peer and number.
-        self._theirs: dict[str, dict[tuple[Any, int], None]] = {}
+        # monitor, and the number that it has there, with the watching actor if known.
+        # And the names by peer and number.
+        self._theirs: dict[str, dict[tuple[Any, int], str | None]] = {}
         self._of_origin: dict[Any, dict[int, str]] = {}
 
     def add(self, process: Process, target: str) -> int:
@@ -91,7 +92,7 @@ class Monitors:
             self._keep(monitor, Held(process, target, peer, NOT_SENT, None))
             self.watch(peer, monitor, actor)
         else:
-            record = [m.MONITOR, monitor, actor]
+            record = [m.MONITOR, monitor, actor, process.name]
             # Added before it is sent, since it keeps the link open.
             self._keep(monitor, Held(process, target, peer, NOT_SENT, None))
             ticket = self._runtime.post_control(peer, record)
@@ -132,16 +133,21 @@ class Monitors:
         for monitor in list(self._of_process.get(process, ())):
             self.remove(process, monitor)
 
-    def watch(self, origin: Any, monitor: int, actor: str) -> None:
-        """Add the monitor of a peer, or of this node, on an actor of this node."""
+    def watch(
+        self, origin: Any, monitor: int, actor: str, watcher: str | None = None
+    ) -> None:
+        """Add the monitor of a peer, or of this node, on an actor of this node.
+
+        The Down stays behind the casts that are held for the peer's actor `watcher`.
+        """
         self.unwatch(origin, monitor)  # the number may have been used before
         here = origin is self._runtime.here
         if not here and len(self._of_origin.get(origin, ())) >= MAX_MONITORS:
-            self._refuse(origin, monitor, "busy")
+            self._refuse(origin, monitor, "busy", watcher)
         elif self._runtime.registry.get(actor) is None:
-            self._refuse(origin, monitor, "noproc")
+            self._refuse(origin, monitor, "noproc", watcher)
         else:
-            self._theirs.setdefault(actor, {})[origin, monitor] = None
+            self._theirs.setdefault(actor, {})[origin, monitor] = watcher
             self._of_origin.setdefault(origin, {})[monitor] = actor
 
     def unwatch(self, origin: Any, monitor: int) -> None:
@@ -152,9 +158,9 @@ class Monitors:
 
     def ended(self, actor: str, reason: str) -> None:
         """Fire all monitors on an actor of this node, which has stopped."""
-        for origin, monitor in self._theirs.pop(actor, {}):
+        for (origin, monitor), watcher in self._theirs.pop(actor, {}).items():
             _take(self._of_origin, origin, monitor)
-            self._tell(origin, monitor, reason)
+            self._tell(origin, monitor, reason, watcher)
 
     def fire(self, peer: Any, monitor: int, reason: str) -> None:
         """Report a Down from `peer` to the actor that set the monitor.
@@ -219,15 +225,16 @@ class Monitors:
         _take(self._of_peer, held.peer, monitor)
         held.peer.dependents -= 1
 
-    def _refuse(self, origin: Any, monitor: int, reason: str) -> None:
+    def _refuse(self, origin: Any, monitor: int, reason: str, to: str | None) -> None:
         if origin is self._runtime.here or not origin.has_stopped_reading:
-            self._tell(origin, monitor, reason)
+            self._tell(origin, monitor, reason, to)
 
-    def _tell(self, origin: Any, monitor: int, reason: str) -> None:
+    def _tell(self, origin: Any, monitor: int, reason: str, to: str | None) -> None:
         if origin is self._runtime.here:
             self.fire(origin, monitor, reason)
         else:
-            self._runtime.post_control(origin, [m.DOWN, monitor, reason])
+            origin.post(self._runtime.encode([m.DOWN, monitor, reason]), m.DOWN, to)
+            origin.wake()
 
 
 def _take(index: dict[Any, Any], key: Any, member: Any) -> Any:

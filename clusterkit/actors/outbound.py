@@ -303,7 +303,7 @@ class Outbound:
         data = runtime.encode(record, link.max_message)
         if not link.has_fast_path:
             self._expect_not_given_up(link)
-            if actor in link.choked:
+            if link.choke_on(actor):
                 raise runtime.backpressure.full(node, actor, event)
             if link.full:
                 self._make_room(link, actor, wait=False)
@@ -385,7 +385,7 @@ class Outbound:
         ends = trio.current_time() + timeout
         while True:
             self.expect_up(link, actor)
-            if actor in link.choked:
+            if link.refuses_calls(actor):
                 raise self._runtime.backpressure.full(link.name, actor, event)
             limit: SendLimit | None = SendLimit.OUTBOX
             if not link.full or self._make_room(link, actor, wait=True):
@@ -546,8 +546,8 @@ class Outbound:
             while True:
                 link = self._current_link(link)
                 self._expect_not_given_up(link)
-                if actor in link.choked:
-                    if link.choked[actor] == "raise" or self._is_absent(link):
+                if policy := link.choke_on(actor):
+                    if policy == "raise" or self._is_absent(link):
                         break
                     await link.wait_for_change()
                 elif link.full and not self._make_room(link, actor, wait=True):
@@ -558,7 +558,7 @@ class Outbound:
                     await link.wait_for_room(limit)
                 else:
                     return link
-        if actor in link.choked:
+        if link.choke_on(actor):
             raise self._runtime.backpressure.full(link.name, actor, event)
         self._count_outbox_full(link, actor)
         if self._is_absent(link):

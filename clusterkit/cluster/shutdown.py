@@ -107,8 +107,12 @@ async def shut_down(
     if entities is not None:
         await entities.drain.finish(began + timeout * ENTITIES_ENDED_BY)
     await kernel.drain(max(0.0, began + timeout - trio.current_time()))
+    for process in runtime.registry.table.values():
+        runtime.drop_counts.drop_waiting(process)
+    runtime.drop_counts.publish()
     for link in list(kernel.peers.values()):
-        if link.connection is not None:  # its LinkDown is the last event for listeners
+        # Its LinkDown, or the Undelivered of its casts, is the last event for listeners.
+        if link.connection is not None or link.messages_to_deliver():
             link.close("this node has ended")
 
 

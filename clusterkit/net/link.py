@@ -24,7 +24,7 @@ from clusterkit.net.reconnect import Reconnect
 from clusterkit.net.retry_policy import RetryPolicy
 from clusterkit.wire import messages as m
 from clusterkit.wire.conversation import FailedRecords
-from clusterkit.wire.outbox import SENT_AFTER_RESTART
+from clusterkit.wire.outbox import CONTROL, SENT_AFTER_RESTART
 from clusterkit.wire.traffic import Traffic
 
 if TYPE_CHECKING:
@@ -440,7 +440,8 @@ class Link(Peer):
                 return
             if self.connection is None and not self.messages_to_deliver():
                 return
-            self.ensure_dialling()
+            self.release_held()  # a full mailbox takes one outbox more
+            self.wake()
             await trio.sleep(self._config.ack_delay)
 
     def messages_to_deliver(self) -> int:
@@ -472,7 +473,7 @@ class Link(Peer):
             address=str(self.address) if self.address else None,
             state=self.state,
             outbox=len(self.outbox),
-            outbox_bytes=self.outbox.small_bytes + self.outbox.bulk_bytes,
+            outbox_bytes=self.outbox.size,
             unacked=outgoing.unacked,
             unacked_bytes=outgoing.unacked_bytes,
             dropped=self.outbox.dropped,
@@ -500,7 +501,8 @@ class Link(Peer):
         )
         self.said_bye = reason == "bye" and not late
         if connection.session.peer_left:  # a Bye of ours does not end the peer's calls
-            self.outbox.remove(lambda entry: entry[1] not in SENT_AFTER_RESTART)
+            kept = SENT_AFTER_RESTART | CONTROL  # its Chokes outlast the Bye
+            self.outbox.remove(lambda entry: entry[1] not in kept)
             self._kernel.observer.peer_left(self)
         if trio.current_time() - self._session_began >= STABLE_AFTER:
             self.retry_policy.calm()

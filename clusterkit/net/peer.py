@@ -9,7 +9,7 @@ connection. The actor layer uses both alike: it queues a record with `post`, the
 from __future__ import annotations
 
 from enum import Enum, auto
-from typing import TYPE_CHECKING, ClassVar, Final, Protocol
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Protocol
 
 import trio
 
@@ -17,8 +17,9 @@ from clusterkit.errors import OutboxFull
 from clusterkit.frozen import frozen
 from clusterkit.wire.bulk import MAX_WHOLE
 from clusterkit.wire.conversation import Conversations, FailedRecords
-from clusterkit.wire.messages import CAST
+from clusterkit.wire.messages import ASKS, CAST, DOWN
 from clusterkit.wire.outbox import CONTROL
+from clusterkit.wire.outbox_entry import Entry
 from clusterkit.wire.streams import WindowExcess
 
 if TYPE_CHECKING:
@@ -30,15 +31,14 @@ if TYPE_CHECKING:
     from clusterkit.wire.burst import BurstWriter
     from clusterkit.wire.greetings import Role
     from clusterkit.wire.messages import Record
-    from clusterkit.wire.outbox_entry import Entry
+    from clusterkit.wire.outbox_entry import RawEntry
     from clusterkit.wire.reassembly import Room
 
 
 UNSENT_BYTES: Final = 64 * 1024
 UNSENT_MESSAGES: Final = 2048
-"""While a link is up, senders of casts wait if more than this is unsent. Together with
-the window it bounds what can still arrive after a Choke. That is less than a mailbox
-accepts beyond its mark."""
+"""While a link is up, senders of casts wait if more than this is unsent. So
+little has to be held when a Choke arrives."""
 
 
 UNSENT_BULK: Final = 1024 * 1024
@@ -168,7 +168,7 @@ class Peer:
         gone: Whether the peer was dropped for good. Nothing is sent any more, and there
             may be a new object for the same node.
         choked: Actors at the peer whose mailboxes are full, and their policy: `wait` or
-            `raise`.
+            `raise`. Casts to them are held in the outbox.
         max_message: Largest message that the peer accepts, in bytes.
         open_calls: Unanswered calls from the peer, by id. Compare their records by
             identity, because a restarted peer may use an id again.
@@ -214,7 +214,7 @@ class Peer:
         self.open_calls: dict[int, Record] = {}
         self.dependents = 0
         self.window_excess = WindowExcess()
-        self.max_waiting = config.outbox_messages + REFUSALS * config.inbound_calls
+        self.max_waiting = 2 * config.outbox_messages + REFUSALS * config.inbound_calls
         self._config = config
         self._usual_fast_path_bytes = min(UNSENT_BYTES, config.outbox_bytes)
         self.fast_path_bytes = self._usual_fast_path_bytes
@@ -244,7 +244,58 @@ class Peer:
         if kind in CONTROL:
             self.outbox.append_control(data, kind)
             return 0
+        if kind == DOWN and about in self.outbox.held:
+            self.outbox.hold(str(about), Entry(data, kind, about))
+            return 0
         return self.outbox.append(data, kind, about, flow)
+
+    def unchoke(self, actor: str) -> None:
+        """Note an Unchoke, and send the casts that have waited for it."""
+        self.choked.pop(actor, None)
+        for name in list(self.outbox.held) if actor.endswith("/") else [actor]:
+            if name in self.outbox.held and self.choke_on(name) is None:
+                self.outbox.release(name)
+                self.wake()
+        self.wake_senders()
+
+    def choke_on(self, actor: str) -> Policy | None:
+        """Return the policy of the Choke that stops casts to an actor, if there is one."""
+        kind, slash, _ = actor.partition("/")
+        return self.choked.get(actor) or self.choked.get(kind + slash)
+
+    def refuses_calls(self, actor: str) -> bool:
+        """Return whether an actor is full, or a call would overtake casts held for it."""
+        return actor in self.choked or actor in self.outbox.held
+
+    def hold_casts(self, callee: Callable[[Any], str | None]) -> list[Entry]:
+        """Hold the unsent casts of choked actors, and the Downs that follow them.
+
+        Args:
+            callee: Returns the actor of the call or stream with an id.
+
+        Returns:
+            The calls and streams that followed them. They are removed.
+        """
+        stopped = set(self.outbox.held)
+
+        def is_stopped(entry: RawEntry) -> bool:
+            _, kind, about = entry
+            if kind == CAST and about not in stopped and self.choke_on(str(about)):
+                stopped.add(str(about))
+            if kind in ASKS:
+                return callee(about) in stopped
+            return kind in (CAST, DOWN) and about in stopped
+
+        removed = self.outbox.remove_from_lanes(is_stopped)
+        for entry in removed:
+            if entry.kind not in ASKS:
+                self.outbox.hold(str(entry.about), entry)
+        return [entry for entry in removed if entry.kind in ASKS]
+
+    def release_held(self) -> None:
+        """Queue all held casts, whether their actors are choked or not."""
+        for actor in list(self.outbox.held):
+            self.outbox.release(actor)
 
     def begin_burst(self, burst: BurstWriter) -> bool:
         """Try to make a burst of the queued casts, within the limits of the fast path."""
@@ -273,10 +324,18 @@ class Peer:
     @property
     def full(self) -> bool:
         """Whether the outbox has reached one of its limits."""
+        return self._share_used() >= 1
+
+    def _share_used(self) -> float:
+        """Return how full the outbox is, where 1 is its limit.
+
+        Held casts have as much room again, so that those for one actor stop no others.
+        """
         outbox, config = self.outbox, self._config
-        return (
-            outbox.small_bytes + outbox.bulk_bytes >= config.outbox_bytes
-            or len(outbox) >= config.outbox_messages
+        most, most_bytes = config.outbox_messages, config.outbox_bytes
+        return max(
+            (len(outbox) - min(outbox.held_count, most)) / most,
+            (outbox.size - min(outbox.held_bytes, most_bytes)) / most_bytes,
         )
 
     def reached_limit(self, flow: str, *, large: bool) -> SendLimit | None:
@@ -312,8 +371,7 @@ class Peer:
     @property
     def has_stopped_reading(self) -> bool:
         """Whether so many messages wait that the peer cannot be reading."""
-        outbox = self.outbox
-        return len(outbox.queue) + len(outbox.control) > self.max_waiting
+        return self.outbox.small_count > self.max_waiting
 
     def cut_off(self, reason: str) -> None:
         """Disconnect a peer that misbehaves.
@@ -346,9 +404,8 @@ class Peer:
                 return True
         if policy == "wait" and wait:
             return False
-        outbox = self.outbox
-        size = outbox.small_bytes + outbox.bulk_bytes
-        raise OutboxFull(f"{len(outbox)} messages ({size} bytes) wait for {self.name}")
+        count, size = len(self.outbox), self.outbox.size
+        raise OutboxFull(f"{count} messages ({size} bytes) wait for {self.name}")
 
     async def wait_for_room(self, limit: SendLimit) -> None:
         """Wait until there is room, or the connection or a choke has changed.
@@ -370,7 +427,7 @@ class Peer:
 
     def _has_room(self, limit: SendLimit) -> bool:
         """Return whether at most half of a limit is used."""
-        outbox, config = self.outbox, self._config
+        outbox = self.outbox
         if limit is SendLimit.BULK_LANE:
             return 2 * outbox.bulk_bytes <= UNSENT_BULK
         if limit is SendLimit.SMALL_LANE:
@@ -378,10 +435,7 @@ class Peer:
                 2 * outbox.small_bytes <= UNSENT_BYTES
                 and 2 * outbox.line_length <= UNSENT_MESSAGES
             )
-        return (
-            2 * (outbox.small_bytes + outbox.bulk_bytes) <= config.outbox_bytes
-            and 2 * len(outbox) <= config.outbox_messages
-        )
+        return 2 * self._share_used() <= 1
 
     async def wait_for_change(self) -> None:
         """Wait until the connection or a choke has changed."""
@@ -404,6 +458,7 @@ class Peer:
         if failed.peer_is_new:
             # A new conversation begins without chokes.
             self.choked.clear()
+            self.release_held()
             self.wake_senders()
         if failed.peer_is_new or failed.lost or failed.dropped or failed.too_large:
             observer.records_failed(self, failed)

@@ -50,17 +50,19 @@ VALUE: Final = 2
 CODE: Final = 2
 DETAILS: Final = 3
 
-# A Monitor is: kind, monitor id, actor. A Demonitor: kind, monitor id.
-# A Down: kind, monitor id, reason.
+# A Monitor is: kind, monitor id, actor; it may add the actor that has set it.
+# A Demonitor: kind, monitor id. A Down: kind, monitor id, reason.
 MONITOR: Final = 6
 DEMONITOR: Final = 7
 DOWN: Final = 8
 MONITOR_ID: Final = 1
 MONITORED: Final = 2
+WATCHER: Final = 3
 REASON: Final = 2
 
 # Choke and Unchoke are: kind, actor. A Choke may add "raise": the sender's casts then
-# fail at once instead of waiting. Refused: kind, actor, number of casts.
+# fail at once instead of waiting. The actor `kind/` stands for the casts to all entities
+# of a kind. Refused: kind, actor, number of casts.
 CHOKE: Final = 9
 UNCHOKE: Final = 10
 REFUSED: Final = 11

@@ -9,6 +9,9 @@ If nothing but similar casts is queued, the line may be a *burst* (`wire/burst.p
 which their sender adds directly. Any other record ends the burst, and so must whatever
 forbids further casts.
 
+Casts for an actor with a full mailbox are *held*: they leave the lanes, so that other
+records pass them, and return when the actor has room.
+
 The outbox outlives connections. A record gets its number only when it is put into a
 frame, so an unsent one can be taken back at no cost.
 """
@@ -16,7 +19,7 @@ frame, so an unsent one can be taken back at no cost.
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
 import msgpack
 
@@ -66,6 +69,9 @@ class Outbox:
         burst: The line while it is a burst. Then `queue` and the other lanes are empty.
         taken: Ticket of the last entry of the line that was sent or removed.
         bulk: The bulk lane, None while it is empty.
+        held: The entries that are in no lane, by the actor that they wait for.
+        held_count: Their number.
+        held_bytes: Their encoded bytes.
         most_under_way: Bytes of large records that the peer assembles at once.
         on_room: Called after entries were sent or taken back; None if no sender waits
             for room.
@@ -82,6 +88,9 @@ class Outbox:
         "bytes",
         "control",
         "dropped",
+        "held",
+        "held_bytes",
+        "held_count",
         "on_room",
         "queue",
         "taken",
@@ -97,17 +106,28 @@ class Outbox:
         self._bulks_turn = False
         self._most_under_way = MAX_FRAME
         self.bytes = self.bulk_bytes = 0
+        self.held: dict[str, deque[Entry]] = {}
+        self.held_count = self.held_bytes = 0
         self.dropped = 0
         self.taken = 0
         self.on_room: Callable[[], None] | None = None
 
     def __len__(self) -> int:
         bulk = 0 if self.bulk is None else len(self.bulk)
-        return self.line_length - self._gone + len(self.control) + bulk
+        return self.small_count + bulk + self.held_count
 
     def __repr__(self) -> str:
-        size = self.small_bytes + self.bulk_bytes
-        return f"<Outbox messages={len(self)} bytes={size}>"
+        return f"<Outbox messages={len(self)} bytes={self.size}>"
+
+    @property
+    def size(self) -> int:
+        """Encoded bytes of all entries."""
+        return self.small_bytes + self.bulk_bytes + self.held_bytes
+
+    @property
+    def small_count(self) -> int:
+        """Number of records in the line and the control lane."""
+        return self.line_length - self._gone + len(self.control)
 
     @property
     def line_length(self) -> int:
@@ -215,6 +235,23 @@ class Outbox:
         self.bulk_bytes += len(entry.data)
         return -number
 
+    def hold(self, actor: str, entry: Entry) -> None:
+        """Keep a Cast or Down out of the lanes, behind those held for its actor."""
+        if actor not in self.held:
+            self.held[actor] = deque()
+        self.held[actor].append(entry)
+        self.held_count += 1
+        self.held_bytes += len(entry.data)
+
+    def release(self, actor: str) -> None:
+        """Queue the entries that are held for an actor."""
+        for data, kind, _ in self.held.pop(actor, ()):
+            self.held_count -= 1
+            self.held_bytes -= len(data)
+            self.append(
+                cast("bytes", data), kind, actor, actor if kind == CAST else None
+            )
+
     def withdraw(self, ticket: int) -> bool:
         """Take back an entry that was not completely sent.
 
@@ -309,10 +346,10 @@ class Outbox:
             return []
         entries, waited = self.bulk.take(max_bytes, max_records, self.taken)
         self.bulk_bytes -= waited
-        self._release()
+        self._pass_barriers()
         return entries
 
-    def _release(self) -> None:
+    def _pass_barriers(self) -> None:
         """Move barriers to the line once they are due; drop an empty bulk lane."""
         bulk = self.bulk
         if bulk is None:
@@ -342,16 +379,35 @@ class Outbox:
 
     def remove(self, unwanted: Callable[[RawEntry], bool]) -> list[Entry]:
         """Remove and return every entry that is `unwanted`."""
-        found = self._remove_bulk(unwanted)
-        for entry in self.control:
-            if unwanted(entry):
-                found.append(Entry(*entry))
-                self.bytes -= len(entry[0])
+        held, self.held = self.held, {}
+        self.held_count = self.held_bytes = 0
+        found = []
+        for actor, entries in held.items():
+            for entry in entries:
+                if unwanted(entry):
+                    found.append(entry)
+                else:
+                    self.hold(actor, entry)
+        return found + self.remove_from_lanes(unwanted)
+
+    def remove_from_lanes(self, unwanted: Callable[[RawEntry], bool]) -> list[Entry]:
+        """Like `remove`, but leave held entries.
+
+        The entries of one flow are looked at, and returned, in their order.
+        """
+        self.end_burst()
+        found = [Entry(*entry) for entry in self.control if unwanted(entry)]
         self.control = [entry for entry in self.control if not unwanted(entry)]
-        for index, entry in list(self._entries()):
-            if unwanted(entry):
+        for _ in range(len(self.queue)):  # `_erase` takes long in a long line
+            entry = self.queue.popleft()
+            if entry is not _GONE and unwanted(entry):
                 found.append(Entry(*entry))
-                self._erase(index)
+                entry = _GONE
+                self._gone += 1
+            self.queue.append(entry)
+        self.bytes -= sum(len(entry.data) for entry in found)
+        self._trim()
+        found += self._remove_bulk(unwanted)
         self._tidy()
         return found
 
@@ -359,12 +415,12 @@ class Outbox:
         bulk = self.bulk
         if bulk is None:
             return []
+        found = [waiting for waiting in bulk if unwanted(waiting.entry)]
         barriers = bulk.barriers(unwanted)
         self.bulk_bytes -= sum(len(entry.data) for entry in barriers)
-        found = [waiting for waiting in bulk if unwanted(waiting.entry)]
         for waiting in found:
             self._withdraw_bulk(waiting.id)
-        self._release()
+        self._pass_barriers()
         return [waiting.entry for waiting in found] + barriers
 
     def _withdraw_bulk(self, id: int) -> Entry | None:
@@ -375,7 +431,7 @@ class Outbox:
         if waiting.sent:  # or the receiver would keep the pieces it has
             data = msgpack.packb([FRAGMENT, waiting.id, TAKEN_BACK, b""])
             self.append_control(data, FRAGMENT)
-        self._release()
+        self._pass_barriers()
         if self.on_room is not None:
             self.on_room()
         return waiting.entry
@@ -393,7 +449,7 @@ class Outbox:
         self.bytes -= sum(len(entry[0]) for entry in stale)
 
     def drop_oldest_cast(self) -> Entry | None:
-        """Remove the oldest cast and count it; return None if there is none."""
+        """Remove the oldest cast in the lanes and count it; None if there is none."""
         line = next((pair for pair in self._entries() if pair[1][1] == CAST), None)
         waiting = next(
             (w for w in self.bulk or () if w.entry.kind == CAST and not w.sent), None
@@ -416,6 +472,8 @@ class Outbox:
         yield from (Entry(*entry) for _, entry in self._entries())
         if self.bulk is not None:
             yield from (waiting.entry for waiting in self.bulk)
+        for entries in self.held.values():
+            yield from entries
 
     def _entries(self) -> Iterator[tuple[int, RawEntry]]:
         self.end_burst()

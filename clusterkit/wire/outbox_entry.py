@@ -50,4 +50,5 @@ class Entry(NamedTuple):
     kind: int
     about: int | str | None
     """For a Call, Open, Reply or Fault the call's id; for a Cast the actor; for a
-    Chunk, Credit or End the result of `streams.about`. Otherwise None."""
+    Down the actor that gets it, if known; for a Chunk, Credit or End the result of
+    `streams.about`. Otherwise None."""

@@ -7,7 +7,7 @@ There are two limits. A peer may not have more under way than its largest messag
 knows this limit, so exceeding it is a protocol error. All peers of a node together
 share one `Room`, whose state they cannot know: a record that finds no room is refused,
 and its pieces are dropped. If room is short, a record that had no piece for `STALE`
-seconds loses its room.
+seconds loses its room. Casts need no room, since their senders could not repeat them.
 """
 
 from __future__ import annotations
@@ -64,6 +64,7 @@ class Room:
             oldest.refuse()
         self.taken += partial.size
         self._held[partial] = None
+        partial.has_room = True
         return True
 
     def note(self, partial: _Partial, now: float) -> None:
@@ -76,6 +77,7 @@ class Room:
         """Free the room of a record."""
         del self._held[partial]
         self.taken -= partial.size
+        partial.has_room = False
 
 
 class Whole(NamedTuple):
@@ -97,6 +99,7 @@ class _Partial:
     __slots__ = (
         "_about",
         "data",
+        "has_room",
         "last_piece",
         "refused",
         "rest",
@@ -107,7 +110,7 @@ class _Partial:
     def __init__(self, size: int, what: NoRoom, now: float) -> None:
         self.size = self.rest = size
         self.last_piece = now
-        self.refused = False
+        self.refused = self.has_room = False
         self.unreported: NoRoom | None = None
         self._about = what
         # Append each piece as it arrives. Joining all of them at the end would block
@@ -170,6 +173,7 @@ class Reassembly:
         no_room, partial.unreported = partial.unreported, None
         if not partial.refused:
             partial.data += part
+        if partial.has_room:
             self.room.note(partial, now)
         if rest:
             return no_room
@@ -195,7 +199,7 @@ class Reassembly:
         ):
             raise ProtocolError("too many unfinished large records", "size")
         partial = _Partial(size, NoRoom(kind, about), now)
-        if not self.room.take(partial, now):
+        if kind != m.CAST and not self.room.take(partial, now):
             partial.refuse()
         self._partials[piece[m.FRAGMENT_ID]] = partial
         self._under_way += size
@@ -204,5 +208,5 @@ class Reassembly:
     def _drop(self, number: int, partial: _Partial) -> None:
         del self._partials[number]
         self._under_way -= partial.size
-        if not partial.refused:
+        if partial.has_room:
             self.room.give_back(partial)

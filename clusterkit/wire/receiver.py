@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any, Final
 import msgpack
 
 from clusterkit.errors import ProtocolError
-from clusterkit.names import MAX_ACTOR_NAME
 from clusterkit.wire import messages as m
 from clusterkit.wire.reassembly import NoRoom
 from clusterkit.wire.validation import MAX_DEPTH, holds_undecodable, too_deep
@@ -147,10 +146,7 @@ class Receiver:
             return [[m.FAULT, about, "fault", ["NoRoom", _NO_ROOM]]]
         if kind in m.OF_STREAMS:
             return [self._end_stream(about)]
-        if kind == m.CAST:
-            self._send_refused(about)
-        else:
-            self._answer([m.FAULT, about, "busy", [_NO_ROOM]])
+        self._answer([m.FAULT, about, "busy", [_NO_ROOM]])
         return []
 
     def _end_stream(self, about: Any) -> Record:
@@ -163,17 +159,6 @@ class Receiver:
             return [m.FAULT, number, "stream", [_NO_ROOM]]
         self._answer([m.FAULT, about, "stream", [_NO_ROOM]])
         return [m.CANCEL, about]
-
-    def _send_refused(self, actor: Any) -> None:
-        """Report a refused cast to the peer.
-
-        Report nothing if the actor's name is too long to be valid, or if the peer does
-        not read.
-        """
-        outbox = self._conversations.outbox
-        if len(actor) <= MAX_ACTOR_NAME and len(outbox) < MAX_REFUSALS:
-            refused = msgpack.packb([m.REFUSED, actor, 1])
-            outbox.append_control(refused, m.REFUSED)
 
     def _answer(self, fault: Record) -> None:
         """Send a Fault, unless the peer does not read."""

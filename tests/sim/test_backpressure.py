@@ -99,36 +99,8 @@ def test_every_message_is_handled_or_reported(mailbox, outbox, seed):
         assert len(got) + raised + lost_at_a + lost_at_b == COUNT
         assert raised == at_a[Busy]
         if mailbox == "wait" and outbox == "wait":
-            assert len(got) + lost_at_b == COUNT - raised
+            assert len(got) == COUNT - raised
         if mailbox == outbox == "drop_oldest":
             assert raised == 0
 
     simulate(main, seed=seed)
-
-
-class Roomy(Slow):
-    mailbox = GenServer.mailbox
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("outbox_messages", [4000, Config().outbox_messages])
-def test_a_backlog_overruns_a_mailbox_only_from_a_large_outbox(
-    outbox_messages, sim_seed
-):
-    total, roomy = 25_000, Roomy()
-
-    async def main(sim):
-        config = Config(outbox_messages=outbox_messages, busy_wait=60)
-        a = await sim.start("a", config=config)
-        b = await sim.start("b", actors={"slow": lambda: roomy})
-        await a.meet(b.address)
-        sim.cut("a", "b")
-        await trio.lowlevel.checkpoint()  # the link notices it
-        for number in range(total):
-            await a.cast("slow@b", "put", number)
-        await trio.sleep(60)
-        refused = a.statistics().refused.get("b", 0)
-        assert len(roomy.got) + refused == total
-        assert (refused == 0) == (outbox_messages == 4000)
-
-    simulate(main, seed=sim_seed)

@@ -213,7 +213,7 @@ async def test_a_full_host_refuses_new_keys_rather_than_lose_values(sim):
             await cart(node, "new").call(Cart.get)
     await cart(web, "new").cast(Cart.put, 1)
     assert await cart(web).call(Cart.get) == [1]
-    assert web.statistics().refused == {"a": 1}
+    assert (counts(a).active, counts(a).mailbox) == (1, 1)
 
 
 @once

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 import pytest
 import trio
 
 from clusterkit import GenServer, call, cast
 from clusterkit.config import Config
-from clusterkit.errors import CallTimeout, MailboxFull, RemoteFault
-from clusterkit.events import Refused
+from clusterkit.errors import CallTimeout, ClusterError, MailboxFull, RemoteFault
 from clusterkit.testing.sim import simulate
 
-from .rings import Collector, form, listening, until
+from .rings import Collector, form, until
 
 LARGE = bytes(10_000_000)
 """The memory network takes some seconds to carry it over a link with `LATENCY`."""
@@ -191,28 +192,35 @@ def test_a_half_sent_message_is_sent_again_after_a_restart():
     simulate(main)
 
 
-def test_large_messages_beyond_the_assembly_limit_are_refused():
+async def send_large_call(node, to, data=LARGE):
+    """Send a call that takes room at a node, and do not wait for its answer."""
+
+    async def ask():
+        with suppress(ClusterError):
+            await node.call(f"desk@{to}", "read", data, timeout=60)
+
+    node._runtime.spawn(ask)
+    await trio.sleep(0.2)
+
+
+def test_beyond_the_assembly_limit_calls_are_refused_and_casts_arrive():
     async def main(sim):
         config = Config(assembly_bytes=15_000_000)
         nodes = await form(sim, "abc", actors={"desk": Desk}, config=config)
         a, b, c = nodes
         for node in (a, b):
             sim.delay(node.name, "c", LATENCY)
-        async with listening(b, Refused) as refusals:
-            await a.cast("desk@c", "note", "first", LARGE)
-            await trio.sleep(0.2)
-            began = sim.now
-            with pytest.raises(MailboxFull):
-                await b.call("desk@c", "read", LARGE, timeout=30)
-            assert sim.now - began < 0.2
-            assert b.kernel.links()[1].outbox_bytes < 1000
-            await b.cast("desk@c", "note", "refused", LARGE)
-            await until(lambda: refusals)
-        assert refusals == [Refused("c", "desk", 1)]
+        await send_large_call(a, "c")
+        began = sim.now
+        with pytest.raises(MailboxFull):
+            await b.call("desk@c", "read", LARGE, timeout=30)
+        assert sim.now - began < 0.2
+        assert b.kernel.links()[1].outbox_bytes < 1000
+        await b.cast("desk@c", "note", "cast", LARGE)
+        assert await b.call("desk@c", "read", timeout=30) == ["cast"]
+        assert await b.call("desk@c", "read", LARGE, timeout=30) == ["cast"]
         assert c.statistics().busy == {"no_room": 1}
-        assert c.statistics().dropped == {"no_room": 1}
-        assert await a.call("desk@c", "read", timeout=30) == ["first"]
-        assert await b.call("desk@c", "read", LARGE, timeout=30) == ["first"]
+        assert c.statistics().dropped == {}
         assert c.kernel.assembly.taken == 0
 
     simulate(main)
@@ -221,10 +229,9 @@ def test_large_messages_beyond_the_assembly_limit_are_refused():
 def test_a_call_fails_if_there_is_no_room_for_its_answer():
     async def main(sim):
         config = Config(assembly_bytes=15_000_000)
-        a, _, c = await form(sim, "abc", actors={"desk": Desk}, config=config)
+        a, b, c = await form(sim, "abc", actors={"desk": Desk}, config=config)
         sim.delay("a", "b", LATENCY)
-        await sim.nodes["b"].cast("desk@a", "note", "first", LARGE)
-        await trio.sleep(0.2)
+        await send_large_call(b, "a")
         with pytest.raises(RemoteFault) as caught:
             await a.call("desk@c", "mint", len(LARGE))
         assert caught.value.type == "NoRoom"
@@ -296,7 +303,7 @@ def test_peers_that_crash_free_the_room_of_their_large_messages():
         b, *_, f = nodes[1:]
         for node in nodes[1:5]:
             sim.delay("a", node.name, LATENCY)
-            await node.cast("desk@a", "note", "half", bytes(16_000_000))
+            await send_large_call(node, "a", bytes(16_000_000))
         await until(lambda: nodes[0].kernel.assembly.taken > 60_000_000)
         for node in nodes[1:5]:
             await sim.crash(node.name)

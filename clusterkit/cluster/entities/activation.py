@@ -7,6 +7,7 @@
 Messages wait in its mailbox in every state. Between two runs it decides anew where the
 key belongs. A message at the wrong host makes an activation that is moving at once. A
 resting one keeps a value for the next message, after a failed start or during a shutdown.
+On a full host an activation is *waiting* before it asks; see `waiting_list`.
 """
 
 from __future__ import annotations
@@ -120,6 +121,7 @@ class Activation(EntityProcess):
         """Take in the encoded values that another host had of this key."""
         self.values += tuple(values)
         self.has_key = True
+        self.host.waiting.discard(self)  # a value is taken in beyond `max_entities`
         if self.is_running:
             self.tell(_MERGE)
         else:
@@ -152,6 +154,10 @@ class Activation(EntityProcess):
                     return False
             elif self.has_key and (mailbox.queue or (self.values and self._resumes)):
                 return True
+            elif mailbox.queue and self in self.host.waiting:
+                self.state = "waiting"
+                self._refuse_for_no_room()
+                await self.wait(inf)
             elif mailbox.queue and node is not None:
                 self.state = "asking"
                 await Search(self).run()
@@ -165,6 +171,13 @@ class Activation(EntityProcess):
         if self.mailbox.queue:
             self._refuse_all(Moved())
         return False
+
+    def _refuse_for_no_room(self) -> None:
+        for record, origin, *_ in self.mailbox.queue:
+            if record[m.KIND] in m.ASKS:
+                counts = self.runtime.drop_counts
+                counts.refuse("mailbox_full", peer=origin.name, actor=self.name)
+        self.refuse_calls(self.host.no_room(self.name))
 
     async def _renew(self, reason: str) -> bool:
         if self.state == "gone":

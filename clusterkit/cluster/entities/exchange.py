@@ -108,11 +108,14 @@ class Exchange(GenServer):
             return False
         activation = kind.activations.get(name)
         if activation is None:
-            if not host.make_room() and not transfer.values:
-                return False  # but a value is taken in: it has no other place
-            activation = host.add(kind, name)
+            if host.make_room() or transfer.values:  # a value has no other place
+                activation = host.add(kind, name)
+            elif self._giver_stays():
+                return False
+            else:
+                activation = host.waiting.add(kind, name, sum(map(len, transfer.casts)))
         elif activation.state in ("closing", "moving") or (
-            activation.mailbox.full and not transfer.values
+            activation.mailbox.full and not transfer.values and self._giver_stays()
         ):
             return False
         if transfer.values:
@@ -120,6 +123,11 @@ class Exchange(GenServer):
         for data in transfer.casts:
             self._deliver(activation, data)
         return True
+
+    def _giver_stays(self) -> bool:
+        """Return whether the caller is still a host, and so can keep casts for later."""
+        hosts = self._host.runtime.router.placement.hosts
+        return any(host.node.id == self.caller.node for host in hosts)
 
     def _deliver(self, activation: Activation, data: bytes) -> None:
         runtime, origin = self._host.runtime, self.caller.origin

@@ -40,9 +40,15 @@ async def hand_over(activation: Activation, node: str) -> bool:
     transfer = Transfer(activation.name, [*activation.values], casts)
     request = Request([*transfer], activation.mailbox.wake, size + sum(map(len, casts)))
     activation.host.parcels.send(node, "give", request)
-    while request.answer is NoAnswer.PENDING:
-        await activation.wait(inf)
+    try:
+        while request.answer is NoAnswer.PENDING:
+            await activation.wait(inf)
+    except trio.Cancelled:  # the node ends
+        _report_undelivered(activation, node, items)
+        raise
     if request.answer == OK:
+        if activation.mailbox.choked:  # their held casts follow the Unchoke
+            activation.host.last_stray = activation.runtime.now()
         activation.host.trail.add(activation.name, node)
         activation.values = ()
         _release(activation)
@@ -88,8 +94,13 @@ def _recover(activation: Activation, node: str, answer: Any, casts: list[Item]) 
     if answer is NoAnswer.TOO_LARGE and activation.values:
         activation.values = activation.values[:-1]
         activation.report_lost(f"its value exceeds the max_message of {node}")
-    if casts and answer in (NoAnswer.UNKNOWN, NoAnswer.TOO_LARGE):
+    if answer in (NoAnswer.UNKNOWN, NoAnswer.TOO_LARGE):
         # They may have run, and must not run twice.
-        activation.runtime.inbound.report_undelivered(node, activation.name, len(casts))
+        _report_undelivered(activation, node, casts)
     else:
         activation.mailbox.put_back(casts)
+
+
+def _report_undelivered(activation: Activation, node: str, casts: list[Item]) -> None:
+    if casts:
+        activation.runtime.inbound.report_undelivered(node, activation.name, len(casts))

@@ -22,6 +22,7 @@ from clusterkit.cluster.entities.rebalancer import rebalance
 from clusterkit.cluster.entities.reminders.reminders import Reminders
 from clusterkit.cluster.entities.revalidation import revalidate
 from clusterkit.cluster.entities.trail import KEPT_FOR, Trail
+from clusterkit.cluster.entities.waiting_list import WaitingList
 from clusterkit.cluster.reserved_names import ENTITIES
 from clusterkit.errors import MailboxFull
 from clusterkit.events import EntityLost
@@ -55,9 +56,11 @@ class EntityHost:
         census: Whether this node knows the other hosts yet.
         parcels: Sends requests to them.
         trail: Where keys have gone lately.
+        waiting: The entities that have no room to start.
         reminders: Those of its entities.
         drain: Empties this host when the node leaves or shuts down.
-        last_stray: When the last message for a key of another host has arrived.
+        last_stray: When the last message for a key of another host has arrived, or was
+            passed on.
         has_ended: Whether no entity starts any more.
     """
 
@@ -79,6 +82,7 @@ class EntityHost:
         self.census = Census(runtime, directory, gossip)
         self.parcels = Parcels(runtime, directory)
         self.trail = Trail()
+        self.waiting = WaitingList(self)
         self.reminders = Reminders(self)
         self.has_ended = False
         self._passivation = Passivation(self.kinds.values())
@@ -88,6 +92,7 @@ class EntityHost:
         # Entities get these context variables, not those of their first caller.
         self._context = copy_context()
         runtime.activate = self.activate
+        runtime.inbound.enlist = self.waiting.enlist
         self.drain = Drain(self)
         gossip.around_leave = self.drain.leaving
 
@@ -149,19 +154,22 @@ class EntityHost:
         if runtime.router.owner(name) != runtime.name:
             self.last_stray = runtime.now()
         if not self.make_room():
-            raise MailboxFull(
-                f"{runtime.name} has {runtime.config.max_entities} entities, and none of "
-                "them can end; add hosts, give their classes an idle time, or raise "
-                "max_entities",
-                to=name,
-            )
+            raise self.no_room(name)
         return self.add(kind, name)
+
+    def no_room(self, name: str) -> MailboxFull:
+        """Return the error for a message to an entity that has no room to start."""
+        runtime = self.runtime
+        return MailboxFull(
+            f"{runtime.name} has {runtime.config.max_entities} entities, and none of them "
+            "can end; add hosts, give their classes an idle time, or raise max_entities",
+            to=name,
+        )
 
     def make_room(self) -> bool:
         """End an idle entity if this node is full; return whether another one fits."""
-        return (
-            self._count < self.runtime.config.max_entities or self._passivation.evict()
-        )
+        count = self._count - len(self.waiting)
+        return count < self.runtime.config.max_entities or self._passivation.evict()
 
     def add(self, kind: Kind, name: str) -> Activation:
         """Create an activation, and start its task."""
@@ -176,6 +184,7 @@ class EntityHost:
         del activation.kind.activations[activation.name]
         activation.kind.handled += activation.handled
         self._count -= 1
+        self.waiting.discard(activation)
         self.runtime.registry.remove_entity(activation)
 
     def report_lost(self, kind: Kind, name: str, reason: str) -> None:

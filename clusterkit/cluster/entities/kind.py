@@ -71,6 +71,7 @@ class Kind:
         idle: Seconds after which an idle entity ends.
         placeholder: Stands in for an entity that does not run, for its mailbox.
         activations: The entities on this node, by `kind/key`.
+        waiting: How many of them are on the host's waiting list.
         handled: Messages handled by entities that are gone. The other counters are
             those of `EntityStatistics`.
     """
@@ -87,6 +88,7 @@ class Kind:
             mailbox=self.cls.mailbox, mailbox_policy=self.cls.mailbox_policy
         )
         self.activations: dict[str, Activation] = {}
+        self.waiting = 0
         self.handled = self.started = self.moved = self.crashed = self.lost = 0
 
     def __repr__(self) -> str:
@@ -98,7 +100,7 @@ class Kind:
         return EntityStatistics(
             kind=self.name,
             type=self.cls.__name__,
-            active=len(active),
+            active=len(active) - self.waiting,
             mailbox=sum(len(activation.mailbox.queue) for activation in active),
             handled=self.handled + sum(activation.handled for activation in active),
             started=self.started,

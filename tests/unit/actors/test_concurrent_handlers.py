@@ -7,7 +7,7 @@ import trio
 
 from clusterkit import GenServer, call, cast
 from clusterkit.errors import MailboxFull, RemoteFault
-from tests.unit.nodes import alone, pair, statistics_of, virtual
+from tests.unit.nodes import alone, pair, virtual
 from tests.waiting import until
 
 
@@ -76,14 +76,13 @@ async def test_running_handlers_choke_remote_senders():
 
 
 @virtual
-async def test_casts_beyond_twice_the_mark_are_refused():
+async def test_casts_beyond_twice_the_mark_are_kept():
     async with pair(actors={"x": Slow}) as (a, b):
         for _ in range(40):
             a.cast_nowait("x@b", "work")
         await trio.sleep(4)
-        assert running(b) == 16
-        assert statistics_of(b, "x").dropped == 24
-        assert a.statistics().refused == {"b": 24}
+        server(b).gate.set()
+        await until(lambda: server(b).done == 40)
 
 
 @virtual

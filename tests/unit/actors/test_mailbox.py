@@ -185,11 +185,9 @@ def test_a_call_is_abandoned_if_its_number_is_used_again(origin):
     assert abandoned(record, origin)
 
 
-def test_a_peer_is_choked_once_per_conversation():
+def test_release_returns_the_choked_peers_once():
     mailbox = Mailbox(8, 100)
-    assert [mailbox.choke("peer", 1) for _ in range(3)] == [True, False, False]
-    assert mailbox.choke("peer", 2)
-    assert mailbox.choke("other", 1)
+    mailbox.chokes()["peer"] = mailbox.chokes()["other"] = None
     assert mailbox.waited_for
     assert mailbox.release() == ["peer", "other"]
     assert not mailbox.waited_for

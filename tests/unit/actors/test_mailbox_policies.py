@@ -62,7 +62,7 @@ def got(node):
 
 def policy_of(node, name):
     runtime = node._runtime
-    return runtime.backpressure.policy(runtime.local(name))
+    return runtime.backpressure.policy(runtime.local(name).server)
 
 
 async def pause_at_random(node, rng, count):

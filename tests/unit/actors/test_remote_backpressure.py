@@ -122,19 +122,17 @@ async def test_a_call_at_twice_the_mark_gets_mailbox_full():
 
 
 @virtual
-async def test_casts_at_twice_the_mark_are_refused_and_reported():
+async def test_casts_that_were_on_their_way_are_accepted_beyond_twice_the_mark():
     async with pair(actors={"sink": SmallSink}) as (a, b):
         b.pause("sink")
         async with hearing(a, Refused) as heard:
             for i in range(20):
                 a.cast_nowait("sink@b", "put", i)
             await trio.sleep(3)
-        assert heard == [Refused("b", "sink", 4)]
-        assert a.statistics().refused == {"b": 4}
-        assert statistics_of(b, "sink").dropped == 4
+        assert heard == []
         b.resume("sink")
         await trio.sleep(0.1)
-        assert await a.call("sink@b", "read") == list(range(16))
+        assert await a.call("sink@b", "read") == list(range(20))
 
 
 @virtual

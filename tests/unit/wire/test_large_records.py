@@ -209,7 +209,7 @@ def test_a_record_that_is_too_large_ends_the_session():
 def full(*records):
     """Receive the first pieces of records while other records use up the room."""
     room = Room(1)
-    others = next(pieces_of(LARGE))
+    others = next(pieces_of(call(1, "x" * PIECE)))
     Reassembly(room).take(others, max_message=10 * PIECE, now=0.0)
     play = play_session(conversations=Conversations(room), **WIDE).sends()
     for number, record in enumerate(records, 1):
@@ -230,10 +230,11 @@ def test_a_call_that_finds_no_room_is_answered_busy():
     assert fault[:3] == [m.FAULT, 7, "busy"]
 
 
-def test_a_cast_that_finds_no_room_is_reported_refused():
-    play = full(LARGE)
-    assert handed_up(play) == [[m.CROWDED, m.CAST, "counter"]]
-    assert next_frame(play) == [[m.REFUSED, "counter", 1]]
+def test_a_cast_needs_no_room():
+    play = full()
+    for piece in pieces_of(LARGE):
+        play.receives(piece)
+    assert handed_up(play) == [LARGE]
 
 
 def test_an_answer_that_finds_no_room_ends_its_call():
@@ -241,18 +242,11 @@ def test_an_answer_that_finds_no_room_ends_its_call():
     assert handed_up(play) == [[m.CROWDED, m.REPLY, 7], [m.FAULT, 7, "fault"]]
 
 
-def test_a_refused_cast_to_an_invalid_name_is_not_reported():
-    name = "n" * 1000
-    play = full([m.CAST, name, "event", ["x" * PIECE], None])
-    assert handed_up(play) == [[m.CROWDED, m.CAST, name]]
-    assert next_frame(play) == []
-
-
-def test_refused_casts_are_not_reported_to_a_peer_that_does_not_read():
+def test_calls_without_room_are_not_answered_to_a_peer_that_does_not_read():
     play = full()
     play.queues(*[[m.CHOKE, "counter"]] * MAX_REFUSALS)
-    play.receives(next(pieces_of(LARGE)))
-    assert handed_up(play) == [[m.CROWDED, m.CAST, "counter"]]
+    play.receives(next(pieces_of(call(7, "x" * PIECE))))
+    assert handed_up(play) == [[m.CROWDED, m.CALL, 7]]
     assert len(play.conversations.outbox) == MAX_REFUSALS
 
 
