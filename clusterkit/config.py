@@ -160,21 +160,18 @@ class Config:
     window_bytes: int = 4 * MIB
     """How many bytes may be sent to a peer and not yet acknowledged; then the writer
     stops. A larger window allows more throughput, which is at most one window per round
-    trip, and more bytes are sent again after a broken connection. Keep the window plus
-    64 KiB below `mailbox_bytes`: then a single sender that stays connected never
-    overruns a mailbox, since that has room for what is on its way when it fills up."""
+    trip, and more bytes are sent again after a broken connection. A full mailbox still
+    receives up to a window from each sender."""
 
     window_records: int = 4_096
-    """How many messages may be sent to a peer and not yet acknowledged. Keep the window
-    plus 2,048 below the `mailbox` of your actors, for the same reason as with
-    `window_bytes`; this is not checked, since each class of actors has its own
-    `mailbox`."""
+    """How many messages may be sent to a peer and not yet acknowledged. A full mailbox
+    still receives up to so many casts from each sender."""
 
     assembly_bytes: int = 64 * MIB
     """Memory for messages over 64 KiB while they arrive, from all peers together; one
-    peer may use `max_message` of it. A message that finds no room is refused: a call
-    with `MailboxFull`, a cast with the event `Refused`. A single message always finds
-    room."""
+    peer may use `max_message` of it. A call that finds no room is refused with
+    `MailboxFull`. A single message always finds room. Casts are not counted here, and
+    are never refused for it."""
 
     outbox_messages: int = 65_536
     """How many messages may wait to be sent to one peer before `outbox_policy`
@@ -203,7 +200,7 @@ class Config:
     mailbox_bytes: int = 8 * MIB
     """How many encoded bytes one mailbox holds before it counts as full and its senders
     are told to stop. The limit in messages is the class attribute `GenServer.mailbox`.
-    At twice either limit messages are refused."""
+    At twice either limit calls are refused."""
 
     inbound_calls: int = 10_000
     """How many unanswered calls this node holds for one peer. Further calls are
@@ -308,13 +305,19 @@ class Config:
 
     max_entities: int = 100_000
     """How many entities this node runs at a time. For one more, the longest idle one
-    ends early, if its class lets it end when idle. Otherwise the caller gets
-    `MailboxFull`. Values that other hosts hand over are taken in beyond this number."""
+    ends early, if its class lets it end when idle. Otherwise a caller gets
+    `MailboxFull`, and casts from other nodes wait. Values that other hosts hand over are
+    taken in beyond this number."""
 
     check_arguments: bool = False
     """Whether calls and casts are refused with `BadArguments` if their arguments do not
     fit the annotations of the handler, before it runs. Types are compared by kind: any
     number fits `int`. An annotation that cannot be resolved takes any value."""
+
+    max_reminders: int = 100
+    """How many reminders of one kind this host delivers at a time. With hooks of `t`
+    seconds it delivers `max_reminders / t` a second. Lower it to what the services can
+    bear that the hooks call, divided by the number of hosts."""
 
     def __post_init__(self) -> None:
         for field in fields(self):
