@@ -1,7 +1,8 @@
 """The contact of a client: a connection to one of the nodes that the program gave.
 
 The client learns from this node who the members are, and gets events and messages of
-channels through it. When the node goes, another one takes its place.
+channels through it. When the node goes, another one takes its place. While none of the
+given nodes is connected, any other member stands in, but only to tell the members.
 """
 
 from __future__ import annotations
@@ -24,9 +25,9 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
 
     from clusterkit.actors.runtime import Runtime
+    from clusterkit.actors.stream import OpenStream
     from clusterkit.client.view import Seen, View
     from clusterkit.names import NodeInfo
-    from clusterkit.net.link import Link
 
 logger = logging.getLogger("clusterkit.client")
 
@@ -40,6 +41,9 @@ that one shuts down or is alone in its ring."""
 
 LOOK_AGAIN: Final = 10.0
 """Seconds between two searches for another node than one that is alone in its ring."""
+
+STAND_INS: Final = 3
+"""Members that are dialled at a time to find a stand-in, for `LOOK_AGAIN` seconds."""
 
 RETRY: Final = 1.0
 """Seconds before a subscription that the node has refused is asked for again."""
@@ -67,12 +71,16 @@ class Contact:
         self._runtime = runtime
         self._view = view
         self._lost_at = trio.current_time()
+        self._hurried_at = -inf
+        self._pauses = trio.lowlevel.ParkingLot()
         self._number = 0
         self._left: str | None = None
         self._changed = trio.lowlevel.ParkingLot()
         self._uses: dict[trio.CancelScope, None] = {}
         self._alone: Seen | None = None  # the view of a node that is alone in its ring
+        self._is_believed = False  # whether no other node knows more than that one
         self._following = trio.CancelScope()
+        self._standing_in = trio.CancelScope()
         self._scope = trio.CancelScope()
 
     def __repr__(self) -> str:
@@ -82,12 +90,19 @@ class Contact:
         """Have the tasks that wait for a node check it again."""
         self._changed.unpark_all()
 
+    def hurry(self) -> None:
+        """Dial the nodes that were not reached now, since a message needs one."""
+        if self._pauses:
+            self._hurried_at = trio.current_time()
+            self._pauses.unpark_all()
+
     async def run(self) -> None:
         """Keep a connection to one of the nodes, until cancelled."""
         with self._scope:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._run)
                 nursery.start_soon(self._check_alone)
+                nursery.start_soon(self._keep_stand_in)
 
     def stop(self) -> None:
         """Disconnect, and end all subscriptions; calls go on."""
@@ -98,17 +113,16 @@ class Contact:
         config, rng = self._runtime.config, self._runtime.kernel.rng
         backoff = Backoff(config.backoff_first, RETRY, inf, RETRY)
         while True:
-            link = await self._first_up()
+            name = await self._first_up(rng.sample(self._nodes, len(self._nodes)))
             try:
-                await self._follow(link.name)
+                await self._follow(name)
             except ClusterError as error:
-                log(logger, logging.INFO, "contact_lost", peer=link.name, error=error)
+                log(logger, logging.INFO, "contact_lost", peer=name, error=error)
             else:
-                self._left = link.name
+                self._left = name
             if self.node is not None:
                 self._set(None)
                 backoff.reset()
-            link.pinned = False  # it stays open as long as calls need it
             await trio.sleep(backoff.next_pause(0.0, rng))
 
     async def connected(self, timeout: float = inf) -> str:
@@ -123,7 +137,11 @@ class Contact:
         """
         if self._scope.cancel_called:
             raise self.error()
-        give_up = self._lost_at + self._runtime.config.down_after
+        self.hurry()
+        config = self._runtime.config
+        give_up = max(
+            self._lost_at + config.down_after, self._hurried_at + config.dial_timeout
+        )
         with trio.move_on_at(min(trio.current_time() + timeout, give_up)):
             while self.node is None:
                 await self._changed.park()
@@ -197,16 +215,15 @@ class Contact:
                     while self._number == number:
                         await self._changed.park()
 
-    async def _first_up(self) -> Link:
-        """Dial the nodes in random order until one of them is connected."""
-        order = self._runtime.kernel.rng.sample(self._nodes, len(self._nodes))
-        found: list[Link] = []
+    async def _first_up(self, order: Sequence[NodeInfo]) -> str:
+        """Dial nodes one after the other until one is connected; return its name."""
+        found: list[str] = []
         async with trio.open_nursery() as nursery:
 
             async def dial(node: NodeInfo, pause: float) -> None:
-                link = await self._dial(node, pause)
-                link.pinned = not found
-                found.append(link)
+                await trio.sleep(pause)
+                await self._dial(node)
+                found.append(node.id)
                 nursery.cancel_scope.cancel()
 
             for place, node in enumerate(order):
@@ -214,8 +231,8 @@ class Contact:
                 nursery.start_soon(dial, node, place * STAGGER + late)
         return found[0]
 
-    async def _dial(self, node: NodeInfo, pause: float) -> Link:
-        """Dial one node after a pause, until it is connected."""
+    async def _dial(self, node: NodeInfo) -> None:
+        """Dial one node until it is connected."""
         kernel, config = self._runtime.kernel, self._runtime.config
         backoff = Backoff(
             config.backoff_first,
@@ -224,28 +241,41 @@ class Contact:
             config.backoff_long_cap,
         )
         began = trio.current_time()
-        while True:
-            await trio.sleep(pause)
-            try:
-                link = await kernel.connect(node)
-            except ClusterError as error:
-                if repr(error) != repr(self.failures.get(node.id)):
-                    fields = {"peer": node.id, "address": node.address, "error": error}
-                    log(logger, logging.WARNING, "not_connected", **fields)
-                self.failures[node.id] = error
-                self.wake()
-                pause = backoff.next_pause(trio.current_time() - began, kernel.rng)
-            else:
-                self.failures.pop(node.id, None)
-                return link
+        while (error := await self._connect(node)) is not None:
+            if node in self._nodes:
+                self._note_failure(node, error)
+            pause = backoff.next_pause(trio.current_time() - began, kernel.rng)
+            with trio.move_on_after(pause):
+                if not isinstance(error, NodeDown):  # a refusal would only be repeated
+                    await trio.sleep_forever()
+                await self._pauses.park()
+        self.failures.pop(node.id, None)
+
+    async def _connect(self, node: NodeInfo) -> ClusterError | None:
+        """Connect to a node; return why if that fails."""
+        try:
+            link = await self._runtime.kernel.connect(node)
+        except ClusterError as error:
+            return error
+        link.pinned = False  # it stays open as long as streams and calls need it
+        return None
+
+    def _note_failure(self, node: NodeInfo, error: ClusterError) -> None:
+        if repr(error) != repr(self.failures.get(node.id)):
+            fields = {"peer": node.id, "address": node.address, "error": error}
+            log(logger, logging.WARNING, "not_connected", **fields)
+        self.failures[node.id] = error
+        self.wake()
+
+    def _tables(self, name: str) -> OpenStream[object]:
+        return self._runtime.stream(name, CLIENTS, "members", (), {}, inf)
 
     async def _follow(self, name: str) -> None:
         """Follow the members as one node sees them; return when it shuts down."""
-        ask = self._runtime.stream(name, CLIENTS, "members", (), {}, inf)
         self.is_older = False
         with trio.CancelScope() as self._following:
             try:
-                async with ask as tables:
+                async with self._tables(name) as tables:
                     async for table in tables:
                         self._take(name, table)
             except NoSuchActor:
@@ -262,37 +292,82 @@ class Contact:
         seen = read_members(table)
         is_alone = len(self._nodes) > 1 and seen.is_alone
         self._alone = seen if is_alone else None
-        if not is_alone or not self._view.ring.number_nodes():
+        self._is_believed &= is_alone
+        if not is_alone or self._is_believed or not self._view.ring.number_nodes():
             self._view.update(seen)
         self._set(name)
-        if is_alone:
-            self.wake()
+        self.wake()
 
     async def _check_alone(self) -> None:
         """Look for a node with others in its ring while the connected one has none."""
         while True:
             while self._alone is None:
                 await self._changed.park()
-            others = [node for node in self._nodes if node.id != self.node]
-            if any([await self._has_others(node) for node in others]):
-                self._following.cancel()
-            elif self._alone is not None:
-                self._view.update(self._alone)
-            await trio.sleep(LOOK_AGAIN)
+            number = self._number
+            is_outside = await self._any_has_others(self._nodes, self.node)
+            if self._number == number and self._alone is not None:
+                if is_outside:
+                    self._following.cancel()
+                else:
+                    self._is_believed = True
+                    self._view.update(self._alone)
+            with trio.move_on_after(LOOK_AGAIN):
+                while self._number == number and self._alone is not None:
+                    await self._changed.park()
 
-    async def _has_others(self, node: NodeInfo) -> bool:
-        """Return whether a node answers and is not alone in its ring."""
-        runtime = self._runtime
-        with trio.move_on_after(runtime.config.down_after):
+    async def _any_has_others(self, nodes: Sequence[NodeInfo], but: str | None) -> bool:
+        """Return whether one of the nodes answers and is not alone in its ring."""
+        found: list[NodeInfo] = []
+
+        async def ask(node: NodeInfo) -> None:
             try:
-                link = await runtime.kernel.connect(node)
-                link.pinned = False
-                ask = runtime.stream(node.id, CLIENTS, "members", (), {}, inf)
-                async with ask as tables:
-                    return not read_members(await anext(tables)).is_alone
+                if await self._connect(node) is None:
+                    async with self._tables(node.id) as tables:
+                        if not read_members(await anext(tables)).is_alone:
+                            found.append(node)
+                            scope.cancel()
             except (ClusterError, StopAsyncIteration) as error:
                 log(logger, logging.DEBUG, "not_asked", peer=node.id, error=error)
-        return False
+
+        with trio.move_on_after(self._runtime.config.down_after) as scope:
+            async with trio.open_nursery() as nursery:
+                for node in nodes:
+                    if node.id != but:
+                        nursery.start_soon(ask, node)
+        return bool(found)
+
+    async def _keep_stand_in(self) -> None:
+        """Follow the members through one of them while no given node is connected.
+
+        Only so can the client learn where keys have gone, and where the given nodes are.
+        """
+        while True:
+            while self.node is not None or not self._stand_ins():
+                await self._changed.park()
+            with trio.CancelScope() as self._standing_in:
+                await trio.sleep(STAGGER * len(self._nodes))  # these come first
+                with trio.move_on_after(LOOK_AGAIN) as search:
+                    name = await self._first_up(self._stand_ins())
+                    search.deadline = inf
+                    await self._follow_stand_in(name)
+
+    def _stand_ins(self) -> list[NodeInfo]:
+        """Return some members that were not given, those that seem alive first."""
+        view, given = self._view, {node.id for node in self._nodes}
+        others = [node for node in view.ring.nodes() if node.id not in given]
+        self._runtime.kernel.rng.shuffle(others)
+        return sorted(others, key=lambda node: node.id in view.absent)[:STAND_INS]
+
+    async def _follow_stand_in(self, name: str) -> None:
+        try:
+            async with self._tables(name) as tables:
+                async for table in tables:
+                    seen, others = read_members(table), self._stand_ins()
+                    if seen.is_alone and await self._any_has_others(others, name):
+                        return
+                    self._view.update(seen)
+        except ClusterError as error:
+            log(logger, logging.DEBUG, "not_asked", peer=name, error=error)
 
     def _set(self, node: str | None) -> None:
         """Note which node is connected; end what used the one before."""
@@ -300,12 +375,13 @@ class Contact:
             return
         self.node = node
         if node is None:
-            self._alone = None
+            self._alone, self._is_believed = None, False
             self._lost_at = trio.current_time()
             for scope in self._uses:
                 scope.cancel()
         else:
             self._number += 1
             self._left = None
+            self._standing_in.cancel()
             log(logger, logging.INFO, "contact", peer=node)
         self.wake()

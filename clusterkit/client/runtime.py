@@ -14,7 +14,7 @@ from clusterkit.actors.ref import ActorRef, take_ref
 from clusterkit.actors.runtime import Runtime
 from clusterkit.actors.stream import OpenStream
 from clusterkit.actors.stream_client import ClientEnd
-from clusterkit.names import check_timeout
+from clusterkit.names import OWNER, check_timeout
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -94,9 +94,19 @@ class ClientRuntime(Runtime):
         contact = self.contact
         if node == CONNECTED:
             return contact.node or await contact.connected(timeout)
-        if contact.node is None and self.kernel.address_of(node) is None:
-            await contact.connected(timeout)
+        if contact.node is None:
+            contact.hurry()
+            if not self._knows(node):
+                await contact.connected(timeout)
         return node
+
+    def _knows(self, node: str) -> bool:
+        """Return whether a message can go on its way without news of the members."""
+        if node == OWNER:
+            return bool(self.router.placement.hosts)
+        if node in self.absent:
+            return self.kernel.is_connected(node)
+        return self.kernel.address_of(node) is not None
 
     def take_ref(self, value: object) -> list[Any] | None:
         """Return what a reference is encoded as, with the name of a real node."""

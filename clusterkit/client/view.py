@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
     from clusterkit.actors.router import Router
     from clusterkit.events import Event
+    from clusterkit.names import Address
     from clusterkit.net.kernel import Kernel
 
 ABSENT: Final = frozenset({"dead", "left"})
@@ -107,6 +108,8 @@ class View:
         self.name = ""
         self._kernel = kernel
         self._given = {node.id for node in given}
+        self._advertised: dict[str, Address] = {}  # of the given nodes, as seen last
+        self._former: set[str] = set()  # no members any more, but still connected
         self._notify = notify
         self._states: dict[str, str] = {}
 
@@ -146,21 +149,36 @@ class View:
         kernel = self._kernel
         for node in self.ring.nodes():
             if node.id in self._given:
-                kernel.hint(node)
+                self._hint(node)
             else:
                 kernel.set_address(node)
-        for node in old.nodes():
-            if node not in self.ring and node.id not in self._given:
-                self._forget(node.id)
-        for name in self.absent:
-            kernel.declare_dead(name)
+        self._former.update(node.id for node in old.nodes())
+        self._former -= self._states.keys() | self._given
+        for name in sorted(self._former):
+            self._forget(name)
+        for name in tuple(kernel.peers):
+            if name in self.absent:
+                kernel.declare_dead(name)
+            elif name in self._states or name in old:
+                kernel.declare_alive(name)
+
+    def _hint(self, node: NodeInfo) -> None:
+        """Note where a given node is; after a move, dial it there first."""
+        kernel, before = self._kernel, self._advertised.get(node.id, node.address)
+        self._advertised[node.id] = node.address
+        if before != node.address:
+            kernel.addresses.drop_hint(node.id, before)
+            kernel.link_to(node.id).address = node.address
+        kernel.hint(node)
 
     def _forget(self, name: str) -> None:
         """Forget a node that is no member any more, unless it is connected."""
         self._kernel.forget_address(name)
         link = self._kernel.peers.get(name)
-        if link is not None and link.connection is None:
-            self._kernel.drop(link, "not a member")
+        if link is None or link.connection is None:
+            self._former.remove(name)
+            if link is not None:
+                self._kernel.drop(link, "not a member")
 
     def _publish_changes(self, before: dict[str, str]) -> None:
         for name, state in self._states.items():
