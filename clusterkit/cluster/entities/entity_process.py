@@ -10,6 +10,7 @@ Its subclass `Activation` decides where and when the entity runs.
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast as typed
 
 from clusterkit.actors.argument_check import check_arguments
@@ -17,6 +18,7 @@ from clusterkit.actors.crash_barrier import is_crash
 from clusterkit.actors.crash_log import log_node_ended
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.faults import describe, text_of
+from clusterkit.actors.loop import BETWEEN
 from clusterkit.actors.mailbox import abandoned
 from clusterkit.actors.plain_functions import result_of
 from clusterkit.actors.process import Process
@@ -25,7 +27,6 @@ from clusterkit.errors import (
     ActorDown,
     CallError,
     ConfigError,
-    DecodeError,
     Moved,
     NotSaved,
     RemoteFault,
@@ -37,8 +38,6 @@ from clusterkit.errors import (
 )
 from clusterkit.names import OWNER
 from clusterkit.wire import messages as m
-from clusterkit.wire.stream_values import decode_value, encode_value
-from clusterkit.wire.validation import Undecodable
 
 if TYPE_CHECKING:
     from clusterkit.actors.ref import ActorRef
@@ -119,7 +118,7 @@ class EntityProcess(Process):
             self.server = self._prepared(self.kind.factory(), self.runtime)
             is_loaded = self.kind.is_stored and await self._load_stored()
             if values and not is_loaded:
-                self.entity.load(self._decoded(values[0]))
+                self.entity.load(self.decode(values[0]))
             await result_of(self.server.init())
             if self.stored is not None and self.stored.is_fenced:
                 raise NotSaved("init could not save")  # noqa: TRY301
@@ -138,6 +137,10 @@ class EntityProcess(Process):
         self.kind.started += 1
         self.state = "running" if self.exit_reason is None else "closing"
         self.merge_values()
+        if self.kind.has_value and not self.kind.dumper.is_checked:
+            # Its author shall hear of a bad `dump` now, and not at the first move.
+            check = partial(self.kind.dumper.try_dump, self)
+            self.mailbox.put_internal([BETWEEN, check])
         return None
 
     async def _load_stored(self) -> bool:
@@ -145,7 +148,7 @@ class EntityProcess(Process):
         version, data = await self.host.store.load_encoded(self.kind.name, self.key)
         self.stored = StoredValue(version)
         if data is not None:
-            self.entity.load(self._decoded(data))
+            self.entity.load(self.decode(data))
         self.stored.remember(data)
         # So a key that is only read gets no row, and no new version.
         with suppress(Exception):  # `dump` may need `init`; a save reports other errors
@@ -168,22 +171,19 @@ class EntityProcess(Process):
                 self.report_lost("the key had two values, and its class has no merge")
                 continue
             try:
-                self.entity.merge(self._decoded(data))
+                self.entity.merge(self.decode(data))
             except BaseException as error:  # a crash would lose both values
                 if not is_crash(error):
                     raise
                 self.log_crash(error, "merge")
                 self.report_lost(f"merge failed: {describe(error)}")
 
-    def _decoded(self, data: bytes) -> Any:
-        value = decode_value(self.runtime.kernel.codec, data)
-        if isinstance(value, Undecodable):
-            raise DecodeError(f"cannot decode the value of {self.name}: {value.reason}")
-        return value
+    def decode(self, data: bytes) -> Any:
+        """Return a value of this key, from its row or from another host."""
+        return self.host.store.decode(self.kind.name, self.key, data)
 
     def _dumped(self) -> bytes | None:
-        value = self.entity.dump()
-        return None if value is None else encode_value(self.runtime.kernel.codec, value)
+        return self.kind.dumper.dump(self)
 
     async def save(self, entity: Entity) -> None:
         """Save the value; see `Entity.save`."""
@@ -291,6 +291,10 @@ class EntityProcess(Process):
         """Run `terminate`, then save the value or keep it for the next run."""
         await super()._terminate(reason)
         stored = self.stored
+        if (
+            stored is not None
+        ):  # or the next run would load the row before it is written
+            await stored.wait_for_saves()
         if self.crash is not None or (stored is not None and stored.is_fenced):
             return
         try:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.server import GenServer
+from clusterkit.cluster.entities.dumper import Dumper
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
 from clusterkit.names import check_name
@@ -68,6 +69,7 @@ class Kind:
         cls: The class of the entities.
         has_value: Whether the class has `dump`.
         is_stored: Whether their values live in the store, and not in memory alone.
+        dumper: Encodes their values.
         idle: Seconds after which an idle entity ends.
         placeholder: Stands in for an entity that does not run, for its mailbox.
         activations: The entities on this node, by `kind/key`.
@@ -82,6 +84,7 @@ class Kind:
         self.cls: type[Entity] = _class_of(factory)
         self.has_value = self.cls.dump is not Entity.dump
         self.is_stored = self.has_value and has_store
+        self.dumper = Dumper()
         self.idle = self.cls.idle or (inf if self.has_value and not has_store else IDLE)
         self.placeholder = GenServer()
         vars(self.placeholder).update(

@@ -10,7 +10,7 @@ import trio
 from clusterkit.errors import NotSaved, Stale, StoreDown
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
 
     from clusterkit.store.store import Store
 
@@ -27,39 +27,44 @@ class StoredValue:
     Attributes:
         version: The version that it has loaded or saved last.
         saves: Number of its saves that have succeeded.
-        is_fenced: Whether a save has failed. The row may differ from the entity then, so
+        is_fenced: Whether a save of a handler has failed. Its caller has got an error, so
             this run saves nothing more.
+        seen: The entity's count of messages when `Autosave` last looked at its value.
+            Below 0 if that has to look again in any case.
     """
 
-    __slots__ = ("_digest", "_lock", "is_fenced", "saves", "version")
+    __slots__ = ("_digest", "_doubts", "_lock", "is_fenced", "saves", "seen", "version")
 
     def __init__(self, version: int) -> None:
         self.version = version
         self.saves = 0
         self.is_fenced = False
+        self.seen = -1
         self._digest = b""
-        self._lock: trio.Lock | None = None  # only while it saves, for memory
+        self._doubts: tuple[bytes, ...] = ()  # digests of saves with an unknown outcome
+        # Only while it saves, for memory. Unlike a `Lock`, any task may release it.
+        self._lock: trio.Semaphore | None = None
 
     def __repr__(self) -> str:
         return f"<StoredValue version={self.version} fenced={self.is_fenced}>"
 
     @property
     def is_saving(self) -> bool:
-        """Whether a save is under way."""
-        return self._lock is not None
+        """Whether a save is under way, or may have changed the row unnoticed."""
+        return self._lock is not None or bool(self._doubts)
 
     def remember(self, data: bytes | None) -> None:
         """Note an encoded value as the one that needs no save."""
         self._digest = _digest(data)
 
     def differs_from(self, data: bytes | None) -> bool:
-        """Return whether an encoded value has changes that are not saved."""
-        return _digest(data) != self._digest
+        """Return whether the row may hold anything else than an encoded value."""
+        return self.is_saving or _digest(data) != self._digest
 
     async def save(
         self, store: Store, name: str, dump: Callable[[], bytes | None]
     ) -> None:
-        """Save the value, after the saves that concurrent handlers have begun.
+        """Save the value for a handler, after the saves that are under way.
 
         Args:
             store: The node's store.
@@ -70,26 +75,40 @@ class StoredValue:
             NotSaved: An earlier save has failed.
             Exception: Whatever the store or `dump` raised.
         """
-        lock = self._lock = self._lock or trio.Lock()
-        try:
-            lock.acquire_nowait()
-        except trio.WouldBlock:
-            await lock.acquire()
+        lock = await self._acquire()
         try:
             if self.is_fenced:
                 raise NotSaved("an earlier save has failed")  # noqa: TRY301
-            kind, _, key = name.partition("/")
-            data = dump()
-            self.version = await store.save_encoded(kind, key, self.version, data)
-            self.saves += 1
-            self.remember(data)
+            await self._write(store, name, dump())
         except BaseException:
             self.is_fenced = True
             raise
         finally:
-            lock.release()
-            if not lock.locked():
-                self._lock = None
+            self._release(lock)
+
+    def begin_save(
+        self, store: Store, name: str, data: bytes | None
+    ) -> Callable[[], Awaitable[None]] | None:
+        """Return a save for another task to run; None while one is under way.
+
+        All later saves wait for it, so it cannot replace a newer value. It raises what
+        the store raises, and the entity may go on after that.
+        """
+        if self._lock is not None:
+            return None
+        lock = self._lock = trio.Semaphore(0)
+
+        async def save() -> None:
+            try:
+                await self._write(store, name, data)
+            finally:
+                self._release(lock)
+
+        return save
+
+    async def wait_for_saves(self) -> None:
+        """Wait until the saves that are under way have ended."""
+        self._release(await self._acquire())
 
     async def save_last(
         self, store: Store, name: str, data: bytes | None, may_stay: Callable[[], bool]
@@ -102,24 +121,51 @@ class StoredValue:
             data: The encoded value.
             may_stay: Returns whether there is time for another try.
         """
-        while True:
-            try:
-                if self.is_fenced:
-                    return await self._save_again(store, name, data)
-                return await self.save(store, name, lambda: data)
-            except StoreDown:
-                if not may_stay():
-                    raise
-            await trio.sleep(RETRY)
-
-    async def _save_again(self, store: Store, name: str, data: bytes | None) -> None:
-        kind, _, key = name.partition("/")
+        lock = await self._acquire()
         try:
-            await store.save_encoded(kind, key, self.version, data)
-        except Stale:  # perhaps because an earlier try was committed
-            _, found = await store.load_encoded(kind, key)
-            if found != data:
-                raise
+            while True:
+                try:
+                    return await self._write(store, name, data)
+                except StoreDown:
+                    if not may_stay():
+                        raise
+                await trio.sleep(RETRY)
+        finally:
+            self._release(lock)
+
+    async def _write(self, store: Store, name: str, data: bytes | None) -> None:
+        kind, _, key = name.partition("/")
+        digest = _digest(data)
+        try:
+            try:
+                version = await store.save_encoded(kind, key, self.version, data)
+            except Stale:
+                if not self._doubts:
+                    raise
+                version, found = await store.load_encoded(kind, key)
+                if _digest(found) not in self._doubts:
+                    raise
+                self.version = version  # an earlier save was committed after all
+                if found != data:
+                    version = await store.save_encoded(kind, key, version, data)
+        except StoreDown as error:
+            if error.outcome == "unknown" and digest not in self._doubts:
+                self._doubts += (digest,)
+            raise
+        self.version, self._digest, self._doubts = version, digest, ()
+        self.saves += 1
+
+    async def _acquire(self) -> trio.Semaphore:
+        if (lock := self._lock) is None:
+            lock = self._lock = trio.Semaphore(0)
+        else:
+            await lock.acquire()
+        return lock
+
+    def _release(self, lock: trio.Semaphore) -> None:
+        lock.release()
+        if lock.value:  # no task has waited for it
+            self._lock = None
 
 
 def _digest(data: bytes | None) -> bytes:
