@@ -85,6 +85,8 @@ class NodeMeter:
             counts[label] = counts.get(label, 0) + 1
         for label, n in counts.items():
             yield "handlers_stuck", (label,), n
+        # No label: a program may make up the name of a job for each piece of work.
+        yield "jobs_stuck", (), sum(self._node._jobs.stuck().values())
 
     def _entities(self) -> Iterator[Sample]:
         host = self._node._features.entities

@@ -47,6 +47,7 @@ GAUGES: Final = {
         "Length of the fullest mailbox divided by its limit.",
     ),
     "handlers_stuck": ("class", "Handlers that wait for longer than stuck_after."),
+    "jobs_stuck": ("", "Jobs whose run waits for longer than stuck_after."),
     "pending_calls": ("", "Calls that wait for a reply."),
     "streams": ("", "Open ends of streams."),
     "clients": ("", "Connected clients and tools."),

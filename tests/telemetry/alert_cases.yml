@@ -155,3 +155,14 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, node: a, class: Cart}
             exp_annotations: {summary: "A handler of Cart hangs on a; see handler_stuck in the log."}
+  - interval: 1m
+    input_series:
+      - series: clusterkit_jobs_stuck{node="a"}
+        values: 0x15 1 1 0 0 0 1x20
+    alert_rule_test:
+      - {alertname: ClusterkitJobStuck, eval_time: 17m}
+      - alertname: ClusterkitJobStuck
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {severity: warning, node: a}
+            exp_annotations: {summary: "The run of a job hangs on a; see job_stuck in the log."}

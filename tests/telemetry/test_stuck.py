@@ -1,4 +1,4 @@
-"""The gauge of handlers that await for too long."""
+"""The gauges of handlers and jobs that await for too long."""
 
 from __future__ import annotations
 
@@ -44,3 +44,20 @@ async def test_handlers_count_while_they_are_stuck(sim):
     answered.set()
     await trio.sleep(0.01)
     assert counts() == [0, 0]
+
+
+@simulated(seeds=[0])
+async def test_a_job_counts_while_its_run_is_stuck(sim):
+    async def report(run):
+        await trio.sleep_forever()
+
+    options = {"middleware": [m := Metrics()], "config": Config(stuck_after=4)}
+    node = await sim.start("a", store="app.db", **options)
+    job = node.once("report", report)
+    await trio.sleep(3)
+    assert total(m, "jobs_stuck") == 0
+    await trio.sleep(6)
+    assert total(m, "jobs_stuck") == 1
+    job.cancel()
+    await trio.sleep(1)
+    assert total(m, "jobs_stuck") == 0

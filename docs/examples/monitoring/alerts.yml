@@ -38,6 +38,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A handler of {{ $labels.class }} hangs on {{ $labels.node }}; see handler_stuck in the log."
+      - alert: ClusterkitJobStuck
+        expr: clusterkit_jobs_stuck > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The run of a job hangs on {{ $labels.node }}; see job_stuck in the log."
       - alert: ClusterkitActorRestarting
         expr: increase(clusterkit_actor_restarts_total[5m]) > 3
         for: 5m
