@@ -2,7 +2,8 @@
 
     from clusterkit import aio
 
-    async with aio.create_cluster("web-{pid}", port=0, seeds=["hub@10.0.0.5:7022"]) as node:
+    seeds = ["hub@10.0.0.5:7022"]
+    async with aio.create_cluster("web-{host}-{pid}", port=0, seeds=seeds) as node:
         counter = node.ref(Counter, "counter", at="hub")
         total = await counter.call(Counter.add, 5)
 

@@ -120,13 +120,11 @@ class _Block:
 create_cluster = _on_asyncio(creation.create_cluster, AioNode)
 create_cluster.__doc__ = """Run a node in its own thread, for the length of an `async with` block.
 
-    See `clusterkit.create_cluster` for the arguments. `{pid}` in the name becomes
-    the number of this process.
+    See `clusterkit.create_cluster` for the arguments.
     """
 
 create_client = _on_asyncio(client_creation.create_client, AioClient)
 create_client.__doc__ = """Run a client in its own thread, for the length of an `async with` block.
 
-    See `clusterkit.create_client` for the arguments. `{pid}` in the name becomes
-    the number of this process.
+    See `clusterkit.create_client` for the arguments.
     """

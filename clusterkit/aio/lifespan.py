@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec
 
 from clusterkit.aio.creation import create_cluster
+from clusterkit.bridge.creation import arrive
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -28,9 +29,10 @@ def _made_with(
     ) -> Application:
         """Return an ASGI application that runs a node while its server runs.
 
-            application = aio.with_node(get_asgi_application(), "web-{pid}", port=0)
+            application = aio.with_node(get_asgi_application(), "web-{random}", port=0)
 
-        An async view of Django gets the node as `request.scope["state"]["node"]`.
+        An async view of Django gets the node as `request.scope["state"]["node"]`. The
+        server takes requests when the node knows its cluster, or has reached none of it.
 
         Args:
             application: The application, such as that of Django.
@@ -46,6 +48,8 @@ def _made_with(
             stage = "startup"
             try:
                 async with create(*args, **options) as node:
+                    # The application has no place of its own to wait for the cluster.
+                    await node._bridge.run(arrive, node._bridge.node)  # noqa: SLF001
                     scope["state"]["node"] = node
                     await send({"type": "lifespan.startup.complete"})
                     stage = "shutdown"

@@ -2,7 +2,7 @@
 
     from clusterkit import blocking
 
-    node = blocking.process_node("web-{pid}", port=0, seeds=["hub@10.0.0.5:7022"])
+    node = blocking.process_node("web-{host}-{pid}", port=0, seeds=["hub@10.0.0.5:7022"])
 
 
     @app.get("/add/<int:n>")

@@ -6,7 +6,7 @@ import asyncio
 from functools import partial
 from math import inf
 from threading import TIMEOUT_MAX, Lock
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
 from clusterkit.actors.elsewhere import Elsewhere
 from clusterkit.bridge.requests import Ask, Call, Cast, Request, Task
@@ -17,7 +17,12 @@ from clusterkit.names import check_timeout
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping, Sequence
 
+    from clusterkit.blocking.setups import Setups
     from clusterkit.bridge.requests import Target
+    from clusterkit.names import Duration
+
+Limit: TypeAlias = Literal["call_timeout", "busy_wait", "stream_timeout"]
+"""The field of `Config` that has the timeout of a use."""
 
 SIGNAL_CHECK: Final = 1.0
 """Seconds after which a wait without a timeout lets Python run signal handlers. A signal
@@ -29,7 +34,12 @@ class Bridge:
 
     Args:
         thread: The node's thread.
+
+    Attributes:
+        setups: What a forked process repeats; None if it cannot use this node.
     """
+
+    setups: Setups | None = None
 
     def __init__(self, thread: NodeThread) -> None:
         self._thread = thread
@@ -46,6 +56,20 @@ class Bridge:
     def node(self) -> Any:
         """The `ClusterNode` or `ClusterClient`."""
         return self.thread.node
+
+    def within(
+        self, timeout: Duration | None, default: Limit = "call_timeout"
+    ) -> tuple[Bridge, Duration | None]:
+        """Return the bridge for a use with a timeout, and the time that is left for it.
+
+        Args:
+            timeout: The timeout; None for the default.
+            default: Which default that is.
+
+        Raises:
+            NodeDown: The node starts with this use, and that takes longer.
+        """
+        return self, timeout
 
     def _check_caller(self, thread: NodeThread) -> None:
         """Raise if this thread must not wait for the node's thread."""
@@ -127,14 +151,14 @@ class Bridge:
         event: str,
         args: Sequence[Any],
         kwargs: Mapping[str, Any],
-        timeout: float | None,
+        timeout: Duration | None,
     ) -> Any:
         """Call an actor."""
         thread = self.thread
         if timeout is None:
             timeout = thread.runtime.config.call_timeout
         else:
-            check_timeout(timeout)
+            timeout = check_timeout(timeout)
         copier = thread.copier
         args, kwargs = copier.arguments(event, args, kwargs)
         call = Call(thread.runtime, target, event, args, kwargs, timeout, copier)

@@ -75,13 +75,11 @@ def _blocking(
 create_cluster = _blocking(creation.create_cluster, BlockingNode)
 create_cluster.__doc__ = """Run a node in its own thread, for the length of a `with` block.
 
-    See `clusterkit.create_cluster` for the arguments. `{pid}` in the name becomes
-    the number of this process.
+    See `clusterkit.create_cluster` for the arguments.
     """
 
 create_client = _blocking(client_creation.create_client, BlockingClient)
 create_client.__doc__ = """Run a client in its own thread, for the length of a `with` block.
 
-    See `clusterkit.create_client` for the arguments. `{pid}` in the name becomes
-    the number of this process.
+    See `clusterkit.create_client` for the arguments.
     """

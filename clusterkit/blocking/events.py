@@ -42,19 +42,23 @@ class BlockingEvents(Generic[E_co]):
         return f"<BlockingEvents {[kind.__name__ for kind in self._kinds]}>"
 
     def __enter__(self) -> Self:
-        thread = self._bridge.thread
+        thread = self._thread = self._bridge.thread
         self._buffer = EventBuffer(thread.runtime.config.event_buffer, self._news.set)
         fill = partial(thread.spawn, self._buffer.fill, thread.node, self._kinds)
         self._scope: trio.CancelScope = self._bridge.carry(Task(fill), undo=cancel)
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._bridge.post(Ask(self._scope.cancel))
+        if not self._thread.is_copy:
+            self._bridge.post(Ask(self._scope.cancel))
 
     def __iter__(self) -> Self:
         return self
 
     def __next__(self) -> E_co | EventsLost:
+        if self._thread.is_copy:  # nothing fills the buffer in a forked process
+            self._news = threading.Event()
+            self.__enter__()
         while True:
             self._news.clear()  # first: an event that comes from now on sets it
             is_closed = self._buffer.is_closed

@@ -11,7 +11,7 @@ from clusterkit.actors.server import GenServer
 from clusterkit.blocking import parts
 from clusterkit.blocking.bridge import Bridge
 from clusterkit.blocking.events import BlockingEvents
-from clusterkit.blocking.methods import asks, blocks
+from clusterkit.blocking.methods import asks, blocks, blocks_within
 from clusterkit.blocking.ref import BlockingRef
 from clusterkit.blocking.streams import BlockingStream
 from clusterkit.bridge.multi_call import multi_call
@@ -50,7 +50,7 @@ class BlockingMessaging(MessagingFacts[Bridge, M]):
 
     abcast = blocks(Messaging.abcast)
     cast_nowait = asks(Messaging.cast_nowait)
-    ping = blocks(Messaging.ping)
+    ping = blocks_within(Messaging.ping)
 
     @overload
     def ref(
@@ -81,12 +81,14 @@ class BlockingMessaging(MessagingFacts[Bridge, M]):
     ) -> Any:
         """Call an actor by name, and return its reply; see `ClusterNode.call`."""
         check_event(event)
-        return self._bridge.call(target, event, args, kwargs, timeout)
+        bridge, left = self._bridge.within(timeout)
+        return bridge.call(target, event, args, kwargs, left)
 
     def cast(self, target: str, event: str, /, *args: object, **kwargs: object) -> None:
         """Cast to an actor by name; see `ClusterNode.cast`."""
         check_event(event)
-        self._bridge.cast(target, event, args, kwargs)
+        bridge, _ = self._bridge.within(None, "busy_wait")
+        bridge.cast(target, event, args, kwargs)
 
     def stream(
         self,
@@ -99,9 +101,10 @@ class BlockingMessaging(MessagingFacts[Bridge, M]):
     ) -> BlockingStream[Any]:
         """Open a stream to an actor by name; see `ClusterNode.stream`."""
         check_event(event)
-        copies, named = self._bridge.thread.copier.arguments(event, args, kwargs)
-        stream = partial(self._itself.stream, target, event, *copies, timeout=timeout)
-        return BlockingStream(self._bridge, partial(stream, **named))
+        bridge, _ = self._bridge.within(timeout, "stream_timeout")
+        copies, named = bridge.thread.copier.arguments(event, args, kwargs)
+        stream = partial(bridge.node.stream, target, event, *copies, timeout=timeout)
+        return BlockingStream(bridge, partial(stream, **named))
 
     @overload
     def events(self) -> BlockingEvents[Event]: ...
@@ -147,8 +150,9 @@ class BlockingMessaging(MessagingFacts[Bridge, M]):
 
         See `ClusterNode.multi_call`.
         """
-        there = partial(multi_call, self._bridge.thread.copier, self._itself)
-        answers: list[Answer[Any]] = self._bridge.run(
-            there, nodes, name, handler, *args, timeout=timeout, **kwargs
+        bridge, left = self._bridge.within(timeout)
+        there = partial(multi_call, bridge.thread.copier, bridge.node)
+        answers: list[Answer[Any]] = bridge.run(
+            there, nodes, name, handler, *args, timeout=left, **kwargs
         )
         return answers

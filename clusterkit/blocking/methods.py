@@ -31,6 +31,22 @@ def blocks(
     return there
 
 
+def blocks_within(
+    method: Callable[Concatenate[T, P], Coroutine[Any, Any, R]],
+) -> Callable[Concatenate[Any, P], R]:
+    """Return a method as `blocks` does, whose `timeout` includes the node's start."""
+    default = (method.__kwdefaults__ or {})["timeout"]
+
+    @wraps(method)
+    def there(part: Any, /, *args: P.args, **kwargs: P.kwargs) -> R:
+        bridge, left = part._bridge.within(kwargs.get("timeout", default))  # noqa: SLF001
+        itself = part._find(bridge.node)  # noqa: SLF001
+        result: R = bridge.run(method, itself, *args, **kwargs | {"timeout": left})
+        return result
+
+    return there
+
+
 def asks(
     method: Callable[Concatenate[T, P], R],
 ) -> Callable[Concatenate[Any, P], R]:

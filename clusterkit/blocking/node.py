@@ -11,12 +11,14 @@ from clusterkit.blocking import parts
 from clusterkit.blocking.bridge import Bridge
 from clusterkit.blocking.locks import BlockingCoordination
 from clusterkit.blocking.messaging import BlockingMessaging
-from clusterkit.blocking.methods import asks, blocks
+from clusterkit.blocking.methods import asks, blocks, blocks_within
 from clusterkit.blocking.ref import BlockingRef
+from clusterkit.blocking.setups import sets_up, undoes
 from clusterkit.blocking.store import BlockingStore
 from clusterkit.bridge.foreground import SIGNALS, Foreground
 from clusterkit.bridge.parts import NodeFacts
 from clusterkit.bridge.requests import Task
+from clusterkit.cluster.messaging import runtime_of
 from clusterkit.cluster.node import ClusterNode
 
 if TYPE_CHECKING:
@@ -64,16 +66,16 @@ class BlockingNode(
         self.discovery = parts.BlockingDiscovery(bridge, lambda node: node.discovery)
 
     drain = asks(ClusterNode.drain)
-    meet = blocks(ClusterNode.meet)
+    meet = sets_up("meeting")(blocks_within(ClusterNode.meet))
     owner = asks(ClusterNode.owner)
     owners = asks(ClusterNode.owners)
-    pause = asks(ClusterNode.pause)
-    resume = asks(ClusterNode.resume)
-    set_online = asks(ClusterNode.set_online)
-    set_online_durably = blocks(ClusterNode.set_online_durably)
+    pause = sets_up("pause")(asks(ClusterNode.pause))
+    resume = undoes("pause")(asks(ClusterNode.resume))
+    set_online = sets_up("online", by=0)(asks(ClusterNode.set_online))
+    set_online_durably = sets_up("online", by=0)(blocks(ClusterNode.set_online_durably))
     shutdown = blocks(ClusterNode.shutdown)
     statistics = asks(ClusterNode.statistics)
-    stop = blocks(ClusterNode.stop)
+    stop = undoes("pause")(blocks(ClusterNode.stop))
 
     @overload
     def start(self, name: str | None, server: S, /) -> BlockingRef[S]: ...
@@ -94,10 +96,24 @@ class BlockingNode(
         Its `init` sees the context variables of the caller. The arguments are not
         copied, so that a connection pool can be one. Ctrl-C stops the actor.
         """
+        node, setups = self._itself, self._bridge.setups
+        if setups is not None and name and setups.inherited(("actor", name)):
+            self.stop(name)
+        name = self._start(name, server, args, kwargs)
+        if setups is not None:
+            again = partial(self._start_again, name, server, args, kwargs)
+            setups.add(("actor", name), again, node, lambda at: _runs(at, name))
+        return BlockingRef(self._bridge, name, None)
+
+    def _start(self, name: str | None, server: Any, args: Any, kwargs: Any) -> str:
         node = self._itself
         starting = Task(partial(node.start, name, server, *args, **kwargs))
         ref = self._bridge.carry(starting, undo=lambda ref: node.stop(ref.name))
-        return BlockingRef(self._bridge, ref.name, None)
+        return str(ref.name)
+
+    def _start_again(self, *how: Any) -> ClusterNode:
+        self._start(*how)
+        return self._itself
 
     def serve_forever(self) -> None:
         """Wait for SIGTERM or SIGINT, then shut the node down.
@@ -117,3 +133,7 @@ class BlockingNode(
             for number, handler in before.items():
                 signal.signal(number, handler)
         foreground.check()
+
+
+def _runs(node: ClusterNode, actor: str) -> bool:
+    return runtime_of(node).registry.get(actor) is not None

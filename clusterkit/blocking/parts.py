@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from functools import partial
+from math import inf
+from time import monotonic
 from typing import TYPE_CHECKING, TypeVar
 
 from clusterkit.blocking.bridge import Bridge
 from clusterkit.blocking.hooks import in_thread
-from clusterkit.blocking.methods import asks, blocks
+from clusterkit.blocking.methods import asks, blocks, blocks_within
+from clusterkit.blocking.setups import sets_up, undoes
 from clusterkit.bridge.parts import (
     CookiesFacts,
     DiscoveryFacts,
@@ -25,6 +29,7 @@ from clusterkit.cluster.services.channels import Channels
 from clusterkit.cluster.services.masters import Masters
 from clusterkit.cluster.services.services import Services
 from clusterkit.cluster.state.node_state import NodeState
+from clusterkit.names import node_info, to_seconds
 from clusterkit.net.kernel import Kernel
 
 if TYPE_CHECKING:
@@ -33,7 +38,7 @@ if TYPE_CHECKING:
     from clusterkit.cluster.ring.hooks import Hook
     from clusterkit.cluster.services.providers import Service
     from clusterkit.cluster.services.subscriptions import ChannelMessage
-    from clusterkit.names import NodeInfo
+    from clusterkit.names import Duration, NodeInfo
 
 C = TypeVar("C", Channels, ClientChannels)
 
@@ -42,14 +47,14 @@ class BlockingGossip(GossipFacts[Bridge]):
     """The ring of a node; see `GossipRing`."""
 
     join = blocks(GossipRing.join)
-    meet = blocks(GossipRing.meet)
+    meet = sets_up("meeting")(blocks_within(GossipRing.meet))
     leave = blocks(GossipRing.leave)
     insert = blocks(GossipRing.insert)
     minsert = blocks(GossipRing.minsert)
     update = blocks(GossipRing.update)
     remove = blocks(GossipRing.remove)
     mremove = blocks(GossipRing.mremove)
-    seek = asks(GossipRing.seek)
+    seek = sets_up("seeds")(asks(GossipRing.seek))
     find = asks(GossipRing.find)
     range = asks(GossipRing.range)
     next = asks(GossipRing.next)
@@ -57,6 +62,7 @@ class BlockingGossip(GossipFacts[Bridge]):
     select_random = asks(GossipRing.select_random)
     is_member = asks(GossipRing.is_member)
 
+    @sets_up("ring hook", adds=True)
     def on_process(self, hook: Hook) -> Hook:
         """Run a hook after each change of the ring, in a thread.
 
@@ -69,12 +75,26 @@ class BlockingGossip(GossipFacts[Bridge]):
 class BlockingState(Part[Bridge, NodeState]):
     """The keys that each member publishes; see `NodeState`."""
 
-    set = asks(NodeState.set)
     get = asks(NodeState.get)
-    delete = asks(NodeState.delete)
+    delete = undoes("state")(asks(NodeState.delete))
     keys = asks(NodeState.keys)
     value = asks(NodeState.value)
     peers = asks(NodeState.peers)
+
+    def set(self, key: str, value: object, *, ttl: Duration | None = None) -> None:
+        """Set a key of this node; see `NodeState.set`."""
+        bridge = self._bridge
+        if bridge.setups is None:
+            _set(self, key, value, ttl=ttl)
+            return
+        (copy,), _ = bridge.thread.copier.for_method((value,), {})
+        call = partial(_set, self, key, copy, ttl=ttl)
+        call()
+        ends = inf if ttl is None else monotonic() + to_seconds(ttl)
+        bridge.setups.add(("state", key), call, lasts=lambda _: monotonic() < ends)
+
+
+_set = asks(NodeState.set)
 
 
 class BlockingMembers(MembersFacts[Bridge]):
@@ -89,14 +109,15 @@ class BlockingMembers(MembersFacts[Bridge]):
 class BlockingServices(ServicesFacts[Bridge]):
     """The services of the cluster; see `Services`."""
 
-    advertise = asks(Services.advertise)
-    update = asks(Services.update)
-    withdraw = asks(Services.withdraw)
-    need = asks(Services.need)
+    advertise = sets_up("service")(asks(Services.advertise))
+    update = sets_up("service", again=asks(Services.advertise))(asks(Services.update))
+    withdraw = undoes("service")(asks(Services.withdraw))
+    need = sets_up("need", by=None)(asks(Services.need))
     ready = blocks(Services.ready)
     names = asks(Services.names)
     all = asks(Services.all)
 
+    @sets_up("service hook", by=2, adds=True)
     def setup(self, name: str, hook: Callable[[Service], object]) -> None:
         """Need a service, and run a hook for each provider, in a thread.
 
@@ -110,8 +131,8 @@ class BlockingMasters(MastersFacts[Bridge]):
 
     all = asks(Masters.all)
     accepts = asks(Masters.accepts)
-    stand = asks(Masters.stand)
-    retire = asks(Masters.retire)
+    stand = sets_up("candidacy", by=0)(asks(Masters.stand))
+    retire = undoes("candidacy", by=0)(asks(Masters.retire))
     promote = asks(Masters.promote)
     demote = asks(Masters.demote)
 
@@ -119,6 +140,7 @@ class BlockingMasters(MastersFacts[Bridge]):
 class BlockingJoining(Part[Bridge, C]):
     """How channels are joined, by a node or by a client."""
 
+    @sets_up("channel", undo=lambda part, pattern: part.leave(pattern))
     def join(
         self,
         pattern: str,
@@ -137,7 +159,7 @@ class BlockingJoining(Part[Bridge, C]):
 class BlockingChannels(BlockingJoining[Channels]):
     """Publish and subscribe among the members; see `Channels`."""
 
-    leave = asks(Channels.leave)
+    leave = undoes("channel")(asks(Channels.leave))
     send = blocks(Channels.send)
     forget_kept = asks(Channels.forget_kept)
     members = asks(Channels.members)
@@ -147,14 +169,14 @@ class BlockingChannels(BlockingJoining[Channels]):
 class BlockingClientChannels(BlockingJoining[ClientChannels]):
     """Publish and subscribe, for a client; see `ClientChannels`."""
 
-    leave = asks(ClientChannels.leave)
+    leave = undoes("channel")(asks(ClientChannels.leave))
     send = blocks(ClientChannels.send)
 
 
 class BlockingCookies(CookiesFacts[Bridge]):
     """The cookies of a node; see `Keyring`."""
 
-    replace = blocks(Keyring.replace)
+    replace = sets_up("cookies", by=0)(blocks(Keyring.replace))
     reload = blocks(Keyring.reload)
     fingerprints = asks(Keyring.fingerprints)
 
@@ -169,14 +191,18 @@ class BlockingDiscovery(DiscoveryFacts[Bridge]):
 class BlockingKernel(Part[Bridge, Kernel]):
     """The links to other nodes; see `Kernel`."""
 
-    disconnect = blocks(Kernel.disconnect)
+    disconnect = undoes("link")(blocks(Kernel.disconnect))
     is_connected = asks(Kernel.is_connected)
     links = asks(Kernel.links)
 
     def connect(self, address: NodeInfo | str) -> None:
         """Connect to a node and stay connected; see `Kernel.connect`."""
-        self._bridge.run(_connect, self._itself, address)
+        call = partial(_connect, self, address)
+        call()
+        if self._bridge.setups is not None:
+            self._bridge.setups.add(("link", node_info(address).id), call)
 
 
+@blocks
 async def _connect(kernel: Kernel, address: NodeInfo | str) -> None:
     await kernel.connect(address)  # its link is of no use in another thread

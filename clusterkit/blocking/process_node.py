@@ -3,77 +3,90 @@
 from __future__ import annotations
 
 import os
+import sys
 from functools import partial, wraps
-from threading import Lock
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
+from inspect import signature
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 
-from clusterkit.blocking.bridge import Bridge
 from clusterkit.blocking.client import BlockingClient
-from clusterkit.blocking.creation import start
+from clusterkit.blocking.lazy_bridge import LazyBridge
+from clusterkit.blocking.locks import BlockingJob
 from clusterkit.blocking.node import BlockingNode
+from clusterkit.blocking.setups import reusable
 from clusterkit.bridge.creation import make_thread
-from clusterkit.client import creation as client_creation
-from clusterkit.cluster import creation
+from clusterkit.client.assembly import running_client
+from clusterkit.client.creation import create_client
+from clusterkit.cluster.creation import create_cluster
+from clusterkit.cluster.options import checked_seeds
+from clusterkit.cluster.placeholders import differs_by_process
+from clusterkit.errors import ConfigError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Mapping
     from contextlib import AbstractAsyncContextManager
 
-    from clusterkit.bridge.thread import NodeThread
+    from clusterkit.blocking.bridge import Bridge
     from clusterkit.cluster.messaging import Messaging
+    from clusterkit.names import NodeInfo
 
 P = ParamSpec("P")
 F = TypeVar("F")
+M = TypeVar("M", bound="Callable[..., Any]")
 
-_latest: dict[tuple[object, str], _LazyBridge] = {}
-"""Leads to the latest node and client of each name, as it was given."""
-
-_starting = Lock()
-"""Held while a node starts, so that two threads do not start it twice."""
+_latest: dict[LazyBridge, Mapping[str, Any]] = {}
+"""The nodes and clients that no later one has replaced, with their arguments."""
 
 
-def _renew() -> None:
-    global _starting  # noqa: PLW0603 - another thread may have held it at the fork
-    _starting = Lock()
+def _after_fork() -> None:
+    caller = sys._getframe().f_back  # noqa: SLF001 - only it tells who has forked
+    module = "" if caller is None else caller.f_globals.get("__name__", "")
+    for bridge, arguments in list(_latest.items()):
+        bridge.after_fork(starts=_starts_unasked(arguments, module))
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_renew)
+def _starts_unasked(arguments: Mapping[str, Any], module: str) -> bool:
+    """Return whether a process that `module` has forked may start this before a use."""
+    if module == "subprocess":  # it is about to run another program
+        return False
+    if "nodes" in arguments:
+        return True
+    # A pool kills its processes, and their nodes would stay in the ring as dead.
+    return (
+        not module.startswith("multiprocessing")
+        and differs_by_process(arguments["name"])
+        and arguments["port"] == 0
+        and arguments["state"] is None
+    )
 
 
-class _LazyBridge(Bridge):
-    """Starts the node or client at its first use in a process."""
+# After the hooks of the modules above, which close what the parent has left.
+os.register_at_fork(after_in_child=_after_fork)
 
-    def __init__(self, make: Callable[[], NodeThread]) -> None:
-        self._make = make
-        self._running: NodeThread | None = None
 
-    def __repr__(self) -> str:
-        return f"<Bridge to {self._running!r}>"
+def _replaces(new: Mapping[str, Any], old: Mapping[str, Any]) -> bool:
+    """Return whether the arguments of two nodes, or two clients, mean the same one."""
+    if new["name"] != old["name"] or new.keys() != old.keys():
+        return False
+    if "nodes" in new:
+        return _addresses(new["nodes"]) == _addresses(old["nodes"])
+    if any(new[own] and new[own] == old[own] for own in ("port", "state")):
+        return True  # they could not run side by side
+    ours, theirs = _addresses(new["seeds"]), _addresses(old["seeds"])
+    is_apart = ours and theirs and ours.isdisjoint(theirs)
+    return new["ring"] == old["ring"] and not is_apart
 
-    @property
-    def thread(self) -> NodeThread:
-        """The node's thread in this process."""
-        running = self._running
-        if running is None or running.is_copy:
-            with _starting:
-                running = self._running
-                if running is None or running.is_copy:
-                    running = self._make()
-                    start(running)
-                    self._running = running
-        return running
 
-    def close(self) -> None:
-        """End the node, if it runs in this process."""
-        if self._running is not None:
-            self._running.close()
+def _addresses(nodes: object) -> set[NodeInfo]:
+    try:
+        return set(checked_seeds(nodes))
+    except ConfigError:  # the first use raises it
+        return set()
 
 
 class _EndsByHand:
     """Has `close`, since no block ends it."""
 
-    _bridge: Any  # a `_LazyBridge`
+    _bridge: Any  # a `LazyBridge`
 
     def close(self) -> None:
         """End the node or client of this process. Later calls raise `NodeDown`.
@@ -85,8 +98,29 @@ class _EndsByHand:
         self._bridge.close()
 
 
+def _in_each_process(once: M) -> M:
+    """Return `once` for a node whose forked processes take part in its jobs, too."""
+
+    @wraps(once)
+    def kept(node: Any, name: str, *args: Any, **options: Any) -> BlockingJob:
+        bridge, key = node._bridge, ("job", name)  # noqa: SLF001
+        if (former := bridge.inherited(key)) is not None:
+            former.result.cancel()
+        call = partial(once, node, name, *args, **options)
+        setup = bridge.setups.add(key, call, call(), _is_active)
+        return BlockingJob(bridge, lambda _: setup.result._itself)  # noqa: SLF001
+
+    return cast("M", kept)
+
+
+def _is_active(job: BlockingJob) -> bool:
+    return not job._itself._runner.stopped  # noqa: SLF001
+
+
 class ProcessNode(_EndsByHand, BlockingNode):
     """A node that each process starts when it first uses it; see `process_node`."""
+
+    once = _in_each_process(BlockingNode.once)
 
 
 class ProcessClient(_EndsByHand, BlockingClient):
@@ -95,46 +129,56 @@ class ProcessClient(_EndsByHand, BlockingClient):
 
 def _once_a_process(
     create: Callable[P, AbstractAsyncContextManager[Messaging]],
+    run: Callable[..., AbstractAsyncContextManager[Messaging]],
     front: Callable[[Bridge], F],
 ) -> Callable[P, F]:
     """Return a function with the arguments of `create` that returns at once.
 
     Args:
         create: `create_cluster` or `create_client`.
+        run: The same, but it waits for no other node.
         front: Returns what the program gets.
     """
 
     @wraps(create)
     def made(*args: P.args, **options: P.kwargs) -> F:
-        key = front, str(args[0] if args else options.get("name"))
-        former = _latest.pop(key, None)
-        if former is not None:  # a notebook's cell ran again, or a module was reloaded
-            former.close()
-        bridge = _LazyBridge(partial(make_thread, create, *args, **options))
-        _latest[key] = bridge
+        bound = signature(create).bind(*args, **options)
+        bound.apply_defaults()
+        _, arguments = reusable((), bound.arguments)
+        for former, theirs in list(_latest.items()):
+            # A notebook's cell ran again, or a module was reloaded.
+            if _replaces(arguments, theirs):
+                _latest.pop(former, None)
+                former.close()
+        bridge = LazyBridge(partial(make_thread, run, **arguments))
+        _latest[bridge] = arguments
         return front(bridge)
 
     return made
 
 
-process_node = _once_a_process(creation.create_cluster, ProcessNode)
+process_node = _once_a_process(create_cluster, create_cluster, ProcessNode)
 process_node.__doc__ = """Return a node that starts at its first use in a process.
 
     Create it where a module creates its other globals. Servers such as gunicorn may fork
-    afterwards: each worker process gets a node of its own. So give it a name with
-    `{pid}`, and `port=0`. It ends with its process.
+    afterwards: each worker process gets a node of its own, with the channels, services,
+    state, actors and jobs that the program has set up. So give it a name such as
+    `web-{host}-{pid}`, and `port=0`. It ends with its process.
+
+    The first use waits until the node knows its cluster, or has reached none of it.
 
     See `clusterkit.create_cluster` for the arguments. If this process has a node with
-    the same name already, that one ends first.
+    the same name already, that one ends first, unless it is for another cluster: it has
+    another ring or other seeds, and needs neither this port nor this state file.
     """
 
-process_client = _once_a_process(client_creation.create_client, ProcessClient)
+process_client = _once_a_process(create_client, running_client, ProcessClient)
 process_client.__doc__ = """Return a client that starts at its first use in a process.
 
     Create it where a module creates its other globals. Servers such as gunicorn may fork
-    afterwards: each worker process gets a client of its own, which ends with it.
+    afterwards: each worker process gets a client of its own, which has joined the same
+    channels, and ends with the worker.
 
-    See `clusterkit.create_client` for the arguments; `{pid}` in the name becomes the
-    number of the process. If this process has a client with the same name already, that
-    one ends first.
+    See `clusterkit.create_client` for the arguments. If this process has a client with
+    the same name and the same nodes already, that one ends first.
     """

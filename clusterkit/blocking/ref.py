@@ -54,11 +54,11 @@ class BlockingRef(Generic[S_co]):
 
     def to_send(self) -> ActorRef[S_co]:
         """Return the reference as it is sent in messages to actors."""
-        node, name = self._target()
+        node, name = self._target(self._bridge)
         return self._bridge.thread.runtime.ref(name, node)
 
-    def _target(self) -> tuple[str, str]:
-        return node_name(self._bridge.node.kernel, self._at), self.name
+    def _target(self, bridge: Bridge) -> tuple[str, str]:
+        return node_name(bridge.node.kernel, self._at), self.name
 
     def call(
         self, handler: CallHandler[S_co, P, R], /, *args: P.args, **kwargs: P.kwargs
@@ -69,9 +69,8 @@ class BlockingRef(Generic[S_co]):
         """
         if not isinstance(handler, CallHandler):
             raise not_a_handler(handler, "call")
-        answer: R = self._bridge.call(
-            self._target(), handler.event, args, kwargs, self._timeout
-        )
+        bridge, left = self._bridge.within(self._timeout)
+        answer: R = bridge.call(self._target(bridge), handler.event, args, kwargs, left)
         return answer
 
     def cast(
@@ -80,7 +79,8 @@ class BlockingRef(Generic[S_co]):
         """Send a message without waiting for the handler; see `ActorRef.cast`."""
         if not isinstance(handler, CastHandler):
             raise not_a_handler(handler, "cast")
-        self._bridge.cast(self._target(), handler.event, args, kwargs)
+        bridge, _ = self._bridge.within(None, "busy_wait")
+        bridge.cast(self._target(bridge), handler.event, args, kwargs)
 
     def stream(
         self, handler: StreamHandler[S_co, P, R], /, *args: P.args, **kwargs: P.kwargs
@@ -93,9 +93,11 @@ class BlockingRef(Generic[S_co]):
         """
         if not isinstance(handler, StreamHandler):
             raise not_a_handler(handler, "stream")
-        bridge, event = self._bridge, handler.event
+        bridge, _ = self._bridge.within(self._timeout, "stream_timeout")
+        event = handler.event
         copies = bridge.thread.copier.arguments(event, args, kwargs)
         stream = bridge.thread.runtime.stream
         return BlockingStream(
-            bridge, partial(stream, *self._target(), event, *copies, self._timeout)
+            bridge,
+            partial(stream, *self._target(bridge), event, *copies, self._timeout),
         )

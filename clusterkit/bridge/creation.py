@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+import trio
+
 from clusterkit.bridge.thread import NodeThread
+from clusterkit.client.client import ClusterClient
+from clusterkit.cluster.messaging import runtime_of
 from clusterkit.errors import ClusterError
 
 if TYPE_CHECKING:
@@ -15,6 +18,7 @@ if TYPE_CHECKING:
     from contextlib import AbstractAsyncContextManager
 
     from clusterkit.cluster.messaging import Messaging
+    from clusterkit.cluster.node import ClusterNode
 
 
 def make_thread(
@@ -27,18 +31,13 @@ def make_thread(
 
     Args:
         create: `create_cluster` or `create_client`.
-        args: Its arguments. `{pid}` in the name, which is the first one, becomes the
-            number of this process.
-        options: Its options; the name may be one.
+        args: Its arguments.
+        options: Its options.
 
     Raises:
         ClusterError: gevent has replaced a module that the thread needs.
     """
     _refuse_gevent()
-    if args:
-        args = (with_pid(args[0]), *args[1:])
-    elif "name" in options:
-        options["name"] = with_pid(options["name"])
     return NodeThread(partial(create, *args, **options), options.get("config"))
 
 
@@ -54,9 +53,16 @@ def _refuse_gevent() -> None:
             )
 
 
-def with_pid(name: Any) -> Any:
-    """Return a name with the number of this process in place of `{pid}`.
+async def arrive(node: ClusterNode | ClusterClient) -> None:
+    """Wait until a node or client that has just started knows its cluster.
 
-    Anything but text is returned as it is, for the error of `create_cluster`.
+    That takes no longer than a call may, also if no node answers.
+
+    Raises:
+        LinkError: Each node has refused the client.
     """
-    return name.replace("{pid}", str(os.getpid())) if isinstance(name, str) else name
+    with trio.move_on_after(runtime_of(node).config.call_timeout):
+        if isinstance(node, ClusterClient):
+            await node._contact.first_answer()  # noqa: SLF001
+        else:
+            await node._features.arrival.wait()  # noqa: SLF001

@@ -59,6 +59,7 @@ class NodeThread:
         node: The `ClusterNode` or `ClusterClient`, from its start on.
         runtime: The node's runtime.
         copier: Copies what goes from one thread to another.
+        config: The node's config.
         drain_timeout: As in the node's config.
         cause: The error that has ended the node.
         is_over: Whether the thread takes no more requests.
@@ -75,7 +76,8 @@ class NodeThread:
         config: Config | None,
     ) -> None:
         self._create = create
-        self.drain_timeout = (config or Config()).drain_timeout
+        self.config = config or Config()
+        self.drain_timeout = self.config.drain_timeout
         self._pid = os.getpid()
         self._posted: deque[Request] = deque()
         self._is_awake = False

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 import trio
 
@@ -18,9 +18,11 @@ from clusterkit.cluster import options
 from clusterkit.cluster.cookies.keyring import Keyring
 from clusterkit.cluster.cookies.lookup import found_cookies
 from clusterkit.cluster.exception_groups import collapsed_groups
+from clusterkit.cluster.placeholders import DIGITS, filled_name, random_digits
 from clusterkit.cluster.planning import encrypted
+from clusterkit.cluster.platform import Platform
 from clusterkit.errors import ConfigError
-from clusterkit.names import check_name
+from clusterkit.names import MAX_NAME, check_name
 from clusterkit.net.kernel import Kernel
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.handshake import Identity
@@ -29,15 +31,11 @@ from clusterkit.wire.seal import stretch
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from clusterkit.cluster.platform import Platform
-
-_BITS: Final = 32  # of the random part of a client's name
-
 
 @asynccontextmanager
 async def running_client(
-    platform: Platform,
     *,
+    platform: Platform | None,
     name: object,
     nodes: object,
     cookie: Any,
@@ -45,17 +43,20 @@ async def running_client(
     tls: object,
     middleware: object,
 ) -> AsyncIterator[ClusterClient]:
-    """Run a client during the block; see `create_client`."""
+    """Run a client during the block, which begins before any node has answered.
+
+    See `create_client` for the arguments.
+    """
     given = options.checked_seeds(nodes, "nodes")
     if not given:
         raise ConfigError("nodes must have at least one name@host:port")
     limits = options.checked_config(config)
-    platform = encrypted(platform, options.checked_tls(tls, None))
+    platform = encrypted(platform or Platform(), options.checked_tls(tls, None))
     secrets = found_cookies(cookie)
     rng = platform.rng
-    full_name = f"{check_name(name, 'client name')}.{rng.getrandbits(_BITS):08x}"
+    filled = filled_name(name, "client name", rng, MAX_NAME - DIGITS - 1)
     me = Identity(
-        name=check_name(full_name, "client name"),
+        name=check_name(f"{filled}.{random_digits(rng)}", "client name"),
         incarnation=rng.getrandbits(63),
         role="client",
     )
@@ -107,7 +108,6 @@ async def running_client(
         async with trio.open_nursery() as nursery:
             parts = await nursery.start(_run_parts, runtime, kernel)
             try:
-                await contact.first_answer()
                 yield client
             finally:
                 event_bus.close()

@@ -43,7 +43,8 @@ async def create_client(
     client goes on trying, and calls raise `NodeDown` meanwhile.
 
     Args:
-        name: Name of the client, for the nodes' logs. Several may have the same.
+        name: Name of the client, for the nodes' logs. Several may have the same. It
+            takes the placeholders of `create_cluster`.
         nodes: Nodes of the cluster, each as `name@host:port`.
         cookie: The cluster's secret, as for `create_cluster`.
         config: Limits and timeouts.
@@ -63,10 +64,9 @@ async def create_client(
     require_trio()
     # Imported here because it loads half of clusterkit, as for `create_cluster`.
     from clusterkit.client.assembly import running_client  # noqa: PLC0415
-    from clusterkit.cluster.platform import Platform  # noqa: PLC0415
 
     async with running_client(
-        platform or Platform(),
+        platform=platform,
         name=name,
         nodes=nodes,
         cookie=cookie,
@@ -74,4 +74,5 @@ async def create_client(
         tls=tls,
         middleware=middleware,
     ) as client:
+        await client._contact.first_answer()  # noqa: SLF001
         yield client

@@ -66,7 +66,9 @@ async def create_cluster(
     connections. `ClusterNode.shutdown` describes the steps.
 
     Args:
-        name: Name of the node, unique in its ring.
+        name: Name of the node, unique in its ring. `{host}` in it becomes the name of
+            this machine, `{pid}` the number of this process, and `{random}` eight random
+            digits.
         host: Address to listen on. The default is 127.0.0.1, which only this machine
             can reach. With `discover` the default is all addresses, and the node
             advertises the one that leads to the network.
@@ -124,6 +126,7 @@ async def create_cluster(
     from clusterkit.cluster.assembly import Assembly  # noqa: PLC0415
     from clusterkit.cluster.planning import planned  # noqa: PLC0415
     from clusterkit.cluster.platform import Platform  # noqa: PLC0415
+    from clusterkit.cluster.ring.seeds import know_seeds  # noqa: PLC0415
 
     found = await planned(
         platform or Platform(),
@@ -149,12 +152,14 @@ async def create_cluster(
     assembly = Assembly(found.plan)
     async with assembly.running():
         node = assembly.node
+        know_seeds(node.kernel, found.seeds)  # an actor's `init` may call one
         for actor, factory in found.actors.items():
             await _start(node, actor, factory)
         await assembly.start_ring()
         node.kernel.accept()
         node.gossip.seek(found.seeds)
         assembly.begin()
+        node._features.arrival.begin(discovers=bool(found.plan.sources))  # noqa: SLF001
         if found.plan.sources:
             node.kernel.spawn(node.discovery.run)
         yield node

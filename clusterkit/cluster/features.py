@@ -10,6 +10,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 
+from clusterkit.cluster.arrival import Arrival
 from clusterkit.cluster.entities.directory import Directory
 from clusterkit.cluster.gossip.anti_entropy import AntiEntropy
 from clusterkit.cluster.gossip.background import Background
@@ -69,6 +70,7 @@ class Features:
         clock: Returns the time since 1970 in ms.
 
     Attributes:
+        arrival: Waits until the node knows its cluster.
         readiness: Whether the node should be given work.
         state: Keys that each member publishes about itself.
         members: Which members are alive, and the observations that led to that.
@@ -140,6 +142,7 @@ class Features:
             event_bus,
             rng,
         )
+        self.arrival = Arrival(kernel, gossip, neighbourhood, self._anti_entropy)
         self.readiness = Readiness(store, state_sync.wait_sent)
         self._reaper = Reaper(
             self._liveness, neighbourhood, gossip, runtime, store.keep_to_members
@@ -165,6 +168,7 @@ class Features:
             runtime,
             self.masters,
             lambda: kernel.me.incarnation,  # a function, because it may increase
+            self.arrival.wait,
         )
 
     def __repr__(self) -> str:

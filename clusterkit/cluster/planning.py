@@ -20,6 +20,7 @@ from clusterkit.cluster.joining.listen_address import (
     outward,
     placed,
 )
+from clusterkit.cluster.placeholders import filled_name
 from clusterkit.config import DEFAULT_PFACTOR, DEFAULT_WEIGHT
 from clusterkit.frozen import frozen
 from clusterkit.names import Address, check_host, check_name, check_port
@@ -106,7 +107,7 @@ async def planned(
     advertised = options.checked_advertise(bind, advertise)
     credentials = options.checked_tls(tls, (advertised or bind).host)
     plan = Plan(
-        name=check_name(name, "node name"),
+        name=filled_name(name, "node name", platform.rng),
         bind=bind,
         advertise=advertised,
         secrets=found_cookies(cookie),

@@ -177,21 +177,33 @@ class AntiEntropy:
     async def _run_round(self, peer: str) -> None:
         """Send the hashes to a member, and repair what it reports as different."""
         try:
+            differing = await self._compare(peer)
+        finally:
+            self._polled.discard(peer)
+        for number in differing or ():
+            if (peer, number) not in self._repairs:
+                self._repairs.add((peer, number))
+                self._background.spawn(self._run_repair, peer, number)
+
+    async def sync(self, peer: str) -> bool:
+        """Run a whole round with a member now; return whether it has succeeded."""
+        differing = await self._compare(peer)
+        if differing is None:
+            return False
+        return all([await self._repair(peer, number) for number in differing])
+
+    async def _compare(self, peer: str) -> list[int] | None:
+        """Return which data a member reports as different; None without an answer."""
+        try:
             hashes = [sync.hash for sync in self._syncs]
             answer = await self._runtime.call(
                 peer, MEMBERS, "differing", (hashes,), {}, None
             )
-            differing = read_indices(answer, len(self._syncs))
+            return read_indices(answer, len(self._syncs))
         except (ClusterError, ValueError):
             self.failed += 1
             self._send_ring_digest(peer)  # it may not know that this node is a member
-            return
-        finally:
-            self._polled.discard(peer)
-        for number in differing:
-            if (peer, number) not in self._repairs:
-                self._repairs.add((peer, number))
-                self._background.spawn(self._repair, peer, number)
+            return None
 
     def differing(self, hashes: object) -> list[int]:
         """Return the positions of the hashes that differ from this node's.
@@ -207,10 +219,19 @@ class AntiEntropy:
             raise ValueError(f"expected {count} hashes, not {hashes!r:.100}")
         return [n for n, sync in enumerate(self._syncs) if sync.hash != hashes[n]]
 
-    async def _repair(self, peer: str, number: int) -> None:
+    async def _run_repair(self, peer: str, number: int) -> None:
+        try:
+            await self._repair(peer, number)
+        finally:
+            self._repairs.discard((peer, number))
+
+    async def _repair(self, peer: str, number: int) -> bool:
         """Exchange one kind of data with a member until both hold the same.
 
         Stop early after `STEPS` steps, and when a step repeats the one before.
+
+        Returns:
+            Whether the member has answered each step.
         """
         sync, last = self._syncs[number], None
         try:
@@ -221,8 +242,8 @@ class AntiEntropy:
                 last = step
         except (ClusterError, ValueError):
             self.failed += 1
-        finally:
-            self._repairs.discard((peer, number))
+            return False
+        return True
 
 
 def read_indices(value: object, count: int) -> list[int]:

@@ -31,7 +31,7 @@ from clusterkit.wire.stream_values import decode_value, encode_value
 from clusterkit.wire.validation import Undecodable
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Awaitable, Callable, Iterator
 
     from clusterkit.actors.runtime import Runtime
     from clusterkit.cluster.services.announcements import Announcements
@@ -79,6 +79,7 @@ class Channels(GenServer):
         runtime: Sends messages and runs handlers.
         masters: Knows which epochs are valid.
         incarnation: Returns the node's incarnation.
+        arrived: Waits until a node that has just started knows the members' channels.
     """
 
     # Overrides the node's policy.
@@ -90,12 +91,14 @@ class Channels(GenServer):
         runtime: Runtime,
         masters: Masters,
         incarnation: Callable[[], int],
+        arrived: Callable[[], Awaitable[None]],
     ) -> None:
         self.ignored = {"foreign": 0, "invalid": 0, "old_epoch": 0}
         self._announcements = announcements
         self._runtime = runtime
         self._masters = masters
         self._incarnation = incarnation
+        self._arrived = arrived
         self._count = self._dropped = self._not_sent = 0
         self._subscriptions: dict[str, Subscription] = {}
         self._of_clients: dict[ClientSubscription, None] = {}
@@ -233,6 +236,9 @@ class Channels(GenServer):
         the message is dropped for that member. Both sides log that and count it in
         `statistics`.
 
+        A node that has just started first waits until it knows who has joined, or has
+        reached no other node: for `down_after` seconds after its start at most.
+
         Args:
             channel: The channel's name, or a pattern to reach the members of all
                 matching channels.
@@ -257,7 +263,7 @@ class Channels(GenServer):
             Takes effect only before anything is sent.
         """
         self._runtime.thread.require()
-        await trio.lowlevel.checkpoint()
+        await self._arrived()
         nodes = self._members_of(channel)
         valid = read_epoch(epoch)
         if epoch is not None and valid is None:

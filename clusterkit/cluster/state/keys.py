@@ -13,6 +13,7 @@ from clusterkit.names import check_timeout
 if TYPE_CHECKING:
     from clusterkit.actors.thread_guard import ThreadGuard
     from clusterkit.cluster.state.store import StateStore
+    from clusterkit.names import Duration
 
 MARK: Final = "_"
 """First character of the keys that clusterkit itself writes."""
@@ -32,7 +33,7 @@ class StateKeys:
         self._store = store
         self._thread = thread
 
-    def set(self, key: str, value: object, *, ttl: float | None = None) -> None:
+    def set(self, key: str, value: object, *, ttl: Duration | None = None) -> None:
         """Set a key of this node; all members will see it.
 
         Args:
@@ -50,7 +51,7 @@ class StateKeys:
         self._thread.require()
         _refuse_own(key)
         if ttl is not None:
-            check_timeout(ttl)
+            ttl = check_timeout(ttl)
         self._store.set(key, value, ttl)
 
     def get(self, key: str, default: Any = None) -> Any:

@@ -48,7 +48,7 @@ async def update(message: ChannelMessage) -> None:
 
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
-    async with aio.create_client("web-{pid}", nodes=[HUB]) as client:
+    async with aio.create_client("web-{host}-{pid}", nodes=[HUB]) as client:
         await client.channels.join("chat", update, kept=True)
         app.state.client, app.state.room = client, client.ref(Room, "room", at=HUB)
         yield

@@ -26,7 +26,7 @@ class Counter(GenServer):
 
 
 app = Flask(__name__)
-client = blocking.process_client("web-{pid}", nodes=[HUB])
+client = blocking.process_client("web-{host}-{pid}", nodes=[HUB])
 counter = client.ref(Counter, "counter", at=HUB)
 
 

@@ -1,0 +1,109 @@
+"""`Arrival`: the wait until a node that has just started knows its cluster.
+
+A node starts alone and meets the others in the background. Until it has their published
+state it knows no receiver of a channel, no service and no host of entities.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+if TYPE_CHECKING:
+    from clusterkit.cluster.gossip.anti_entropy import AntiEntropy
+    from clusterkit.cluster.gossip.neighbourhood import Neighbourhood
+    from clusterkit.cluster.ring.gossip_ring import GossipRing
+    from clusterkit.net.kernel import Kernel
+
+LOOKS_AGAIN: Final = 0.005
+"""Seconds between two looks at the links and the ring."""
+
+
+class Arrival:
+    """Lets tasks wait for a node's first exchange with its neighbours.
+
+    It sends nothing unless a task waits.
+
+    Args:
+        kernel: The node's links.
+        gossip: Knows the seeds.
+        neighbourhood: Knows the neighbours.
+        anti_entropy: Exchanges data with them.
+    """
+
+    def __init__(
+        self,
+        kernel: Kernel,
+        gossip: GossipRing,
+        neighbourhood: Neighbourhood,
+        anti_entropy: AntiEntropy,
+    ) -> None:
+        self._kernel = kernel
+        self._gossip = gossip
+        self._neighbourhood = neighbourhood
+        self._anti_entropy = anti_entropy
+        self._discovers = False
+        self._deadline = -inf  # nobody waits before `begin`: the start may need them
+        self._over: trio.Event | None = None
+
+    def __repr__(self) -> str:
+        return f"<Arrival by {self._deadline:g}>"
+
+    def begin(self, *, discovers: bool) -> None:
+        """Note that the node looks for the others from now on.
+
+        Args:
+            discovers: Whether it has sources of addresses besides its seeds.
+        """
+        self._discovers = discovers
+        self._deadline = trio.current_time() + self._kernel.config.down_after
+
+    async def wait(self) -> None:
+        """Wait until the node has what its neighbours know, or has reached none.
+
+        It returns `down_after` seconds after the node's start at the latest.
+        """
+        await trio.lowlevel.checkpoint()
+        if trio.current_time() >= self._deadline:
+            return
+        if self._over is None:
+            if not self._expects_company():
+                return
+            self._over = trio.Event()
+            self._kernel.spawn(self._run, self._over)
+        with trio.move_on_at(self._deadline):
+            await self._over.wait()
+
+    async def _run(self, over: trio.Event) -> None:
+        with trio.move_on_at(self._deadline):
+            while self._is_searching():  # noqa: ASYNC110 - no event tells all of it
+                await trio.sleep(LOOKS_AGAIN)
+            async with trio.open_nursery() as nursery:
+                for peer in self._neighbourhood.neighbours():
+                    nursery.start_soon(self._catch_up, peer)
+        self._deadline = -inf
+        over.set()
+
+    async def _catch_up(self, peer: str) -> None:
+        # A member refuses the exchange until the ring's gossip has told it of this node.
+        while self._neighbourhood.is_member(peer) and self._may_answer(peer):
+            if self._kernel.is_connected(peer) and await self._anti_entropy.sync(peer):
+                return
+            await trio.sleep(LOOKS_AGAIN)
+
+    def _is_searching(self) -> bool:
+        neighbours = self._neighbourhood.neighbours()
+        has_met = any(map(self._kernel.is_connected, neighbours))
+        return not has_met and self._expects_company()
+
+    def _expects_company(self) -> bool:
+        seeds = (seed.id for seed in self._gossip.seeking)
+        others = (*seeds, *self._neighbourhood.neighbours())
+        return self._discovers or any(map(self._may_answer, others))
+
+    def _may_answer(self, name: str) -> bool:
+        """Return whether a node is connected, or no dial to it has failed yet."""
+        link = self._kernel.peers.get(name)
+        return link is None or link.failure is None
