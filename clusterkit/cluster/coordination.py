@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from clusterkit.locks.grant import TIMEOUT, TTL
-from clusterkit.locks.terms import lock_terms, semaphore_terms
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -69,8 +68,7 @@ class Coordination:
         Cancellation:
             Leaves the queue, or releases the lock.
         """
-        terms = lock_terms(name, ttl, timeout, shared=shared, reentrant=reentrant)
-        return self._locks.lock(terms)
+        return self._locks.lock(name, ttl, timeout, shared=shared, reentrant=reentrant)
 
     def semaphore(
         self,
@@ -99,10 +97,9 @@ class Coordination:
         Raises:
             SizeDiffers: The semaphore is in use with neither of these sizes.
         """
-        terms = semaphore_terms(
+        return self._locks.semaphore(
             name, size, previous_size, ttl, timeout, reentrant=reentrant
         )
-        return self._locks.lock(terms)
 
     def once(
         self,

@@ -17,10 +17,11 @@ from clusterkit.locks import claim_sql
 from clusterkit.locks.claim import Claim
 from clusterkit.locks.lock import Lock
 from clusterkit.locks.status import LockStatus, status_of
+from clusterkit.locks.terms import Terms, lock_terms, semaphore_terms
 
 if TYPE_CHECKING:
     from clusterkit.locks.owner import Owner
-    from clusterkit.locks.terms import Terms
+    from clusterkit.names import Duration
     from clusterkit.store.database import Database
     from clusterkit.store.store import Store
 
@@ -48,9 +49,35 @@ class Locks:
     def __repr__(self) -> str:
         return f"<Locks held={len(self._held)} waiting={len(self._waits)}>"
 
-    def lock(self, terms: Terms) -> Lock:
-        """Return a lock or semaphore; see `ClusterNode.lock`."""
+    def lock(
+        self,
+        name: str,
+        ttl: Duration,
+        timeout: Duration,
+        *,
+        shared: bool,
+        reentrant: bool,
+    ) -> Lock:
+        """Return a lock; see `ClusterNode.lock`."""
         self._store.database()  # raises without a store
+        terms = lock_terms(name, ttl, timeout, shared=shared, reentrant=reentrant)
+        return Lock(self, terms)
+
+    def semaphore(
+        self,
+        name: str,
+        size: int,
+        previous_size: int | None,
+        ttl: Duration,
+        timeout: Duration,
+        *,
+        reentrant: bool,
+    ) -> Lock:
+        """Return a semaphore; see `ClusterNode.semaphore`."""
+        self._store.database()  # raises without a store
+        terms = semaphore_terms(
+            name, size, previous_size, ttl, timeout, reentrant=reentrant
+        )
         return Lock(self, terms)
 
     async def acquire(self, terms: Terms, caller: object) -> Claim:

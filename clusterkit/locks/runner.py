@@ -186,9 +186,7 @@ class Runner:
         else:
             late = min(-seconds, trio.current_time() - self._created)
             if late > LONGEST_SLEEP and not (progress.is_open and progress.attempt):
-                self._log_delay(
-                    "offline", "this node is offline, and no other begins it"
-                )
+                self._log_delay("offline", "this node is offline; no other has begun")
             await trio.sleep(AFTER_ERROR)
 
     def _seconds_until_due(self, progress: Progress, now: int) -> float:

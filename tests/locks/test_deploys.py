@@ -11,6 +11,7 @@ from clusterkit.locks.progress import Progress
 from clusterkit.locks.schedule import describe, parse_schedule
 from clusterkit.testing import simulated
 from tests.locks.test_jobs import DB, Work
+from tests.marks import some_long
 from tests.waiting import until
 
 scenario = simulated(seeds=[0])
@@ -116,7 +117,9 @@ def test_a_zone_without_a_name_is_described_by_its_offsets():
     assert describe(parse_schedule("02:00", Zone())) == "+0100/+0200 02:00:00"
 
 
-@pytest.mark.parametrize("end", ["stop", "cancel", "raise", "ignore"])
+@pytest.mark.parametrize(
+    "end", some_long(["stop", "cancel", "raise", "ignore"], "cancel", "ignore")
+)
 @scenario
 async def test_only_failures_use_up_attempts(sim, end):
     attempts = []
@@ -157,7 +160,7 @@ async def test_an_interrupted_run_is_missed_if_the_next_is_due(sim):
     assert work.runs == [("14 22:14", 1, 0), ("14 22:15", 1, 1)]
 
 
-@pytest.mark.parametrize("every", [None, 5])
+@pytest.mark.parametrize("every", some_long([None, 5], None))
 @scenario
 async def test_an_offline_node_begins_runs_only_when_it_is_online(sim, every, caplog):
     work, node = Work(), await sim.start("a", store=DB)
@@ -185,9 +188,7 @@ async def test_a_node_that_goes_offline_in_the_queue_leaves_the_run(sim):
     assert (second.done, third.done) == (0, 1)
 
 
-@pytest.mark.parametrize(
-    "every", [60, pytest.param("* * * * *", marks=pytest.mark.long)]
-)
+@pytest.mark.parametrize("every", some_long([60, "* * * * *"], "* * * * *"))
 @pytest.mark.parametrize("story", ["ran", "failed", "created", "rescheduled"])
 @scenario
 async def test_a_job_goes_on_after_the_clock_was_ahead(sim, every, story, caplog):

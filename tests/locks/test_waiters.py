@@ -9,6 +9,7 @@ from clusterkit.errors import ConfigError, LockTimeout, SizeDiffers
 from clusterkit.testing import simulated
 from tests.locks.holders import holding, take, waiting
 from tests.locks.test_locks import DB, start
+from tests.marks import some_long
 from tests.store.nodes import node_with
 
 scenario = simulated(seeds=[0])
@@ -20,8 +21,7 @@ KINDS = {
 
 
 @pytest.mark.parametrize(
-    "fault",
-    ["crash", *(pytest.param(f, marks=pytest.mark.long) for f in ("pause", "outage"))],
+    "fault", some_long(["crash", "pause", "outage"], "pause", "outage")
 )
 @pytest.mark.parametrize("kind", KINDS)
 @scenario
@@ -57,7 +57,9 @@ async def test_a_waiter_keeps_its_place_and_then_gets_its_whole_ttl(sim):
     assert held.remaining > 599 > waiter.grant.remaining > 539
 
 
-@pytest.mark.parametrize(("before", "after"), [(2, 3), (3, 2)])
+@pytest.mark.parametrize(
+    ("before", "after"), [(2, 3), pytest.param(3, 2, marks=pytest.mark.long)]
+)
 async def test_a_semaphore_in_use_changes_its_size(store_url, before, after):
     async with node_with(store_url) as node:
 
