@@ -12,6 +12,7 @@ import trio
 
 from clusterkit.actors.faults import describe
 from clusterkit.cluster.entities.activation import Activation
+from clusterkit.cluster.entities.autosave import Autosave
 from clusterkit.cluster.entities.census import Census
 from clusterkit.cluster.entities.drain import Drain
 from clusterkit.cluster.entities.exchange import Exchange
@@ -109,6 +110,8 @@ class EntityHost:
         runtime.spawn(self._expire_trail)
         for kind in self._passivation.kinds:
             runtime.spawn(self._passivation.sweep, kind)
+        if any(kind.is_stored for kind in self.kinds.values()):
+            runtime.spawn(Autosave(self).run)
         for kind in self.kinds.values():
             if kind.is_stored:
                 runtime.spawn(revalidate, self, kind)
