@@ -422,8 +422,9 @@ class ClusterNode(Messaging, Coordination):
         1. The node accepts no new connections, gives up being a master, and is no
            longer ready. It announces that with `_status` = `"ending"` in its state.
            Runs of `once` get a quarter of the time to finish, and are then cancelled.
-        2. It hands its entities over to the other hosts, in up to half of the time; until
-           then a host still accepts connections. It leaves the ring, if `on_exit` says so.
+        2. It hands its entities over to the other hosts, in up to half of the time. It
+           finishes the meetings that are under way, and leaves the ring if `on_exit`
+           says so. Until then a host, and a node that leaves, still accept connections.
         3. It announces its shutdown to the members and stops its actors, the latest
            first, each as `stop` does. If an actor hangs, the next one is stopped after
            half of the time that is left.
@@ -506,15 +507,14 @@ class ClusterNode(Messaging, Coordination):
             self._features,
             self.discovery,
             self._jobs,
-            self._leave if self._leaves else None,
+            self._end_membership,
             timeout,
+            leaves=self._leaves,
         )
 
-    async def _leave(self) -> None:
-        if not self.gossip.name:
-            return
+    async def _end_membership(self) -> None:
         try:
-            await self.gossip.leave()
+            await self.gossip.end(leave=self._leaves)
         except ClusterError as error:  # a full disk must not stop the shutdown
             log(logger, logging.ERROR, "not_left", error=error)
 

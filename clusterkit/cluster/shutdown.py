@@ -62,8 +62,10 @@ async def shut_down(
     features: Features,
     discovery: AutoJoin,
     jobs: Jobs,
-    leave: Callable[[], Awaitable[object]] | None,
+    end_membership: Callable[[], Awaitable[object]],
     timeout: float,
+    *,
+    leaves: bool,
 ) -> None:
     """Shut a node down, step by step, each within its share of the time.
 
@@ -73,8 +75,9 @@ async def shut_down(
         features: What it tells the other members.
         discovery: Finds and meets other nodes.
         jobs: Its jobs, which may need its actors to finish.
-        leave: Leaves the ring; None to stay a member.
+        end_membership: Finishes its meetings, and leaves the ring if it is to.
         timeout: Seconds for all steps together.
+        leaves: Whether it leaves the ring.
 
     Cancellation:
         Stops at the current step.
@@ -82,7 +85,9 @@ async def shut_down(
     began = trio.current_time()
     runtime.begin_ending()
     entities = features.entities
-    if entities is None:  # otherwise other hosts may have to ask this one for keys
+    # Other hosts may have to ask this one for keys. Members that it does not know yet
+    # can learn of its leave only if they dial it.
+    if entities is None and not leaves:
         kernel.stop_accepting()
     features.masters.end()
     has_jobs = jobs.stop()
@@ -93,15 +98,14 @@ async def shut_down(
         began, timeout = now, max(0.0, began + timeout - now)
     if entities is not None:
         await entities.drain.hand_over(began + timeout * HANDED_OVER_BY)
-        kernel.stop_accepting()
         now = trio.current_time()
         began, timeout = now, max(0.0, began + timeout - now)
     await discovery.end(timeout * LEFT_BY / 2)
-    if leave is not None:
-        with trio.move_on_at(began + timeout * LEFT_BY) as scope:
-            await leave()
-        if scope.cancelled_caught:
-            log(logger, logging.ERROR, "not_left", error="no time is left for it")
+    with trio.move_on_at(began + timeout * LEFT_BY) as scope:
+        await end_membership()
+    if scope.cancelled_caught and leaves:
+        log(logger, logging.ERROR, "not_left", error="no time is left for it")
+    kernel.stop_accepting()
     features.end()
     await runtime.stop_all(began + timeout * ACTORS_ENDED_BY)
     if entities is not None:

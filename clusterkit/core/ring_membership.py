@@ -202,6 +202,11 @@ class Membership:
         return tuple(self._local.owed)
 
     @property
+    def asked(self) -> list[str]:
+        """The nodes that were asked to unite rings, and have not answered yet."""
+        return sorted(self._local.meeting)
+
+    @property
     def parted(self) -> frozenset[int]:
         """The ids of rings that this node recently left or was removed from."""
         return frozenset(self._local.left)

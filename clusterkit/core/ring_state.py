@@ -239,13 +239,17 @@ class Message:
         ), dropped
 
 
+def is_join(plain: object) -> bool:
+    """Return whether a received message calls itself a `JOIN`."""
+    return isinstance(plain, list | tuple) and Kind.JOIN in plain[:1]
+
+
 def is_only_if_wanted(plain: object) -> bool:
     """Return whether a received message is a `JOIN` with `IF_WANTED`."""
     try:
-        message, _ = Message.from_plain(plain)
+        return is_join(plain) and Message.from_plain(plain)[0].marks[1] >= IF_WANTED
     except ValueError:
         return False
-    return message.kind is Kind.JOIN and message.marks[1] >= IF_WANTED
 
 
 def hash_of(state: RingState) -> int:

@@ -314,11 +314,15 @@ class Kernel:
         link = self.peers.get(name)
         if link is not None:
             return link
-        if self.addresses.known(name) is None:
+        # A node that has dialled this one leaves a hint, which outlasts its link.
+        addresses = self.addresses.candidates(name)
+        if not addresses:
             raise NodeUnknown(
                 f"no address is known for node {name!r}; meet it, or use name@host:port"
             )
-        return self.link_to(name)
+        link = self.link_to(name)
+        link.address = addresses[0]
+        return link
 
     async def connect(self, address: NodeInfo | str) -> Link:
         """Connect to a node and stay connected; wait until the link is up.

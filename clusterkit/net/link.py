@@ -84,6 +84,7 @@ class Link(Peer):
         self._kernel = kernel
         self._traffic = Traffic()
         self._reconnect: Reconnect | None = None
+        self._is_resting = False
         self._session_began = 0.0
         self._received_at_breach: int | None = None
         self._requested_at = 0  # number of the Ping that the last `up` has sent
@@ -96,11 +97,15 @@ class Link(Peer):
 
     @given_up.setter
     def given_up(self, reason: str | None) -> None:
-        # With 0 `has_fast_path` is false. Senders test that anyway, and then see
-        # `given_up`.
         self._given_up = reason
+        self._set_fast_path()
+
+    def _set_fast_path(self) -> None:
+        # With 0 `has_fast_path` is false. Senders test that anyway, and then see
+        # `given_up`, or wake a link that rests.
+        is_open = self._given_up is None and not self._is_resting
         self.outbox.end_burst()
-        self.fast_path_bytes = self._usual_fast_path_bytes if reason is None else 0
+        self.fast_path_bytes = self._usual_fast_path_bytes if is_open else 0
 
     @property
     def state(self) -> str:
@@ -122,9 +127,12 @@ class Link(Peer):
         return (
             (self.pinned and not self.said_bye)
             or self.dependents > 0
-            or len(self.outbox) > 0
-            or self.conversations.outgoing.unacked > 0
+            or (not self._is_resting and self._has_messages)
         )
+
+    @property
+    def _has_messages(self) -> bool:
+        return len(self.outbox) > 0 or self.conversations.outgoing.unacked > 0
 
     @property
     def is_requested(self) -> bool:
@@ -163,6 +171,7 @@ class Link(Peer):
         if self.connection is not None:
             self.connection.wake()
         else:
+            self._end_rest()
             self.ensure_dialling()
 
     def flush(self) -> None:
@@ -170,6 +179,7 @@ class Link(Peer):
         if self.connection is not None:
             self.connection.flush()
         else:
+            self._end_rest()
             self.ensure_dialling()
 
     def ensure_dialling(self) -> None:
@@ -183,6 +193,18 @@ class Link(Peer):
             kernel = self._kernel
             self._reconnect = Reconnect(self, kernel.config, kernel.rng)
             kernel.spawn(self._reconnect.run)
+
+    def rest(self) -> None:
+        """Stop dialling until the next message; the queued ones wait for a session."""
+        self.detach("not needed")
+        self.down = False
+        self._is_resting = True
+        self._set_fast_path()
+
+    def _end_rest(self) -> None:
+        if self._is_resting:
+            self._is_resting = False
+            self._set_fast_path()
 
     def dial_anew(self) -> None:
         """Forget that the peer is down; dial at once if the link needs a session."""
@@ -313,6 +335,7 @@ class Link(Peer):
             trailing_data,
             self._kernel.busy_poll_for(self.name),
         )
+        self._end_rest()
         self.down = self.said_bye = False
         self.failure = None
         self.reconnects += 1
@@ -435,7 +458,7 @@ class Link(Peer):
         Do not wait for a peer that is away if `messages_to_deliver` counts no message
         for it.
         """
-        while len(self.outbox) or self.conversations.outgoing.unacked:
+        while self._has_messages:
             if self.gone or self.given_up is not None:
                 return
             if self.connection is None and not self.messages_to_deliver():
@@ -461,7 +484,7 @@ class Link(Peer):
         if entry.kind == m.CAST:
             return not str(entry.about).startswith("_")
         if entry.kind in m.OF_ANSWERERS:
-            return not self.down and not self.said_bye
+            return not (self.down or self.said_bye or self._is_resting)
         return entry.kind not in m.OF_ASKERS or self.dependents > 0
 
     def statistics(self) -> LinkStatistics:

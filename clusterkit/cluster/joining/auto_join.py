@@ -251,6 +251,7 @@ class AutoJoin:
         came_forward = heard and not candidate.heard and candidate.due < inf
         candidate.seen = now
         candidate.heard |= heard
+        candidate.listed |= not heard
         if self._is_away(candidate) and candidate.may_be_another(now):
             candidate.node = None
         if not self._is_to_be_dialled(candidate):
@@ -326,8 +327,12 @@ class AutoJoin:
     def _retry_former_members(self, now: float) -> None:
         for candidate in self._candidates.all():
             waits = candidate.due < inf or candidate.is_dialled
-            if not waits and self._is_to_be_dialled(candidate):
+            if waits or not self._is_to_be_dialled(candidate):
+                continue
+            if candidate.listed:
                 self._candidates.try_at(candidate, now)
+            else:  # if it is restarted, it announces itself
+                self._candidates.forget(candidate)
 
     async def _try(self, candidate: Candidate) -> None:
         try:

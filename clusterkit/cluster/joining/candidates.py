@@ -26,6 +26,10 @@ oldest one that never answered is dropped."""
 FORGOTTEN_AFTER: Final = 3_600.0
 """Seconds until an address is forgotten that no source has found again."""
 
+UNHEARD_AFTER: Final = 10.0
+"""The same for an address that only the node itself has announced. If that node runs,
+its next beacon brings the address back."""
+
 BACKOFF_FIRST: Final = 0.02
 """Longest pause before the second attempt at an address, in seconds. It doubles with
 each failure, and the actual pause is random (full jitter)."""
@@ -56,6 +60,7 @@ class Candidate:
         source: Name of the source that found it first.
         seen: When a source last found it.
         heard: Whether the node announced itself, by a beacon.
+        listed: Whether any other source has found it.
         answered: Whether the node was ever reached.
         own: Whether it is the address of this node.
         due: When to dial it next; infinite while it is being dialled, or need not be.
@@ -71,6 +76,7 @@ class Candidate:
         "due",
         "heard",
         "is_dialled",
+        "listed",
         "node",
         "own",
         "seen",
@@ -84,6 +90,7 @@ class Candidate:
         self.source = source
         self.seen = now
         self.heard = False
+        self.listed = False
         self.answered = False
         self.own = False
         self.due = inf
@@ -171,10 +178,15 @@ class Candidates:
 
     def put_off(self, candidate: Candidate, now: float) -> None:
         """Schedule the next attempt after a failure, or forget an old address."""
-        if now - candidate.seen > FORGOTTEN_AFTER:
-            self._all.pop(candidate.address, None)
+        only_heard = candidate.heard and not candidate.listed
+        if now - candidate.seen > (UNHEARD_AFTER if only_heard else FORGOTTEN_AFTER):
+            self.forget(candidate)
             return
         self.try_at(candidate, now + candidate.backoff.next_pause(0.0, self._rng))
+
+    def forget(self, candidate: Candidate) -> None:
+        """Drop a candidate, until a source finds its address again."""
+        self._all.pop(candidate.address, None)
 
     def next(self, now: float) -> Candidate | None:
         """Return the candidate to dial now, None if none is due."""

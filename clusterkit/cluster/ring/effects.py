@@ -19,6 +19,7 @@ import trio
 
 from clusterkit.cluster.ring.fragments import RingSender
 from clusterkit.cluster.ring.handoff import Handoff
+from clusterkit.cluster.ring.stray_links import StrayLinks
 from clusterkit.core import HashRing, ring_effects as effects
 from clusterkit.errors import StateError
 from clusterkit.events import Left, Removed, RingChanged, RingConflict, RingEntry
@@ -36,7 +37,6 @@ if TYPE_CHECKING:
     from clusterkit.events import Event
     from clusterkit.names import NodeInfo
     from clusterkit.net.kernel import Kernel
-    from clusterkit.net.link import Link
 
 logger = logging.getLogger("clusterkit.cluster")
 
@@ -114,6 +114,7 @@ class RingEffects:
         dropped: Counts of ignored gossip, by reason. Two of them count errors of this
             node: `unsent` and `failed`.
         neighbourhood: As given.
+        stray_links: Closes the links to nodes that are no members.
     """
 
     def __init__(
@@ -135,13 +136,13 @@ class RingEffects:
         self.is_announced = False
         self.dropped: Counter[str] = Counter()
         self.neighbourhood = neighbourhood
+        self.stray_links = StrayLinks(membership, kernel, config)
         self._members: Mapping[NodeInfo, int] | None = None
         self._current = ring
         self._membership = membership
         self._kernel = kernel
         self._sender = RingSender(kernel, membership, self.dropped)
         self._handoff = Handoff(membership, kernel, self._offer_message)
-        self._config = config
         self._file = file
         self._hooks = hooks
         self._notify = notify
@@ -364,31 +365,7 @@ class RingEffects:
         self._notify(Removed(effect.by))
 
     def _close_links(self, effect: effects.CloseLinks, job: Job) -> None:
-        for name in effect.peers:
-            self._kernel.forget_address(name)
-            link = self._kernel.peers.get(name)
-            if link is None:
-                continue
-            link.pinned = False
-            if job.force:
-                self._kernel.drop(link, "not a member")
-            else:
-                self._kernel.spawn(self._close_link, link)
-
-    async def _close_link(self, link: Link) -> None:
-        """Close the link to a former member after its last calls and messages."""
-        with trio.move_on_after(self._config.drain_timeout):
-            # No event reports the last answer.
-            while link.dependents or link.open_calls:  # noqa: ASYNC110
-                await trio.sleep(self._config.ack_delay)
-            if not self._is_needed(link):
-                await link.drain()
-        if not self._is_needed(link):
-            self._kernel.drop(link, "not a member")
-
-    def _is_needed(self, link: Link) -> bool:
-        """Return whether to keep a link: it leads to a member or was asked for."""
-        return link.pinned or self._membership.is_member(link.name)
+        self.stray_links.close(effect.peers, force=job.force)
 
     def _drop(self, effect: effects.Dropped, job: Job) -> None:
         self.dropped[effect.what] += effect.count

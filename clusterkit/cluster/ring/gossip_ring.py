@@ -7,7 +7,7 @@ passes it messages, commands and the time; `ring.effects` carries out what it re
 from __future__ import annotations
 
 from contextlib import AbstractAsyncContextManager, nullcontext
-from typing import TYPE_CHECKING, Any, ClassVar, Final
+from typing import TYPE_CHECKING, Any, ClassVar
 
 import trio
 
@@ -18,9 +18,9 @@ from clusterkit.cluster.ring.effects import with_persist
 from clusterkit.cluster.ring.fragments import Fragments
 from clusterkit.cluster.ring.meetings import Meetings
 from clusterkit.cluster.ring.member_addresses import as_listed
+from clusterkit.cluster.ring.partings import Partings
 from clusterkit.core.hash_ring_validation import check_number
-from clusterkit.core.ring_effects import RemovedFromRing
-from clusterkit.core.ring_state import is_only_if_wanted
+from clusterkit.core.ring_state import is_join, is_only_if_wanted
 from clusterkit.errors import AlreadyInRing, ConfigError, NotInRing
 from clusterkit.events import LinkUp
 from clusterkit.names import check_name, check_timeout, node_info
@@ -37,10 +37,6 @@ if TYPE_CHECKING:
     from clusterkit.core.ring_effects import Effect
     from clusterkit.core.ring_membership import Membership
     from clusterkit.names import NodeInfo
-
-NEW: Final = 5.0
-"""Seconds after its start in which a process may be removed in place of the one before
-it."""
 
 
 class GossipRing(GenServer):
@@ -82,10 +78,7 @@ class GossipRing(GenServer):
             membership, effects, runtime, lambda: self.seeks_company
         )
         self._fragments = Fragments()
-        # Rings left before this node last joined or had others; see `seeks_company`.
-        self._earlier_partings = membership.parted
-        self._began = trio.current_time()
-        self._is_listed = False  # by another member, in this run of the node
+        self._partings = Partings(membership, runtime)
         self._hooks = hooks
         self._config = runtime.config
         self._platform = platform
@@ -148,7 +141,7 @@ class GossipRing(GenServer):
         if self.name:
             raise AlreadyInRing(f"Node already belongs to ring '{self.name}'")
         check_name(ring, "ring name")
-        self._earlier_partings = self._membership.parted
+        self._partings.dismiss()
         return await self._wait_for(self._effects.submit(self._enter_new_ring(ring)))
 
     async def meet(self, address: NodeInfo | str, *, timeout: float = 5.0) -> bool:
@@ -192,17 +185,33 @@ class GossipRing(GenServer):
         """Leave the ring. `join` and `meet` lead back.
 
         Returns when a member has confirmed the leave, or none could be reached; the
-        `Left` event says which.
+        `Left` event says which. A meeting that is under way is finished first.
 
         Args:
-            force: Do not wait for hooks or hand over entities, and close links without
-                sending what is queued.
+            force: Do not wait for hooks and meetings or hand over entities, and close
+                links without sending what is queued.
 
         Raises:
             NotInRing: This node is in no ring.
         """
         async with nullcontext() if force else self.around_leave():
+            if not force:
+                self._check_in_ring()
+                await self._meetings.wait_for_answers()
             return await self._mutate(self._leave_ring, force=force)
+
+    async def end(self, *, leave: bool) -> None:
+        """Meet nobody any more, because the node shuts down; `shutdown` calls this.
+
+        Args:
+            leave: Whether to leave the ring. A node that stays finishes its meetings,
+                too, so that the new members learn of its shutdown.
+        """
+        self._meetings.have_ended = True
+        if leave and self.name:
+            await self.leave()
+        else:
+            await self._meetings.wait_for_answers()
 
     # Change the members.
 
@@ -400,9 +409,7 @@ class GossipRing(GenServer):
         ring, until it meets another node or is restarted: discovery would otherwise
         undo at once what an operator has done.
         """
-        if not self._membership.alone:
-            self._earlier_partings = self._membership.parted
-        return bool(self.name) and self._membership.parted <= self._earlier_partings
+        return bool(self.name) and not self._partings.stays_alone
 
     def is_member(self, name: str) -> bool:
         """Return whether `name` is a member."""
@@ -462,6 +469,12 @@ class GossipRing(GenServer):
         if whole is not None:
             await self._receive(*whole)
 
+    @cast
+    async def withdraw(self) -> None:
+        """Remove a node that has left before it learned that it was admitted."""
+        if self._is_from_node():
+            self._effects.submit(self._membership.remove_dead(self.caller.node))
+
     def _is_from_node(self) -> bool:
         """Return whether the sender is a node; tools may not send gossip."""
         if self.caller.origin.role == "member":
@@ -473,49 +486,23 @@ class GossipRing(GenServer):
         if not self._is_for_this_node(ring):
             self._effects.dropped["foreign"] += 1
             return
-        if not self.seeks_company and is_only_if_wanted(message):
+        if not self._is_welcome(message):
             self._effects.dropped["stale"] += 1
             return
         sender = self._membership.find(self.caller.node)
         todo = self._membership.receive(self.caller.node, message)
-        self._follow_removal(todo, sender)
+        if self._partings.follow(todo) and sender is not None:
+            self._meetings.rejoin(sender)
         if ring and not self.name and self._membership.others:
             self._enter_ring(str(ring))  # another ring has inserted this node
         await self._effects.submit(todo).applied.wait()
         self._meetings.on_gossip()
 
-    def _follow_removal(self, todo: list[Effect], sender: NodeInfo | None) -> None:
-        """Decide whether this node stays alone, if it has just learned of its removal.
-
-        A removal ends one run of a node: the process that was removed stays alone. If it
-        happened before this process started, or before any member listed it, the process
-        is a new one and looks for its ring. So it does if no operator has decided the
-        removal, but `remove_after`; then the sender leads back to the ring.
-        """
-        removal = next((e for e in todo if isinstance(e, RemovedFromRing)), None)
-        if removal is None:
-            if not self._membership.alone:
-                self._is_listed = True
-                self._earlier_partings = self._membership.parted
-            return
-        own_name = removal.by == self._membership.name
-        if own_name or not self._is_listed or self._began_after(removal):
-            self._earlier_partings = self._membership.parted
-        if own_name and sender is not None:
-            self._meetings.rejoin(sender)
-        self._is_listed = False
-
-    def _began_after(self, removal: RemovedFromRing) -> bool:
-        """Return whether the node was removed before this process started.
-
-        A removal in the first seconds counts as earlier, too, if the node that decided
-        it was never connected to this process: it may not have known about it.
-        """
-        uptime = trio.current_time() - self._began - removal.age
-        if uptime < 0:
-            return True
-        link = self._runtime.kernel.peers.get(removal.by)
-        return uptime < NEW and (link is None or link.reconnects < 0)
+    def _is_welcome(self, message: object) -> bool:
+        """Return False for a request to meet that this node is not to accept."""
+        if self._meetings.have_ended:
+            return not is_join(message)
+        return self.seeks_company or not is_only_if_wanted(message)
 
     def _is_for_this_node(self, ring: object) -> bool:
         """Return whether gossip about a ring of this name can concern this node."""
@@ -556,6 +543,7 @@ class GossipRing(GenServer):
         return with_persist([])
 
     def _leave_ring(self) -> list[Effect]:
+        self._meetings.withdraw()
         todo = self._membership.leave()
         self._runtime.registry.unalias(self.name)
         self._effects.name = ""

@@ -12,11 +12,13 @@ it, until an operator brings it back or it is restarted.
 from __future__ import annotations
 
 import logging
+from contextlib import suppress
 from math import inf
 from typing import TYPE_CHECKING, Final
 
 import trio
 
+from clusterkit.cluster.reserved_names import RING
 from clusterkit.errors import (
     CallTimeout,
     ClusterError,
@@ -45,6 +47,9 @@ logger = logging.getLogger("clusterkit.cluster")
 ASK_AGAIN: Final = 1.0
 """Seconds after which an unanswered request to meet is sent again."""
 
+LAST_ANSWERS: Final = 1.0
+"""Seconds that a node waits for the answers to its requests before it leaves or ends."""
+
 DIAL_AGAIN: Final = 0.1
 """Seconds between two rounds of dials. Each round lasts `down_after`."""
 
@@ -71,6 +76,7 @@ class Meetings:
 
     Attributes:
         seeking: Seeds that have not been met yet.
+        have_ended: Whether the node shuts down, and neither sends nor accepts requests.
     """
 
     def __init__(
@@ -81,6 +87,7 @@ class Meetings:
         seeks_company: Callable[[], bool],
     ) -> None:
         self.seeking: dict[NodeInfo, None] = {}
+        self.have_ended = False
         self._membership = membership
         self._effects = effects
         self._runtime = runtime
@@ -94,6 +101,34 @@ class Meetings:
     def on_gossip(self) -> None:
         """Check whether gossip that has just arrived has completed a meeting."""
         self._gossip_arrived.unpark_all()
+
+    async def wait_for_answers(self) -> None:
+        """Wait until the nodes that were asked to unite rings have answered.
+
+        They list this node as soon as they have its request. It can tell them that it
+        leaves or ends only when it knows their ring. The wait takes at most half of the
+        caller's time.
+        """
+        now = trio.current_time()
+        seconds = min(LAST_ANSWERS, (trio.current_effective_deadline() - now) / 2)
+        with trio.move_on_at(now + seconds):
+            while any(map(self._may_answer, self._membership.asked)):
+                with trio.move_on_after(DIAL_AGAIN):  # no gossip reports a closed link
+                    await self._gossip_arrived.park()
+
+    def withdraw(self) -> None:
+        """Tell the nodes that have not answered that this node leaves.
+
+        They get this after the request, however late they read both.
+        """
+        for peer in self._membership.asked:
+            if peer in self._runtime.kernel.peers and not self._membership.is_member(peer):
+                with suppress(ClusterError):  # then the peer will find this node dead
+                    self._runtime.cast_nowait(peer, RING, "withdraw", (), {})
+
+    def _may_answer(self, peer: str) -> bool:
+        link = self._runtime.kernel.peers.get(peer)
+        return link is not None and not (link.down or link.said_bye)
 
     def seek(self, seeds: Iterable[NodeInfo]) -> None:
         """Meet each of `seeds` in the background, whenever it is not a member.
@@ -177,7 +212,8 @@ class Meetings:
         link = self._runtime.kernel.peers.get(node.id)
         pinned = link is not None and link.pinned
         try:
-            await self._connect_and_unite(node, timeout, unite)
+            with self._effects.stray_links.keep(node.id):
+                await self._connect_and_unite(node, timeout, unite)
         except BaseException:  # also if cancelled: the meeting is no longer wanted
             self._abandon(node.id)
             raise
@@ -202,6 +238,8 @@ class Meetings:
         """
         pause, silence, logged_at = SEED_PAUSE, SEED_PAUSE, -inf
         while True:
+            if self.have_ended:
+                return
             if not self._seeks_company():
                 await trio.sleep(SEED_PAUSE)
                 continue
@@ -211,7 +249,7 @@ class Meetings:
                 if isinstance(error, NameTaken) and self._membership.alone:
                     raise
                 due = trio.current_time() - logged_at >= silence
-                if due and seed in self.seeking:
+                if due and seed in self.seeking and not self.have_ended:
                     log(logger, logging.WARNING, "seed_not_met", seed=seed, error=error)
                     silence = min(2 * silence, SEED_SILENCE)
                     logged_at = trio.current_time()
@@ -314,9 +352,11 @@ class Meetings:
             if_wanted: Whether either node may have left its ring, and stays alone then.
 
         Raises:
-            NotInRing: This node has left its ring meanwhile.
+            NotInRing: This node has left its ring meanwhile, or shuts down.
         """
         while not self._membership.is_member(peer):
+            if self.have_ended:
+                raise NotInRing("this node shuts down, and meets nobody any more")
             wants = self._seeks_company() if if_wanted else self._effects.name
             if not wants:
                 raise NotInRing("this node has left its ring, or was removed")

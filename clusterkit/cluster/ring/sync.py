@@ -46,7 +46,8 @@ class RingSync:
         return self._membership.hash
 
     def tidy(self) -> None:
-        """Forget old removals."""
+        """Forget old removals, and the links to nodes that are gone."""
+        self._effects.stray_links.sweep()
         todo = self._membership.expire(self._wall_clock())
         if todo and self._effects.is_announced:
             self._effects.submit(todo)
