@@ -6,7 +6,7 @@ measures, by its own clock, how long ago it last saw that counter rise. So clock
 not agree, and no node can be declared dead by another. Phi decides how long is too long
 (see `phi`).
 
-The paper leaves four things open:
+The paper leaves five things open:
 
 - A counter belongs to an *incarnation*, which is one run of the node's process.
 - A node passes on only the counters of nodes that it considers alive. The first counter
@@ -18,6 +18,8 @@ The paper leaves four things open:
   counter has kept rising for some time (see `Comeback`).
 - A node that receives a higher counter for itself than it has sent continues above
   that. So only the node itself decides what its counter is.
+- Nodes may have different intervals. Each is judged by the longer of its own and the
+  observer's, and a message from the node itself is a sign of life even without a rise.
 """
 
 from __future__ import annotations
@@ -34,13 +36,17 @@ from clusterkit.core.validation import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
+    from collections.abc import Callable, Container, Iterator, Mapping
 
 MAX_BEAT: Final = 2**62
 """Highest counter accepted from a peer."""
 
 PAUSE: Final = 5.0
 """Silence that is tolerated beyond the usual one, in multiples of the interval."""
+
+OVERDUE: Final = 0.3
+"""Phi from which on a node is overdue: its silence exceeds the usual one and `PAUSE`.
+It is dead about three intervals later."""
 
 PROOF: Final = 8.0
 """Time for which the counter of a dead node must keep rising before it counts as alive
@@ -93,35 +99,41 @@ class Life:
         incarnation: Incarnation of the node that this is about.
         alive: Whether the node is considered alive.
         since: Time at which that last changed.
-        arrivals: Times at which its counter rose.
+        interval: Seconds in which its counter is expected to rise.
+        arrivals: Times of its signs of life.
     """
 
-    __slots__ = ("alive", "arrivals", "incarnation", "since")
+    __slots__ = ("alive", "arrivals", "incarnation", "interval", "since")
 
     def __init__(self, incarnation: int, now: float, interval: float) -> None:
         self.incarnation = incarnation
         self.alive = True
         self.since = now
-        self.arrivals = PhiAccrual(
-            now, first=interval, min_deviation=interval / 2, pause=PAUSE * interval
-        )
+        self.expect(interval, now)
 
     def __repr__(self) -> str:
         return f"<Life {'alive' if self.alive else 'dead'} since={self.since:g}>"
 
-    def judge(self, now: float) -> bool:
-        """Declare the node dead if its silence is too long.
+    def expect(self, interval: float, now: float) -> None:
+        """Begin a new estimate of the times between its signs of life."""
+        self.interval = interval
+        self.arrivals = PhiAccrual(
+            now, first=interval, min_deviation=interval / 2, pause=PAUSE * interval
+        )
+
+    def judge(self, now: float, grace: float) -> bool:
+        """Declare the node dead if its silence was too long `grace` seconds ago.
 
         Returns:
             Whether it was alive until now.
         """
-        if not self.alive or not self.arrivals.is_suspect(now):
+        if not self.alive or not self.arrivals.is_suspect(now - grace):
             return False
         self.alive, self.since = False, now
         return True
 
     def rise(self, now: float) -> None:
-        """Record that the counter has risen, which means that the node is alive."""
+        """Record a sign of life."""
         if not self.alive:
             self.alive, self.since = True, now
         self.arrivals.arrive(now)
@@ -133,7 +145,7 @@ class Heartbeats:
     Args:
         name: This node.
         incarnation: Incarnation of this node.
-        interval: Seconds in which a counter is expected to rise.
+        interval: Seconds in which this node's counter rises.
         most: Largest number of other nodes that are remembered.
         latest: Returns the highest incarnation accepted for any node. It has to rise
             with time: a node about which a peer claimed the highest one can then soon
@@ -195,6 +207,20 @@ class Heartbeats:
         """Return the dead nodes that may be alive again, since their counters rise."""
         comebacks = self._comebacks.items()
         return [name for name, comeback in comebacks if comeback.is_under_way(now)]
+
+    def overdue(self, now: float) -> list[str]:
+        """Return the live nodes that are dead soon, unless they give a sign of life."""
+        return [
+            name
+            for name, life in self._lives.items()
+            if life.alive and life.arrivals.phi(now) > OVERDUE
+        ]
+
+    def set_interval(self, name: str, interval: float, now: float) -> None:
+        """Note the seconds in which a member says that its counter rises."""
+        life, interval = self._lives.get(name), max(interval, self._interval)
+        if life is not None and life.interval != interval:
+            life.expect(interval, now)
 
     # This node's counter.
 
@@ -266,6 +292,19 @@ class Heartbeats:
                 risen.append(name)
         return risen
 
+    def contact(self, name: str, beat: Beat, now: float) -> bool:
+        """Take a node's own counter as a sign of life, if it has not risen.
+
+        Call it before `merge`, which takes a counter that has.
+
+        Returns:
+            Whether the node became alive.
+        """
+        known = self._counters.get(name)
+        if known is None or beat > known or beat.incarnation != known.incarnation:
+            return False
+        return self._rise(name, beat.incarnation, now)
+
     def _take(self, name: str, beat: Beat, now: float, *, first_hand: bool) -> bool:
         """Merge one counter; return whether its node became alive."""
         before = self._counters.get(name)
@@ -280,19 +319,21 @@ class Heartbeats:
             comeback = self._comebacks.get(name)
             if before is None or (comeback is not None and not comeback.rise(now)):
                 return False  # no sign of life yet
+        return self._rise(name, beat.incarnation, now)
+
+    def _rise(self, name: str, incarnation: int, now: float) -> bool:
+        """Record a sign of life; return whether the node became alive."""
         was_alive = self.is_alive(name)
         self._comebacks.pop(name, None)
-        self._rise(name, beat.incarnation, now)
-        return not was_alive
-
-    def _rise(self, name: str, incarnation: int, now: float) -> None:
         life = self._lives.get(name)
-        # Another incarnation may have another interval.
+        # Another incarnation may have another rhythm.
         if life is None or life.incarnation != incarnation:
             since = life.since if life is not None and life.alive else now
-            life = self._lives[name] = Life(incarnation, now, self._interval)
+            interval = self._interval if life is None else life.interval
+            life = self._lives[name] = Life(incarnation, now, interval)
             life.since = since
         life.rise(now)
+        return not was_alive
 
     def _make_room(self) -> bool:
         """Make room for another name; return whether there is some.
@@ -313,10 +354,21 @@ class Heartbeats:
 
     # Silent nodes.
 
-    def judge(self, now: float) -> list[str]:
-        """Return the nodes that have just been found dead."""
-        dead = [name for name, life in self._lives.items() if life.judge(now)]
-        self._comebacks.update((name, Comeback(self._interval)) for name in dead)
+    def judge(
+        self, now: float, asked: Container[str] = (), grace: float = 0.0
+    ) -> list[str]:
+        """Return the nodes that have just been found dead.
+
+        Args:
+            now: The time, in seconds.
+            asked: Overdue nodes whose answer to a request may still come.
+            grace: Seconds by which these may be silent longer.
+        """
+        dead = []
+        for name, life in self._lives.items():
+            if life.judge(now, grace if name in asked else 0.0):
+                dead.append(name)
+                self._comebacks[name] = Comeback(life.interval)
         return dead
 
     def forget(self, now: float, after: float) -> list[str]:

@@ -17,7 +17,7 @@ from clusterkit.errors import ConfigError
 from clusterkit.httpcluster.assembly import Assembly
 from clusterkit.httpcluster.cluster import DRAIN
 from clusterkit.httpcluster.identity import Identity
-from clusterkit.httpcluster.members import PLACE
+from clusterkit.httpcluster.members import MAX_INTERVAL, PLACE
 from clusterkit.httpcluster.node_url import read_url
 from clusterkit.httpcluster.transport import httpx_post
 from clusterkit.httpcluster.url_allowlist import UrlAllowlist
@@ -39,9 +39,6 @@ INTERVAL: Final = 1.0
 
 MIN_INTERVAL: Final = 0.01
 """Shortest `interval`, in seconds. For more traffic use nodes with links."""
-
-MAX_INTERVAL: Final = 3600.0
-"""Longest `interval`, in seconds. Members that are silent for a day are forgotten."""
 
 
 @asynccontextmanager
@@ -106,7 +103,8 @@ async def create_http_cluster(
         In a cluster of N nodes, all members see a change of a node's state, or a new
         member, within about log2(N) + 2 intervals. A member counts as dead after some
         ten intervals of silence, or twenty while little is known of its usual pace.
-        Each node decides that by its own clock, whatever others claim.
+        If intervals differ, the longer one counts, and a member that answers a request
+        is alive. Each node decides that by its own clock, whatever others claim.
 
     Cancellation:
         Announces the shutdown, as the end of the block does.
@@ -133,7 +131,8 @@ async def create_http_cluster(
             ending = platform.ending or Shutdown()
             ending.at_end(parts.event_bus.close)
             cluster = parts.cluster(own, keyring, gossip_loop, ending, nursery)
-            parts.store.set(PLACE, {"url": own, "monitor": bool(monitor)}, None)
+            place = {"url": own, "monitor": bool(monitor), "interval": parts.interval}
+            parts.store.set(PLACE, place, None)
             await nursery.start(parts.background.run)
             parts.background.spawn(gossip_loop.run)
             if master_list is not None:

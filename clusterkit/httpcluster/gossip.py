@@ -3,6 +3,9 @@
 `peer_selection` chooses the nodes, and `cluster.state.reconciliation` compares the
 state. Exchanges run concurrently, one at a time with each node, and each has a time
 limit. So a node that does not answer never delays the exchanges with others.
+
+A member that is overdue is probed by an exchange before it counts as dead. Its counter
+may only be slow to arrive, through nodes with longer intervals.
 """
 
 from __future__ import annotations
@@ -34,6 +37,10 @@ STEPS: Final = 16
 
 MAX_AT_ONCE: Final = 8
 """Concurrent exchanges of one node."""
+
+MAX_PROBES: Final = 4
+"""Concurrent exchanges with overdue members, besides those. Most of them get no answer,
+so they must not take the places of the others."""
 
 ENOUGH: Final = 10.0
 """Seconds for one exchange. The next one continues, likewise."""
@@ -84,6 +91,8 @@ class GossipLoop:
         self._rng = rng
         self._refused = refused
         self._under_way: set[str] = set()
+        self._probing: set[str] = set()  # those of `_under_way` with overdue members
+        self._unanswered: set[str] = set()  # URLs of overdue members
         self._seldom = Seldom(trio.current_time)
 
     def __repr__(self) -> str:
@@ -98,9 +107,13 @@ class GossipLoop:
                 if late > LATE * self._interval:
                     self._members.oversleep(late)
                 self._members.beat()
-                self._members.refresh()
+                overdue = self._urls(self._members.overdue())
+                self._unanswered &= set(overdue.values())
+                asked = {n for n, url in overdue.items() if url not in self._unanswered}
+                self._members.refresh(asked)
                 self._store.tidy()
                 self._begin(nursery)
+                self._probe(nursery, overdue.values())
                 due = trio.current_time() + self._interval * self._rng.uniform(0.9, 1.1)
                 await trio.sleep_until(due)
 
@@ -112,13 +125,14 @@ class GossipLoop:
 
     def _alive(self) -> list[Candidate]:
         """Return the other members that are alive and whose URL is known."""
-        found = []
+        urls = self._urls(self._members.alive())
+        return [Candidate(url, self._members.is_monitor(n)) for n, url in urls.items()]
+
+    def _urls(self, names: Iterable[str]) -> dict[str, str]:
+        """Return the URLs of those other members that may be dialled, by name."""
         given = {self._client.name_at(url): url for url in self._given()}
-        for name in self._members.alive():
-            url = self._members.url(name) or given.get(name)
-            if url is not None and name != self._name:
-                found.append(Candidate(url, self._members.is_monitor(name)))
-        return found
+        urls = {name: self._members.url(name) or given.get(name) for name in names}
+        return {name: url for name, url in urls.items() if url and name != self._name}
 
     def _absent(self) -> list[str]:
         """Return URLs at which there may be a node that is not an alive member."""
@@ -149,8 +163,17 @@ class GossipLoop:
             return  # an empty `free` would mean that no member is alive
         returning = filter(None, map(self._members.url, self._members.returning()))
         for url in select_peers(free, self._absent(), self._rng, [*returning]):
-            if url not in self._under_way and len(self._under_way) < MAX_AT_ONCE:
+            at_once = len(self._under_way) - len(self._probing)
+            if url not in self._under_way and at_once < MAX_AT_ONCE:
                 self._under_way.add(url)
+                nursery.start_soon(self._exchange, url)
+
+    def _probe(self, nursery: trio.Nursery, urls: Iterable[str]) -> None:
+        """Start exchanges with overdue members, those that were not asked yet first."""
+        for url in sorted(urls, key=self._unanswered.__contains__):
+            if url not in self._under_way and len(self._probing) < MAX_PROBES:
+                self._under_way.add(url)
+                self._probing.add(url)
                 nursery.start_soon(self._exchange, url)
 
     async def _exchange(self, url: str) -> None:
@@ -161,9 +184,11 @@ class GossipLoop:
         except OwnAnswer:
             log(logger, logging.DEBUG, "http_own_answer", url=url)
         except (ClusterError, ValueError, trio.TooSlowError) as error:
+            self._unanswered.add(url)
             self._note_failure(url, error)
         finally:
             self._under_way.discard(url)
+            self._probing.discard(url)
 
     def _note_failure(self, url: str, error: Exception) -> None:
         """Count a failed exchange, and warn of it while no other member is alive.

@@ -16,11 +16,12 @@ from clusterkit.errors import ConfigError, DecodeError, NotInRing
 from clusterkit.events import MemberBack, MemberDown, MemberLeft, MemberUp
 from clusterkit.frozen import frozen
 from clusterkit.httpcluster.node_url import read_url
+from clusterkit.httpcluster.transport import WITHIN
 from clusterkit.logs import Seldom, log
 
 if TYPE_CHECKING:
     from collections import Counter
-    from collections.abc import Callable, Mapping
+    from collections.abc import Callable, Container, Mapping
 
     from clusterkit.actors.thread_guard import ThreadGuard
     from clusterkit.cluster.state.store import StateStore
@@ -34,8 +35,12 @@ MAX_NODES: Final = 1_000
 """Nodes in one cluster over HTTP. Each request has the heartbeat counters of all of
 them."""
 
+MAX_INTERVAL: Final = 3600.0
+"""Longest `interval`, in seconds. Members that are silent for a day are forgotten."""
+
 PLACE: Final = "_http"
-"""Key in a node's published state with its URL, and whether it is a monitor."""
+"""Key in a node's published state with its URL, its interval, and whether it is a
+monitor."""
 
 
 @frozen
@@ -149,6 +154,11 @@ class HttpMembers:
         """Return the dead members that may be alive again, as other nodes say."""
         return list(filter(self.is_member, self._heartbeats.returning(self._now())))
 
+    def overdue(self) -> list[str]:
+        """Return the members that are alive, but have been silent for too long."""
+        silent = self._heartbeats.overdue(self._now())
+        return [name for name in silent if name not in self._ending]
+
     def is_member(self, name: str) -> bool:
         """Return whether a node has been seen alive, and has not been forgotten."""
         return self._heartbeats.is_member(name)
@@ -198,6 +208,7 @@ class HttpMembers:
         """Take note of a new URL or status that a member has published."""
         if key == PLACE:
             self._note_place(name)
+            self._heartbeats.set_interval(name, self._read_interval(name), self._now())
         elif key == STATUS:
             ending = self._published(name, STATUS) == ENDING
             (self._ending.add if ending else self._ending.discard)(name)
@@ -224,6 +235,14 @@ class HttpMembers:
             self._refuse("url", peer=name, error=error)
             return None
 
+    def _read_interval(self, name: str) -> float:
+        """Return a member's interval; 0 if it is not valid, or of an earlier release."""
+        place = self._published(name, PLACE)
+        interval = place.get("interval") if isinstance(place, dict) else None
+        if isinstance(interval, float) and 0 < interval <= MAX_INTERVAL:
+            return interval
+        return 0.0
+
     def _published(self, name: str, key: str) -> Any:
         try:
             return self._store.value(name, key, None)
@@ -240,6 +259,8 @@ class HttpMembers:
             by: Name of the peer.
         """
         contested, refused = self._heartbeats.contested, self._heartbeats.refused
+        if by in beats and self._heartbeats.contact(by, beats[by], self._now()):
+            self._show(by)
         for name in self._heartbeats.merge(beats, by, self._now()):
             self._show(name)
         if self._heartbeats.contested > contested:
@@ -265,10 +286,14 @@ class HttpMembers:
             self._store.defend({self._heartbeats.name: claimed})
         self._heartbeats.begin(self._store.known.own.incarnation)
 
-    def refresh(self) -> None:
-        """Detect dead members, forget old ones, and publish the changes."""
+    def refresh(self, asked: Container[str]) -> None:
+        """Detect dead members, forget old ones, and publish the changes.
+
+        Args:
+            asked: Overdue members that get the time to answer a request.
+        """
         now = self._now()
-        self._heartbeats.judge(now)
+        self._heartbeats.judge(now, asked, WITHIN)
         self._heartbeats.forget(now, self._forget_after)
         for name in [n for n in self._shown if not self.is_member(n)]:
             log(logger, logging.INFO, "member_forgotten", peer=name)

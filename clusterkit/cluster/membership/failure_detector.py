@@ -187,11 +187,15 @@ class FailureDetector:
     async def _ask_helpers(self, helpers: list[str], name: str) -> tuple[bool, int]:
         """Return whether any helper reaches a member, and how many helpers answered.
 
-        The first helper that reaches it ends the wait for the others.
+        The first helper that reaches it ends the wait for the others. So does its
+        answer to a Ping.
         """
         answers: list[bool] = []
         with trio.move_on_after(2 * self._answer_timeout):  # longer than their calls
             async with trio.open_nursery() as nursery:
+                nursery.start_soon(
+                    self._ping, name, answers, nursery.cancel_scope.cancel
+                )
                 for helper in helpers:
                     nursery.start_soon(
                         self._ask_helper,
@@ -203,6 +207,20 @@ class FailureDetector:
                     await trio.sleep(STAGGER)
         reached = any(answers)
         return reached, len(helpers) if reached else len(answers)
+
+    async def _ping(
+        self, name: str, answers: list[bool], stop: Callable[[], None]
+    ) -> None:
+        """Ping a member that has dialled this node, and so was not pinged yet.
+
+        Such a link relies on the member's Pings, but its `ping_after` may be longer.
+        """
+        link = self._runtime.kernel.peers.get(name)
+        if link is None or link.connection is None or link.dialled_by_us:
+            return
+        if await link.connection.probe(self._runtime.config.probe_timeout):
+            answers.append(True)
+            stop()
 
     @property
     def _answer_timeout(self) -> float:

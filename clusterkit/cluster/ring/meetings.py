@@ -122,7 +122,9 @@ class Meetings:
         They get this after the request, however late they read both.
         """
         for peer in self._membership.asked:
-            if peer in self._runtime.kernel.peers and not self._membership.is_member(peer):
+            if peer in self._runtime.kernel.peers and not self._membership.is_member(
+                peer
+            ):
                 with suppress(ClusterError):  # then the peer will find this node dead
                     self._runtime.cast_nowait(peer, RING, "withdraw", (), {})
 
