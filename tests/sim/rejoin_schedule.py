@@ -1,4 +1,4 @@
-"""Random schedules of restarts, moves, removals and faults, as plain data."""
+"""Random schedules of restarts, moves, removals, visits and faults, as plain data."""
 
 from __future__ import annotations
 
@@ -15,6 +15,8 @@ KINDS = (
     "partition", "heal", "hang",
 )  # fmt: skip
 
+PAUSES = (0.0, 0.3, 3.0, 15.0)
+
 
 @dataclass(frozen=True)
 class Step:
@@ -30,7 +32,7 @@ class Step:
 
     def __str__(self):
         alone = {"move_all", "leave_together", "heal"}
-        both = {"swap", "remove", "remove_down", "remove_cut_off", "partition"}
+        both = {"swap", "remove", "remove_down", "remove_cut_off", "partition", "visit"}
         names = "" if self.kind in alone else self.name
         names += f" {self.other}" if self.kind in both else ""
         return f"{self.kind} {names}".strip()
@@ -55,13 +57,16 @@ class Schedule:
         kinds = rng.sample(KINDS, rng.randint(1, 6))
         steps = [
             Step(
-                rng.choice((0.0, 0.3, 3.0, 15.0)),
+                rng.choice(PAUSES),
                 rng.choice(kinds),
                 *rng.sample(names, 2),
                 rng.choice((0.0, 0.5, 5.0, 20.0)),
             )
             for _ in range(rng.randint(1, 10))
         ]
+        for _ in range(rng.randint(1, 3)):
+            visit = Step(rng.choice(PAUSES), "visit", *rng.sample(names, 2), 0.0)
+            steps.insert(rng.randint(0, len(steps)), visit)
         return cls(seed, source, names, disks, tuple(steps))
 
     def __str__(self):

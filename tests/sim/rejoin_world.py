@@ -19,6 +19,8 @@ from clusterkit.errors import ClusterError
 from clusterkit.names import NodeInfo
 from clusterkit.testing.sim import PORT
 
+from .rejoin_visitors import Visitors
+
 HOUR = 3600.0
 SETTLED = 120.0
 """Virtual seconds in which the nodes must find each other after the last fault."""
@@ -82,6 +84,9 @@ class World:
     warnings: list[tuple[float, str]] = field(default_factory=list)
     split: bool = False
     moves: int = 0
+
+    def __post_init__(self):
+        self.visitors = Visitors(self.sim)
 
     async def run(self):
         with self._log():
@@ -267,6 +272,12 @@ class World:
         await trio.sleep(step.lasts)
         await self._heal(step)
 
+    async def _visit(self, step):
+        """Short-lived nodes come to two nodes, but not to one that is to stay alone."""
+        names = [n for n in (step.name, step.other) if self.lives[n].belongs]
+        if hosts := [self.node(name) for name in names if name in self.up()]:
+            await self.visitors.visit(hosts)
+
     async def _partition(self, step):
         self._isolate({step.name, step.other})
 
@@ -319,7 +330,13 @@ class World:
         return [*self.faults(), *self._repeated_lines()]
 
     def faults(self):
-        return [*self._wrong_processes(), *self._wrong_rings(), *self._wrong_links()]
+        nodes = map(self.node, self.up())
+        return [
+            *(Fault(*trace) for node in nodes for trace in self.visitors.traces(node)),
+            *self._wrong_processes(),
+            *self._wrong_rings(),
+            *self._wrong_links(),
+        ]
 
     def _wrong_processes(self):
         present = {life.host: name for name, life in self.lives.items()}
