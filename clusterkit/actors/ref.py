@@ -9,7 +9,7 @@ from clusterkit.actors.handler_hints import HandlerHints, not_a_handler
 from clusterkit.actors.handlers import CallHandler, CastHandler
 from clusterkit.actors.proxy import Proxy
 from clusterkit.actors.stream_handlers import StreamHandler
-from clusterkit.names import OWNER
+from clusterkit.names import OWNER, Duration, to_seconds
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine
@@ -72,7 +72,7 @@ class ActorRef(HandlerHints, Generic[S_co]):
     def __hash__(self) -> int:
         return hash((self.name, self.node))
 
-    def within(self, timeout: float) -> ActorRef[S_co]:
+    def within(self, timeout: Duration) -> ActorRef[S_co]:
         """Return the same reference with another timeout.
 
         Args:
@@ -82,7 +82,8 @@ class ActorRef(HandlerHints, Generic[S_co]):
                 stream it is the idle timeout: how long either end waits while nothing
                 moves.
         """
-        return ActorRef(self._runtime, self.name, self.node, timeout, self._cls)
+        seconds = to_seconds(timeout)
+        return ActorRef(self._runtime, self.name, self.node, seconds, self._cls)
 
     # `call` and `cast` return the coroutine of the runtime instead of awaiting it. That
     # saves a tenth of a microsecond per message in each direction.

@@ -132,7 +132,7 @@ class GenServer:
             up to `longest` seconds. A crash does not count if another node or a tool
             sent an argument that does not fit the handler's annotations.
         mailbox: Number of queued messages at which senders have to wait. At twice that
-            number messages are refused. Running concurrent handlers count, too.
+            number calls are refused. Running concurrent handlers count, too.
         mailbox_policy: What happens to a cast when the mailbox is full. `wait`: its
             sender waits. `raise`: it raises `MailboxFull` at once. `drop_oldest`: the
             oldest queued cast is dropped. None: as `Config.mailbox_policy` says.
@@ -144,7 +144,10 @@ class GenServer:
     """
 
     restart: ClassVar[Literal["permanent", "transient", "temporary"]] = "permanent"
-    intensity: ClassVar[tuple[int, float] | tuple[int, float, float]] = (3, 5.0)
+    intensity: ClassVar[tuple[int, Duration] | tuple[int, Duration, Duration]] = (
+        3,
+        5.0,
+    )
     mailbox: ClassVar[int] = 8192
     mailbox_policy: ClassVar[Policy | None] = None
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.config import POLICIES
 from clusterkit.errors import ConfigError
+from clusterkit.names import to_seconds
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -22,8 +23,13 @@ if TYPE_CHECKING:
 RESTARTS: Final = ("permanent", "transient", "temporary")
 
 
+def _in_seconds(value: Any) -> Any:
+    """Return an intensity with seconds for each `timedelta`; other values as they are."""
+    return tuple(map(to_seconds, value)) if isinstance(value, (tuple, list)) else value
+
+
 def _is_intensity(value: Any) -> bool:
-    match value:
+    match _in_seconds(value):
         case (int(most), int() | float() as seconds):
             return most >= 0 and seconds > 0
         case (int(most), int() | float() as seconds, int() | float() as pause):
@@ -91,4 +97,4 @@ def setting(actor: GenServer, name: str) -> Any:
     lamp. Then the value of its class counts.
     """
     value = getattr(actor, name)
-    return value if _CHECKS[name][0](value) else getattr(type(actor), name)
+    return _in_seconds(value if _CHECKS[name][0](value) else getattr(type(actor), name))

@@ -13,7 +13,7 @@ from clusterkit.aio.streams import AioStream
 from clusterkit.bridge.requests import Ask, Call, Cast, Request, Task
 from clusterkit.bridge.thread import GRACE
 from clusterkit.errors import CallTimeout, ClusterError
-from clusterkit.names import check_timeout
+from clusterkit.names import Duration, check_timeout
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
@@ -162,7 +162,7 @@ class Bridge:
         event: str,
         args: Sequence[Any],
         kwargs: Mapping[str, Any],
-        timeout: float | None,
+        timeout: Duration | None,
     ) -> Coroutine[Any, Any, Any]:
         """Call an actor."""
         self.mail()
@@ -174,13 +174,13 @@ class Bridge:
         event: str,
         args: Sequence[Any],
         kwargs: Mapping[str, Any],
-        timeout: float | None,
+        timeout: Duration | None,
     ) -> Any:
         thread = self.thread
         if timeout is None:
             timeout = thread.runtime.config.call_timeout
         else:
-            check_timeout(timeout)
+            timeout = check_timeout(timeout)
         copier = thread.copier
         args, kwargs = copier.arguments(event, args, kwargs)
         call = Call(thread.runtime, target, event, args, kwargs, timeout, copier)

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from clusterkit.actors.handlers import CallHandler
     from clusterkit.actors.ref import ActorRef
     from clusterkit.cluster.multi_call import Answer
+    from clusterkit.names import Duration
 
 M = TypeVar("M", bound=Messaging)
 R = TypeVar("R")
@@ -98,7 +99,7 @@ class AioMessaging(MessagingFacts[Bridge, M]):
         event: str,
         /,
         *args: object,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         **kwargs: object,
     ) -> Coroutine[Any, Any, Any]:
         """Call an actor by name, and return its reply; see `ClusterNode.call`."""
@@ -118,7 +119,7 @@ class AioMessaging(MessagingFacts[Bridge, M]):
         event: str,
         /,
         *args: object,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         **kwargs: object,
     ) -> AioStream[Any]:
         """Open a stream to an actor by name; see `ClusterNode.stream`."""
@@ -145,7 +146,7 @@ class AioMessaging(MessagingFacts[Bridge, M]):
         handler: CallHandler[Any, ..., R],
         /,
         *args: object,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         **kwargs: object,
     ) -> list[Answer[R]]: ...
     @overload
@@ -156,7 +157,7 @@ class AioMessaging(MessagingFacts[Bridge, M]):
         handler: str,
         /,
         *args: object,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         **kwargs: object,
     ) -> list[Answer[Any]]: ...
     async def multi_call(
@@ -166,7 +167,7 @@ class AioMessaging(MessagingFacts[Bridge, M]):
         handler: CallHandler[Any, ..., Any] | str,
         /,
         *args: object,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         **kwargs: object,
     ) -> list[Answer[Any]]:
         """Call the actors with the same name on several nodes at once.

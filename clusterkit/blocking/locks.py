@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from contextlib import AbstractContextManager, contextmanager, suppress
+from dataclasses import replace
 from functools import partial
 from inspect import iscoroutine, iscoroutinefunction
+from math import inf
 from threading import current_thread
 from typing import TYPE_CHECKING, Any, Final
 
@@ -21,6 +23,7 @@ from clusterkit.locks.grant import TIMEOUT, TTL, Grant, JobRun, locate
 from clusterkit.locks.jobs import Job, check_task
 from clusterkit.locks.run_watch import thread_probe
 from clusterkit.locks.terms import Terms, lock_terms, semaphore_terms
+from clusterkit.names import check_timeout
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -64,8 +67,12 @@ class BlockingLock:
 
     @contextmanager
     def _block(self) -> Iterator[Grant]:
-        bridge, waits = Bridge(self._bridge.thread), False  # no new node after a fork
-        there = ClaimThere(bridge.node, self._terms, current_thread())
+        terms, waits = self._terms, False
+        # This bridge starts no new node after a fork. A timeout of 0 means one try.
+        bridge, left = self._bridge.within(terms.timeout or inf)
+        if terms.timeout and left != terms.timeout:
+            terms = replace(terms, timeout=check_timeout(left))
+        there = ClaimThere(bridge.node, terms, current_thread())
         try:
             claim: Claim = bridge.carry(Task(there.acquire))
             waits = True

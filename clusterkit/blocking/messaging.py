@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
     from clusterkit.actors.handlers import CallHandler
     from clusterkit.cluster.multi_call import Answer
+    from clusterkit.names import Duration
 
 M = TypeVar("M", bound=Messaging)
 R = TypeVar("R")
@@ -76,7 +77,7 @@ class BlockingMessaging(MessagingFacts[Bridge, M]):
         event: str,
         /,
         *args: object,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         **kwargs: object,
     ) -> Any:
         """Call an actor by name, and return its reply; see `ClusterNode.call`."""
@@ -96,7 +97,7 @@ class BlockingMessaging(MessagingFacts[Bridge, M]):
         event: str,
         /,
         *args: object,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         **kwargs: object,
     ) -> BlockingStream[Any]:
         """Open a stream to an actor by name; see `ClusterNode.stream`."""
@@ -122,7 +123,7 @@ class BlockingMessaging(MessagingFacts[Bridge, M]):
         handler: CallHandler[Any, ..., R],
         /,
         *args: object,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         **kwargs: object,
     ) -> list[Answer[R]]: ...
     @overload
@@ -133,7 +134,7 @@ class BlockingMessaging(MessagingFacts[Bridge, M]):
         handler: str,
         /,
         *args: object,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         **kwargs: object,
     ) -> list[Answer[Any]]: ...
     def multi_call(
@@ -143,7 +144,7 @@ class BlockingMessaging(MessagingFacts[Bridge, M]):
         handler: CallHandler[Any, ..., Any] | str,
         /,
         *args: object,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         **kwargs: object,
     ) -> list[Answer[Any]]:
         """Call the actors with the same name on several nodes at once.

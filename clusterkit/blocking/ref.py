@@ -10,7 +10,7 @@ from clusterkit.actors.handler_hints import not_a_handler
 from clusterkit.actors.handlers import CallHandler, CastHandler
 from clusterkit.actors.stream_handlers import StreamHandler
 from clusterkit.blocking.streams import BlockingStream
-from clusterkit.names import OWNER, check_actor_name, check_timeout
+from clusterkit.names import OWNER, Duration, check_actor_name, check_timeout
 
 if TYPE_CHECKING:
     from clusterkit.actors.ref import ActorRef
@@ -47,10 +47,9 @@ class BlockingRef(Generic[S_co]):
         at = "" if self._at in (None, OWNER) else f"@{self._at}"
         return f"<BlockingRef {self.name}{at}>"
 
-    def within(self, timeout: float) -> BlockingRef[S_co]:
+    def within(self, timeout: Duration) -> BlockingRef[S_co]:
         """Return the same reference with another timeout; see `ActorRef.within`."""
-        check_timeout(timeout)
-        return BlockingRef(self._bridge, self.name, self._at, timeout)
+        return BlockingRef(self._bridge, self.name, self._at, check_timeout(timeout))
 
     def to_send(self) -> ActorRef[S_co]:
         """Return the reference as it is sent in messages to actors."""

@@ -17,7 +17,7 @@ from clusterkit.actors.server import GenServer
 from clusterkit.cluster.multi_call import Answer, gather
 from clusterkit.cluster.reserved_names import NODE
 from clusterkit.errors import ConfigError, NoSuchActor, NotAllReached
-from clusterkit.names import check_actor_name
+from clusterkit.names import Duration, check_actor_name, to_seconds
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine
@@ -147,7 +147,7 @@ class Messaging(ABC):
         event: str,
         /,
         *args: object,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         **kwargs: object,
     ) -> Coroutine[Any, Any, Any]:
         """Call an actor by name, and return its reply.
@@ -175,11 +175,12 @@ class Messaging(ABC):
         return self._call(target, event, args, kwargs, timeout)
 
     async def _call(
-        self, target: str, event: str, args: Any, kwargs: Any, timeout: float | None
+        self, target: str, event: str, args: Any, kwargs: Any, timeout: Duration | None
     ) -> Any:
         name, node = self._target(target)
         check_event(event)
-        return await self._runtime.call(node, name, event, args, kwargs, timeout)
+        seconds = None if timeout is None else to_seconds(timeout)
+        return await self._runtime.call(node, name, event, args, kwargs, seconds)
 
     def cast(
         self, target: str, event: str, /, *args: object, **kwargs: object
@@ -229,7 +230,7 @@ class Messaging(ABC):
         event: str,
         /,
         *args: object,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         **kwargs: object,
     ) -> OpenStream[Any]:
         """Open a stream to an actor by name; see `ActorRef.stream`.
@@ -252,7 +253,9 @@ class Messaging(ABC):
         """
         name, node = self._target(target)
         check_event(event)
-        return self._runtime.stream(node, name, event, args, kwargs, timeout)
+        return self._runtime.stream(
+            node, name, event, args, kwargs, to_seconds(timeout)
+        )
 
     @overload
     async def multi_call(
@@ -262,7 +265,7 @@ class Messaging(ABC):
         handler: CallHandler[Any, ..., R],
         /,
         *args: object,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         **kwargs: object,
     ) -> list[Answer[R]]: ...
     @overload
@@ -273,7 +276,7 @@ class Messaging(ABC):
         handler: str,
         /,
         *args: object,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         **kwargs: object,
     ) -> list[Answer[Any]]: ...
     async def multi_call(
@@ -283,7 +286,7 @@ class Messaging(ABC):
         handler: CallHandler[Any, ..., Any] | str,
         /,
         *args: object,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         **kwargs: object,
     ) -> list[Answer[Any]]:
         """Call the actors with the same name on several nodes at once.
@@ -311,10 +314,11 @@ class Messaging(ABC):
         event: Any = getattr(handler, "event", handler)
         check_event(event)
         check_actor_name(name)
+        seconds = to_seconds(timeout)
 
         async def ask(node: str) -> Any:
             at = self._node_name(node)
-            return await self._runtime.call(at, name, event, args, kwargs, timeout)
+            return await self._runtime.call(at, name, event, args, kwargs, seconds)
 
         return await gather(self._members(nodes), ask)
 
@@ -367,7 +371,7 @@ class Messaging(ABC):
             what = [f"{node} ({describe(error)})" for node, error in failures.items()]
             raise NotAllReached(f"not cast to {', '.join(what)}", failures)
 
-    async def ping(self, node: str, *, timeout: float = 5.0) -> str:
+    async def ping(self, node: str, *, timeout: Duration = 5.0) -> str:
         """Check that a node answers.
 
         Args:
@@ -389,7 +393,8 @@ class Messaging(ABC):
         name = self._node_name(node)
         if name == self.name:
             return "pong"
-        answer: str = await self._runtime.call(name, NODE, "ping", (), {}, timeout)
+        seconds = to_seconds(timeout)
+        answer: str = await self._runtime.call(name, NODE, "ping", (), {}, seconds)
         return answer
 
     def _target(self, target: str) -> tuple[str, str]:

@@ -11,7 +11,14 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import trio
 
 from clusterkit.errors import ConfigError
-from clusterkit.names import Address, NodeInfo, check_host, check_port, node_info
+from clusterkit.names import (
+    Address,
+    NodeInfo,
+    check_host,
+    check_port,
+    node_info,
+    to_seconds,
+)
 from clusterkit.text import unquoted
 
 if TYPE_CHECKING:
@@ -39,8 +46,9 @@ def check_interval(interval: object) -> float:
     Raises:
         ConfigError: The interval is not a number above 0.
     """
-    if isinstance(interval, (int, float)) and interval > 0:
-        return interval
+    seconds = to_seconds(interval)
+    if isinstance(seconds, (int, float)) and seconds > 0:
+        return seconds
     raise ConfigError(
         f"interval must be a number of seconds above 0, not {interval!r:.100}"
     )

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.errors import ConfigError
-from clusterkit.names import check_port
+from clusterkit.names import Duration, check_port, to_seconds
 from clusterkit.net.handshake_throttle import source_of
 from clusterkit.net.tcp import is_unspecified
 from clusterkit.net.udp import Reach, is_ipv4
@@ -87,8 +87,8 @@ class Beacons:
         broadcast: str | None = BROADCAST,
         port: int = BEACON_PORT,
         interface: str | None = None,
-        interval: float = 1.0,
-        window: float = 30.0,
+        interval: Duration = 1.0,
+        window: Duration = 30.0,
         encrypt: bool = False,
     ) -> None:
         if group is None and broadcast is None:
@@ -101,8 +101,8 @@ class Beacons:
                 f"{group} is not a multicast group; choose one from 224.0.0.0 to "
                 "239.255.255.255"
             )
-        _check_seconds("interval", interval)
-        _check_seconds("window", window)
+        interval = _check_seconds("interval", interval)
+        window = _check_seconds("window", window)
         BeaconKeys((bytes(32),), encrypted=encrypt)
         self.interface = interface
         self.reach = Reach(
@@ -298,11 +298,13 @@ class _Exchange:
         return self._keys
 
 
-def _check_seconds(what: str, value: object) -> None:
-    if not isinstance(value, (int, float)) or not 0 < value < inf:
+def _check_seconds(what: str, value: object) -> float:
+    seconds = to_seconds(value)
+    if not isinstance(seconds, (int, float)) or not 0 < seconds < inf:
         raise ConfigError(
             f"{what} must be a number of seconds above 0, not {value!r:.100}"
         )
+    return seconds
 
 
 def _is_ipv6_loopback(host: str) -> bool:

@@ -13,7 +13,7 @@ from clusterkit.discovery.address_list import (
     report_allowed,
 )
 from clusterkit.discovery.allowlist import Allowlist
-from clusterkit.names import Address, check_host, check_port
+from clusterkit.names import Address, Duration, check_host, check_port
 from clusterkit.net.host_lookup import LookupFailed, host_lookups
 
 if TYPE_CHECKING:
@@ -47,7 +47,7 @@ class Dns:
         host: str,
         port: int = 7022,
         *,
-        interval: float = 10.0,
+        interval: Duration = 10.0,
         allow: Iterable[str] = (),
     ) -> None:
         self._host = check_host(host)

@@ -33,7 +33,7 @@ from clusterkit.discovery.http import (
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
 from clusterkit.mistakes import json_mistake
-from clusterkit.names import check_url
+from clusterkit.names import Duration, check_url
 from clusterkit.text import NOT_TEXT, lines_of, listed
 
 if TYPE_CHECKING:
@@ -102,7 +102,7 @@ class MasterList:
         url: str,
         *,
         auth: str | None = None,
-        interval: float = 600.0,
+        interval: Duration = 600.0,
         upload: bool = False,
         upload_on_end: bool = False,
         allow: Iterable[str] = (),

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from clusterkit.discovery.source import Found, Surroundings
-    from clusterkit.names import Address, NodeInfo
+    from clusterkit.names import Address, Duration, NodeInfo
 
 MAX_FILE: Final = 1024 * 1024
 """Maximum size of the file, in bytes."""
@@ -52,7 +52,7 @@ class SeedFile:
         self,
         path: str | os.PathLike[str],
         *,
-        interval: float = 5.0,
+        interval: Duration = 5.0,
         allow: Iterable[str] = (),
     ) -> None:
         self._path = _checked_path(path)

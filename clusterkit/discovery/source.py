@@ -13,6 +13,7 @@ import trio
 
 from clusterkit.discovery.address_list import read_entry
 from clusterkit.frozen import frozen
+from clusterkit.names import Duration, to_seconds
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
@@ -72,7 +73,7 @@ class Surroundings:
     """Returns how many seconds the node's shutdown leaves to its sources; infinity
     while the node does not shut down."""
 
-    async def refresh(self, seconds: float) -> None:
+    async def refresh(self, seconds: Duration) -> None:
         """Wait for an interval, varied by a tenth to keep nodes out of step.
 
         Args:
@@ -81,7 +82,7 @@ class Surroundings:
         Cancellation:
             Ends the wait.
         """
-        await trio.sleep(seconds * self.rng.uniform(0.9, 1.1))
+        await trio.sleep(to_seconds(seconds) * self.rng.uniform(0.9, 1.1))
 
 
 class Place(Protocol):
@@ -134,7 +135,7 @@ class Keeper(Protocol):
     def left(self) -> Callable[[], float]:
         """Returns how many seconds the node's shutdown leaves for a last upload."""
 
-    async def refresh(self, seconds: float) -> None:
+    async def refresh(self, seconds: Duration) -> None:
         """Wait for an interval, varied by a tenth."""
 
 

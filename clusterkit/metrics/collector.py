@@ -11,7 +11,7 @@ from clusterkit.actors.middleware import Middleware
 from clusterkit.cluster.node import ClusterNode
 from clusterkit.errors import ConfigError, not_installed
 from clusterkit.metrics.reader import Reader
-from clusterkit.names import check_timeout
+from clusterkit.names import Duration, check_timeout
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -44,10 +44,9 @@ class Metrics(Middleware):
 
     sampled: ClassVar[bool] = True
 
-    def __init__(self, *, timeout: float = 1.0) -> None:
+    def __init__(self, *, timeout: Duration = 1.0) -> None:
         require_prometheus()
-        check_timeout(timeout)
-        self._timeout = min(timeout, TIMEOUT_MAX)
+        self._timeout = min(check_timeout(timeout), TIMEOUT_MAX)
         self._lock = Lock()
         self._readers: dict[str, Reader] = {}  # replaced, never changed
 

@@ -23,6 +23,8 @@ from clusterkit.testing.sim import ClusterSimulation
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterable
 
+    from clusterkit.names import Duration
+
     AsyncTest: TypeAlias = Callable[..., Coroutine[Any, Any, object]]
     PlainTest: TypeAlias = Callable[..., None]
 
@@ -63,14 +65,14 @@ def on_trio(test: AsyncTest) -> PlainTest:
 def simulated(test: AsyncTest, /) -> PlainTest: ...
 @overload
 def simulated(
-    *, seeds: Iterable[int] = SEEDS, limit: float = LIMIT
+    *, seeds: Iterable[int] = SEEDS, limit: Duration = LIMIT
 ) -> Callable[[AsyncTest], PlainTest]: ...
 def simulated(
     test: AsyncTest | None = None,
     /,
     *,
     seeds: Iterable[int] = SEEDS,
-    limit: float = LIMIT,
+    limit: Duration = LIMIT,
 ) -> Any:
     """Run an async test in virtual time, on a simulated network, once for each seed.
 
@@ -110,7 +112,9 @@ def simulated(
     return _simulated(test, seeds=tuple(seeds), limit=limit)
 
 
-def _simulated(test: AsyncTest, *, seeds: tuple[int, ...], limit: float) -> PlainTest:
+def _simulated(
+    test: AsyncTest, *, seeds: tuple[int, ...], limit: Duration
+) -> PlainTest:
     _expect_async(test, "simulated")
     if not seeds:
         raise ValueError("simulated needs at least one seed, or it would test nothing")

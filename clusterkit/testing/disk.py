@@ -17,6 +17,7 @@ import trio
 
 from clusterkit.errors import StateInUse
 from clusterkit.frozen import frozen
+from clusterkit.names import Duration, to_seconds
 
 
 @dataclass(slots=True)
@@ -61,11 +62,11 @@ class MemoryDisk:
         self,
         rng: Random | None = None,
         *,
-        latency: float = 0.0,
+        latency: Duration = 0.0,
         capacity: int | None = None,
     ) -> None:
         rng = rng or Random(0)  # noqa: S311 - a simulation, no secret
-        self._platter = _Platter(rng, latency, capacity)
+        self._platter = _Platter(rng, to_seconds(latency), capacity)
         self._alive = True
         self._under_way: _Write | None = None
         # One write at a time, as `FileDisk` uses one thread.

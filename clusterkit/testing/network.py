@@ -16,6 +16,7 @@ from random import Random
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.frozen import frozen
+from clusterkit.names import Duration, to_seconds
 from clusterkit.testing.host import MemoryTransport
 from clusterkit.testing.pipe import Courier, Pipe
 from clusterkit.testing.route import Route
@@ -174,7 +175,9 @@ class MemoryNetwork:
         alias = self._aliases.get(address)
         return self._owners.get(address, address) if alias is None else alias
 
-    def delay(self, a: str, b: str, seconds: float, *, spread: float = 0.0) -> None:
+    def delay(
+        self, a: str, b: str, seconds: Duration, *, spread: Duration = 0.0
+    ) -> None:
         """Set the delay between two hosts, in each direction.
 
         Args:
@@ -183,7 +186,7 @@ class MemoryNetwork:
             seconds: Least delay of a segment, 0 or more.
             spread: Most seconds that are added at random. Segments stay in order.
         """
-        _check("a delay", seconds, spread)
+        seconds, spread = _delays(seconds, spread)
         for route in self._both_ways(a, b):
             route.set_conditions(delay=seconds, spread=spread, loss=route.loss)
 
@@ -204,7 +207,7 @@ class MemoryNetwork:
             route.set_conditions(delay=route.delay, spread=route.spread, loss=p)
 
     def everywhere(
-        self, *, delay: float = 0.0, spread: float = 0.0, loss: float = 0.0
+        self, *, delay: Duration = 0.0, spread: Duration = 0.0, loss: float = 0.0
     ) -> None:
         """Set delay and loss between all hosts, including those added later.
 
@@ -215,7 +218,7 @@ class MemoryNetwork:
             spread: Most seconds that are added at random.
             loss: Probability that a segment is lost; see the method `loss`.
         """
-        _check("a delay", delay, spread)
+        delay, spread = _delays(delay, spread)
         _check_probability(loss)
         self._conditions = {"delay": delay, "spread": spread, "loss": loss}
         for _, _, route in self._all_routes():
@@ -383,11 +386,13 @@ def _discard(_: str) -> None:
     """Trace nothing."""
 
 
-def _check(what: str, *seconds: float) -> None:
+def _delays(*delays: Duration) -> tuple[float, ...]:
+    seconds = tuple(map(to_seconds, delays))
     if not all(0 <= value < inf for value in seconds):
         raise ValueError(
-            f"{what} must be a number of seconds, 0 or more, not {seconds}"
+            f"a delay must be a number of seconds, 0 or more, not {delays}"
         )
+    return seconds
 
 
 def _check_probability(p: float) -> None:

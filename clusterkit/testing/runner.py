@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 import trio
 
 from clusterkit.frozen import frozen
+from clusterkit.names import Duration, to_seconds
 from clusterkit.testing.disk import MemoryDisk
 from clusterkit.testing.network import MemoryNetwork
 from clusterkit.testing.recording import Kind
@@ -160,7 +161,9 @@ class Simulation:
         """Break the connections between two hosts; see `MemoryNetwork.cut`."""
         self.network.cut(a, b, half_open=half_open)
 
-    def delay(self, a: str, b: str, seconds: float, *, spread: float = 0.0) -> None:
+    def delay(
+        self, a: str, b: str, seconds: Duration, *, spread: Duration = 0.0
+    ) -> None:
         """Set the delay between two hosts; see `MemoryNetwork.delay`."""
         self.network.delay(a, b, seconds, spread=spread)
 
@@ -192,7 +195,7 @@ S = TypeVar("S", bound=Simulation)
 
 
 def run(
-    main: Callable[[S], Awaitable[object]], simulation: S, *, limit: float = LIMIT
+    main: Callable[[S], Awaitable[object]], simulation: S, *, limit: Duration = LIMIT
 ) -> Trace:
     """Run `main(simulation)` in virtual time; return the trace.
 
@@ -214,9 +217,10 @@ def run(
         must take time and randomness from the simulation only, use no threads, and not
         depend on the order of a set or on `id`.
     """
+    most = to_seconds(limit)
 
     async def play() -> float:
-        with trio.move_on_after(limit) as scope:
+        with trio.move_on_after(most) as scope:
             async with simulation.running():
                 try:
                     await main(simulation)
@@ -224,7 +228,7 @@ def run(
                     simulation.ended = simulation.now
         if scope.cancelled_caught:
             raise trio.TooSlowError(
-                f"not finished after {limit:g} virtual seconds: all tasks wait for "
+                f"not finished after {most:g} virtual seconds: all tasks wait for "
                 "ever, or it needs longer (pass limit=)"
             )
         return _close(simulation)

@@ -16,7 +16,7 @@ import trio
 
 from clusterkit.errors import ConfigError, not_installed
 from clusterkit.logs import log
-from clusterkit.names import check_host, check_port, check_timeout
+from clusterkit.names import Duration, check_host, check_port, check_timeout
 from clusterkit.net.inheritance import Listener, keep_from_children
 
 if TYPE_CHECKING:
@@ -62,7 +62,7 @@ async def serve(
     application: ASGIApp,
     bind: str = "127.0.0.1:8022",
     *,
-    grace: float = GRACE,
+    grace: Duration = GRACE,
     task_status: trio.TaskStatus[str] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Serve an ASGI application over HTTP until cancelled.
@@ -94,7 +94,7 @@ async def serve(
     from hypercorn.config import Config  # noqa: PLC0415 - an extra
     from hypercorn.trio import serve as hypercorn_serve  # noqa: PLC0415
 
-    check_timeout(grace)
+    grace = check_timeout(grace)
     config = Config()
     # Bound here, because Hypercorn does not close its socket if binding fails.
     number = listening(bind).detach()

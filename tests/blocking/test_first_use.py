@@ -191,3 +191,10 @@ def test_an_actor_that_uses_the_global_of_its_starting_node_is_told():
     node = blocking.process_node("early", **HERE, actors={"early": Early})
     with closing(node), pytest.raises(ClusterError, match=r"use self\.node"):
         node.ping("early")
+
+
+@pytest.mark.long
+def test_the_first_lock_keeps_its_timeout(silent, tmp_path):
+    with lazy("node", silent, config=PATIENT, store=tmp_path / "store.db") as node:
+        with node.lock("x", timeout=2) as grant:
+            grant.check()

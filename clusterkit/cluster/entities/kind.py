@@ -13,7 +13,7 @@ from clusterkit.actors.server import GenServer
 from clusterkit.cluster.entities.dumper import Dumper
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
-from clusterkit.names import check_name
+from clusterkit.names import check_name, to_seconds
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -85,7 +85,8 @@ class Kind:
         self.has_value = self.cls.dump is not Entity.dump
         self.is_stored = self.has_value and has_store
         self.dumper = Dumper()
-        self.idle = self.cls.idle or (inf if self.has_value and not has_store else IDLE)
+        idle = to_seconds(self.cls.idle)
+        self.idle = idle or (inf if self.has_value and not has_store else IDLE)
         self.placeholder = GenServer()
         vars(self.placeholder).update(
             mailbox=self.cls.mailbox, mailbox_policy=self.cls.mailbox_policy

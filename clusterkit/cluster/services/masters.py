@@ -28,7 +28,7 @@ from clusterkit.core.election import (
 from clusterkit.errors import ClusterError, ConfigError, NodeDown
 from clusterkit.events import Demotion, MasterDown, MasterUp, Promotion
 from clusterkit.logs import Seldom, log
-from clusterkit.names import check_timeout
+from clusterkit.names import Duration, check_timeout
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -165,7 +165,7 @@ class Masters:
         weight: float = 1.0,
         required: int = 1,
         eligible: bool = True,
-        patience: float = ELECTION_TIMEOUT,
+        patience: Duration = ELECTION_TIMEOUT,
     ) -> None:
         """Become a candidate, or change this candidate's settings.
 
@@ -192,7 +192,7 @@ class Masters:
             raise ConfigError(
                 f"required must be 0 to {MAX_REQUIRED}, not {required!r:.100}"
             )
-        check_timeout(patience)
+        patience = check_timeout(patience)
         if patience == inf or type(eligible) is not bool:
             raise ConfigError(
                 "patience must be finite and eligible a boolean; use eligible=False "
