@@ -16,6 +16,7 @@ save their state on a disk that loses unsynced data in a crash.
 
 from __future__ import annotations
 
+from collections import Counter
 from contextlib import ExitStack, asynccontextmanager
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
@@ -66,7 +67,6 @@ class _Process:
     name: str
     port: int
     options: dict[str, Any]
-    number: int
     may_end_with: _Errors
     task: trio.lowlevel.Task | None = None
     node: ClusterNode | None = None
@@ -88,6 +88,7 @@ class ClusterSimulation(Simulation):
         super().__init__(seed, recording)
         self._tap = MessageTap(recording) if recording is not None else None
         self._processes: dict[str, _Process] = {}
+        self._lives: Counter[str] = Counter()
         self._hashes: dict[int, tuple[HashRing, int]] = {}
         self._clocks: dict[str, float] = {}
         self._stores: dict[str, MemoryStore] = {}
@@ -142,7 +143,7 @@ class ClusterSimulation(Simulation):
         state = f"/state/{name}" if disk else None
         options = {"cookie": "simulated", "state": state, **options}
         options |= {"actors": actors, "seeds": tuple(seeds)}
-        process = _Process(name, port, options, 1, may_end_with)
+        process = _Process(name, port, options, may_end_with)
         return await self._begin(host, process)
 
     async def stop(self, host: str) -> None:
@@ -251,11 +252,7 @@ class ClusterSimulation(Simulation):
         if address is not None:
             self.network.move(host, address)
         process = _Process(
-            before.name,
-            port or before.port,
-            before.options,
-            before.number + 1,
-            before.may_end_with,
+            before.name, port or before.port, before.options, before.may_end_with
         )
         return await self._begin(host, process)
 
@@ -300,13 +297,17 @@ class ClusterSimulation(Simulation):
         return self._stores[target]
 
     def platform(self, host: str) -> Platform:
-        """Return the simulated `Platform` of a host, for your own `create_cluster`."""
-        number = self._processes[host].number if host in self._processes else 0
+        """Return the simulated `Platform` of a host, for your own `create_cluster`.
+
+        Each call gives other random numbers, as each real process has. Stamps of saves,
+        owners of locks and incarnations of clients rely on that.
+        """
+        self._lives[host] += 1
         transport, wall = self.network.host(host), self.wall
         return Platform(
             transport=transport,
             datagrams=MemoryUdp(transport),
-            rng=self.generator(f"node/{host}/{number}"),
+            rng=self.generator(f"node/{host}/{self._lives[host]}"),
             disk=self.disk(host),
             store_engine=lambda at, _: MemoryEngine(self.store(at), at, transport),
             wall_clock=lambda: wall() + self._clocks.get(host, 0.0),
