@@ -22,7 +22,12 @@ class AioStore(StoreFacts[Bridge]):
 
     load = awaited(Store.load)
     save = awaited(Store.save)
+    delete = awaited(Store.delete)
     statistics = asked(Store.statistics)
+
+    def keys(self, kind: str, prefix: str = "") -> AsyncIterator[str]:
+        """Iterate over the keys of a kind; see `Store.keys`."""
+        return _Scan(self._bridge, ScanThere(self._itself.keys(kind, prefix)))
 
     def table(self, name: str) -> AioTable:
         """Return a table; see `Store.table`. Errors are raised at its first use."""

@@ -22,7 +22,12 @@ class BlockingStore(StoreFacts[Bridge]):
 
     load = blocks(Store.load)
     save = blocks(Store.save)
+    delete = blocks(Store.delete)
     statistics = asks(Store.statistics)
+
+    def keys(self, kind: str, prefix: str = "") -> Iterator[str]:
+        """Iterate over the keys of a kind; see `Store.keys`."""
+        return _Scan(self._bridge, ScanThere(self._itself.keys(kind, prefix)))
 
     def table(self, name: str) -> BlockingTable:
         """Return a table; see `Store.table`. Errors are raised at its first use."""

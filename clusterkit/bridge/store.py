@@ -36,7 +36,7 @@ class TableFacts(Part[B_co, Table]):
 
 
 class ScanThere(Generic[T]):
-    """Iterates over a table; all methods run in the node's thread."""
+    """Iterates over a table or a kind; all methods run in the node's thread."""
 
     def __init__(self, scan: AsyncIterator[T]) -> None:
         self._scan = scan

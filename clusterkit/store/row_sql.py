@@ -13,7 +13,7 @@ import json
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from clusterkit.store.engine import Transaction
 
@@ -76,6 +76,9 @@ _LOAD_ONE: Final = (
     "select version, value from ck_state where kind = :kind and key = :key"
 )
 
+_SAVED: Final = """
+select version from ck_state where kind = :kind and key = :key and stamp = :stamp"""
+
 _SQLITE_VERSIONS: Final = f"""
 select {{wall}}, json_group_array(json_array(wanted.key, version, stamp))
 {_SQLITE_WANTED}"""
@@ -126,6 +129,19 @@ def save_all(saves: Sequence[Save], transaction: Transaction) -> dict[int, int]:
     columns["deletes"] = [save.data is None for save in saves]
     columns["values"] = [save.data or b"" for save in saves]
     return dict(transaction.execute(_POSTGRES_SAVE, **columns))
+
+
+def save_with(
+    save: Save, also: Callable[[Transaction], object], transaction: Transaction
+) -> int | None:
+    """Save one row and run `also`, both once or not at all; return the new version."""
+    kind, key, _, stamp, _ = save
+    if earlier := transaction.execute(_SAVED, kind=kind, key=key, stamp=stamp):
+        return int(earlier[0][0])
+    version = save_all([save], transaction).get(stamp)
+    if version is not None:
+        also(transaction)
+    return version
 
 
 def _load_one(kind: str, key: str, transaction: Transaction) -> Versioned:

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.store.database import Database
+    from clusterkit.store.engine import Transaction
     from clusterkit.store.rows import Rows
 
 R = TypeVar("R")
@@ -49,11 +50,12 @@ class RowUpdates:
         kind: str,
         key: str,
         change: Callable[[bytes | None], tuple[bytes | None, R]],
+        also: Callable[[Transaction], object] | None = None,
     ) -> R:
         """Save what `change` makes of a row's data, at most once; return its result.
 
         Unchanged data is saved, too. The new version keeps an earlier write that was
-        given up from taking effect after this one.
+        given up from taking effect after this one. For `also` see `Rows.save`.
         """
         turn = self._turns.setdefault((kind, check_text(key, "key")), _Turn())
         outages = turn.outages
@@ -62,7 +64,7 @@ class RowUpdates:
                 text = f"the store {self._database.location} is not available"
                 raise StoreDown(text, "not done")
             try:
-                return await self._repeat(kind, key, change)
+                return await self._repeat(kind, key, change, also)
             except StoreDown:
                 turn.outages += self._database.is_down  # not for one lost answer
                 raise
@@ -72,13 +74,14 @@ class RowUpdates:
         kind: str,
         key: str,
         change: Callable[[bytes | None], tuple[bytes | None, R]],
+        also: Callable[[Transaction], object] | None,
     ) -> R:
         backoff = Backoff(0.001, 0.01, inf, 0.01)
         while True:
             version, old = await self._rows.load(kind, key)
             new, result = change(old)
             try:
-                await self._rows.save(kind, key, version, new)
+                await self._rows.save(kind, key, version, new, also)
             except Stale:
                 await trio.sleep(backoff.next_pause(0.0, self._database.rng))
             else:

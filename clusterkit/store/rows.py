@@ -12,10 +12,13 @@ from typing import TYPE_CHECKING, Final
 
 from clusterkit.errors import ConfigError, Stale, StoreDown, StoreError
 from clusterkit.store.batch import BatchQueue
-from clusterkit.store.row_sql import Save, load_all, save_all
+from clusterkit.store.row_sql import Save, load_all, save_all, save_with
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from clusterkit.store.database import Database
+    from clusterkit.store.engine import Transaction
     from clusterkit.store.row_sql import Versioned
 
 MAX_KIND: Final = 255
@@ -72,8 +75,17 @@ class Rows:
         names = check_text(kind, "kind", MAX_KIND), check_text(key, "key")
         return await self.loads.submit(names)
 
-    async def save(self, kind: str, key: str, version: int, data: bytes | None) -> int:
+    async def save(
+        self,
+        kind: str,
+        key: str,
+        version: int,
+        data: bytes | None,
+        also: Callable[[Transaction], object] | None = None,
+    ) -> int:
         """Replace the row that `load` returned, at most once; return its new version.
+
+        `also` runs in the same transaction, if the save takes effect.
 
         Raises:
             Stale: The row has another version, and this save has not taken effect.
@@ -85,7 +97,13 @@ class Rows:
                 f"version must be what load or save returned, not {version!r:.100}"
             )
         save = Save(kind, key, version, self._database.rng.getrandbits(62), data)
-        return await self.saves.submit(save, len(data or b""))
+        if also is None:
+            return await self.saves.submit(save, len(data or b""))
+        work = partial(save_with, save, also)
+        saved, in_doubt = await self._database.request(work, "transaction")
+        if saved is None:
+            raise _refusal(save, in_doubt=in_doubt)
+        return saved
 
     async def _load_batch(self, keys: list[tuple[str, str]]) -> list[Versioned]:
         found, _ = await self._database.request(partial(load_all, keys), "read")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import trio
@@ -11,7 +12,8 @@ from clusterkit.errors import ConfigError, DecodeError, Stale
 from clusterkit.frozen import frozen
 from clusterkit.logs import Seldom, log
 from clusterkit.store.row_updates import RowUpdates
-from clusterkit.store.rows import Rows
+from clusterkit.store.rows import MAX_KIND, Rows, check_text
+from clusterkit.store.scan import Scan
 from clusterkit.store.sweep import sweep_hourly
 from clusterkit.store.table import Table
 from clusterkit.wire.conversions import Findings
@@ -19,15 +21,22 @@ from clusterkit.wire.stored_values import decode_stored, encode_stored
 from clusterkit.wire.validation import Undecodable
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import AsyncIterator, Callable
 
     from clusterkit.store.database import Database
+    from clusterkit.store.engine import Transaction
     from clusterkit.wire.codec import Codec
 
 logger = logging.getLogger("clusterkit.store")
 
 RESERVED: Final = "_"
 """The first character of the kinds that clusterkit itself uses."""
+
+# A reminder may have further rows, for its cron line and its next time.
+_DELETE_REMINDERS: Final = (
+    "delete from ck_reminder where kind = :kind and key = :key",
+    "delete from ck_reminder where kind in (:cron, :next) and key > :low and key < :high",
+)
 
 
 @frozen(kw_only=True)
@@ -95,7 +104,8 @@ class Store:
 
         Raises:
             ConfigError: The node has no store, or the kind or key is not allowed.
-            DecodeError: The value's class is not registered on this node.
+            DecodeError: The value's class is not registered on this node, or has changed
+                so that the value does not fit. `delete` removes such a value.
             StoreDown: The database did not answer in time.
 
         Guarantees:
@@ -137,6 +147,42 @@ class Store:
         self._require()
         data = None if value is None else self.encode(value)
         return await self.save_encoded(_unreserved(kind), key, version, data)
+
+    async def delete(self, kind: str, key: str) -> bool:
+        """Delete the value of a key, whatever its version; return whether it had one.
+
+        The value is not decoded. If the key is an entity's, its reminders are deleted too.
+
+        Raises:
+            StoreError: As for `save`, but never `Stale`.
+            ConfigError: As for `load`.
+
+        Guarantees:
+            It takes effect at most once, and is committed when this returns. A save with
+            the version of the deleted value raises `Stale`.
+
+        Cancellation:
+            The value may still be deleted, but not one that is saved later.
+        """
+        kind = check_text(_unreserved(kind), "kind", MAX_KIND)
+        key = check_text(key, "key")
+        reminders = partial(_delete_reminders, kind, key)
+        return await self.updates().apply(
+            kind, key, lambda old: (None, old is not None), reminders
+        )
+
+    def keys(self, kind: str, prefix: str = "") -> AsyncIterator[str]:
+        """Iterate over the keys of a kind that have a value and begin with `prefix`.
+
+        No value is decoded. The order and the guarantees are those of `Table.keys`.
+
+        Raises:
+            ConfigError: As for `load`.
+        """
+        if not self.is_configured:  # any thread may ask for an iterator
+            self._require()
+        kind = check_text(_unreserved(kind), "kind", MAX_KIND)
+        return Scan(self, kind, prefix, lambda key, _: key, with_data=False)
 
     def table(self, name: str) -> Table:
         """Return the table with this `name`; it need not be created.
@@ -192,7 +238,7 @@ class Store:
         return self._encode(value, Findings())
 
     def encode_plain(self, value: Any) -> tuple[bytes, list[str]]:
-        """Encode a value in which a `Counter` and the like go as plain containers.
+        """Encode a `value` in which a `Counter` and the like go as plain containers.
 
         Returns:
             The bytes, and the names of those classes.
@@ -249,6 +295,13 @@ class Store:
             )
         self._require_thread()
         return self._parts
+
+
+def _delete_reminders(kind: str, key: str, transaction: Transaction) -> None:
+    own, further = _DELETE_REMINDERS
+    transaction.execute(own, kind=kind, key=key)
+    kinds = {"cron": f"{kind}/cron", "next": f"{kind}/next"}
+    transaction.execute(further, **kinds, low=f"{key}\n", high=f"{key}\v")
 
 
 def _unreserved(kind: Any) -> Any:

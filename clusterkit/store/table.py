@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from clusterkit.errors import ConfigError, WrongType
 from clusterkit.store.rows import check_text
 from clusterkit.store.scan import PAGE, Scan, after
+from clusterkit.wire.stored_values import encoded_entries
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Hashable
@@ -96,7 +97,7 @@ class Table:
         return self._decode(key, await self._apply(key, lambda old: (old or data,) * 2))
 
     async def delete(self, key: str) -> bool:
-        """Delete `key`; return whether it had a value."""
+        """Delete `key`; return whether it had a value, which is not decoded."""
         return await self._apply(key, lambda old: (None, old is not None))
 
     async def pop(self, key: str, default: Any = None) -> Any:
@@ -154,7 +155,9 @@ class Table:
     ) -> Any:
         """Return `field` of the hash under `key`, or `default` if there is none."""
         fields = self._container("get_field", key, _HASH, await self._load(key))
-        return fields.get(field, default)
+        if field not in fields:
+            return default
+        return self._decode(key, self._store.encode(fields[field]))
 
     async def set_field(self, key: str, field: str | bytes | int, value: Any) -> bool:
         """Set `field` of the hash under `key` to `value`; return whether it is new."""
@@ -242,7 +245,12 @@ class Table:
     def _container(
         self, operation: str, key: str, types: tuple[type, ...], data: bytes | None
     ) -> Any:
-        value = types[0]() if data is None else self._decode(key, data)
+        if data is None:
+            return types[0]()
+        # The fields stay encoded, so one that cannot be decoded holds up no other.
+        if types is _HASH and (fields := encoded_entries(data)) is not None:
+            return fields
+        value = self._decode(key, data)
         if not isinstance(value, types):
             raise WrongType(
                 f"{operation} needs a {types[0].__name__}, but {key!r:.100} in table "
