@@ -73,6 +73,7 @@ recursion limit. An instance and its content may take a level each."""
 
 _extension: Final = msgpack.ExtType._make  # faster than its constructor, which checks
 _KEYS = tuple(KEYS)
+_LEVELS: Final = (ext.TUPLE, ext.SET, ext.FROZENSET)
 _PACK_ERRORS = (TypeError, ValueError, OverflowError)  # UnicodeEncodeError is one
 
 
@@ -375,7 +376,8 @@ class Codec:
     def _parts(self, code: int, data: bytes) -> Any:
         if code not in self._build:
             raise ValueError("unknown on this node")
-        if self._depth > MAX_DEPTH:
+        # A date or the like is no level: the sender lets the last level have one.
+        if self._depth > MAX_DEPTH and (self._depth > MAX_DEPTH + 1 or code in _LEVELS):
             raise TooDeep(DEEPER)
         parts = msgpack.unpackb(data, strict_map_key=False, ext_hook=self._whole)
         # The fields of an instance are not looked at again, so check their depth now.

@@ -16,7 +16,7 @@ import sys
 from abc import ABC, abstractmethod
 from contextlib import suppress
 from enum import Enum
-from functools import cached_property, partial
+from functools import cached_property, lru_cache, partial
 from types import MemberDescriptorType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -132,7 +132,7 @@ class _Fields(ABC):
             _note_inner(sent.values(), inner)
         try:
             instance = self._construct(sent)
-        except Exception as error:
+        except Exception as error:  # a validator may raise anything
             sent = _copy(before)
             instance = self._construct_leniently(_copy(before))
             if instance is None:
@@ -395,35 +395,37 @@ def _beside(content: Mapping[str, Any], name: str, reader: Reader) -> Any:
 def _note_inner(values: Iterable[Any], found: dict[int, Callable[[], None]]) -> None:
     """Add a function for each instance inside `values` that sets its fields back."""
     for value in values:
-        kind = type(value)
-        if kind in LEAVES or id(value) in found:
+        kind: type = type(value)
+        if kind in LEAVES:
             continue
         if kind in _CONTAINERS:
-            _note_inner(value.values() if kind is dict else value, found)
+            items = value.values() if kind is dict else value
+            if not LEAVES.issuperset(map(type, items)):
+                _note_inner(items, found)
             continue
-        infos = getattr(kind, "__dataclass_fields__", None)
-        infos = infos or getattr(kind, "__pydantic_fields__", None)
-        if infos:
-            given: dict[str, Any] = {}
-            derived: dict[str, Any] = {}
-            for name, info in infos.items():
-                if (item := getattr(value, name, MISSING)) is not MISSING:
-                    (derived if info.init is False else given)[name] = item
+        arguments, others = _field_names(kind)
+        if (arguments or others) and id(value) not in found:
+            given = {name: getattr(value, name, MISSING) for name in arguments}
             found[id(value)] = partial(
-                _restore_inner, value, given, _copy(given), derived
+                _restore, value, given, _copy(given), exactly=True
             )
             _note_inner(given.values(), found)
+        if (
+            others
+        ):  # one may not have arrived, and the outer constructor sets it: a parent
+            had = {
+                name: getattr(value, name) for name in others if hasattr(value, name)
+            }
+            found[id(had)] = partial(_restore, value, had, had, exactly=False)
 
 
-def _restore_inner(
-    instance: Any,
-    given: dict[str, Any],
-    before: dict[str, Any],
-    derived: dict[str, Any],
-) -> None:
-    _restore(instance, given, before, exactly=True)
-    # Such a field may not have arrived, and the outer constructor sets it: a parent.
-    _restore(instance, derived, derived, exactly=False)
+@lru_cache(maxsize=1024)
+def _field_names(cls: type) -> tuple[list[str], list[str]]:
+    """Return the fields that the constructor of any class takes, and the others."""
+    if not dataclasses.is_dataclass(cls):
+        return list(getattr(cls, "__pydantic_fields__", ())), []
+    fields = dataclasses.fields(cls)
+    return [f.name for f in fields if f.init], [f.name for f in fields if not f.init]
 
 
 def _restore(
@@ -477,7 +479,7 @@ def _copy(value: Any) -> Any:
     """Copy lists, maps and sets, also inside each other; return all else as it is."""
     kind = type(value)
     if kind is list or kind is tuple:
-        return kind(map(_copy, value))
+        return kind([item if type(item) in LEAVES else _copy(item) for item in value])
     if kind is dict:
-        return {key: _copy(item) for key, item in value.items()}
+        return {k: v if type(v) in LEAVES else _copy(v) for k, v in value.items()}
     return value.copy() if kind is set else value

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
+from clusterkit.wire.conversions import Findings
 from clusterkit.wire.frame import array_header
+from clusterkit.wire.stored_values import decode_stored, encode_stored
 
 
 def encode(value):
@@ -17,3 +19,11 @@ def decode(data):
 
 def carry(value):
     return decode(encode(value))
+
+
+def stored(value):
+    return encode_stored(Codec(2**20), value, Findings())
+
+
+def loaded(data):
+    return decode_stored(Codec(2**20), data, Findings())
