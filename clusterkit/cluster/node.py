@@ -20,7 +20,7 @@ from clusterkit.cluster.shutdown import in_foreground, log_unsent, shut_down
 from clusterkit.errors import ClusterError, ConfigError, RingError
 from clusterkit.events import Event
 from clusterkit.logs import log
-from clusterkit.names import NodeInfo, check_timeout
+from clusterkit.names import Duration, NodeInfo, check_timeout
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -218,7 +218,7 @@ class ClusterNode(Messaging, Coordination):
             raise RingError("this node is in no ring, or no member of it is alive")
         return owners
 
-    async def meet(self, address: NodeInfo | str, *, timeout: float = 5.0) -> bool:
+    async def meet(self, address: NodeInfo | str, *, timeout: Duration = 5.0) -> bool:
         """Unite the ring with that of another node; see `GossipRing.meet`."""
         return await self.gossip.meet(address, timeout=timeout)
 
@@ -414,7 +414,7 @@ class ClusterNode(Messaging, Coordination):
             task_status,
         )
 
-    async def shutdown(self, *, timeout: float = 10.0) -> None:
+    async def shutdown(self, *, timeout: Duration = 10.0) -> None:
         """Shut the node down gracefully.
 
         The end of the `create_cluster` block does the same. The steps are:
@@ -448,7 +448,7 @@ class ClusterNode(Messaging, Coordination):
             Stops at the current step. The next call, or the end of the block, takes
             the remaining steps, with a new timeout.
         """
-        check_timeout(timeout)
+        timeout = check_timeout(timeout)
         self._runtime.thread.require()
         await self._ending.run(partial(self._shut_down, timeout))
 

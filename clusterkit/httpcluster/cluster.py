@@ -9,7 +9,7 @@ import trio
 
 from clusterkit.cluster.shutdown import in_foreground
 from clusterkit.events import Event
-from clusterkit.names import check_timeout
+from clusterkit.names import Duration, check_timeout
 
 if TYPE_CHECKING:
     from collections import Counter
@@ -130,7 +130,7 @@ class HttpCluster:
             task_status,
         )
 
-    async def shutdown(self, *, timeout: float = DRAIN) -> None:
+    async def shutdown(self, *, timeout: Duration = DRAIN) -> None:
         """Announce the shutdown to monitors and some other members, and stop gossip.
 
         The end of the `create_http_cluster` block does the same. A second call waits
@@ -145,7 +145,7 @@ class HttpCluster:
         Cancellation:
             Stops at the current step. The next call takes the remaining steps.
         """
-        check_timeout(timeout)
+        timeout = check_timeout(timeout)
         deadline = trio.current_time() + timeout
         await self._ending.run(partial(self._end, deadline))
 

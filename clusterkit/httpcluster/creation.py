@@ -21,7 +21,7 @@ from clusterkit.httpcluster.members import MAX_INTERVAL, PLACE
 from clusterkit.httpcluster.node_url import read_url
 from clusterkit.httpcluster.transport import httpx_post
 from clusterkit.httpcluster.url_allowlist import UrlAllowlist
-from clusterkit.names import check_name, check_timeout
+from clusterkit.names import Duration, check_name, check_timeout
 from clusterkit.wire.http_message import LIFE_BYTES
 from clusterkit.wire.seal import stretch
 
@@ -51,7 +51,7 @@ async def create_http_cluster(
     seeds: Iterable[str] = (),
     allow: Iterable[str] = (),
     monitor: bool = False,
-    interval: float = INTERVAL,
+    interval: Duration = INTERVAL,
     master_list: MasterList | None = None,
     config: Config | None = None,
     platform: Platform | None = None,
@@ -152,8 +152,8 @@ def _listed(urls: Iterable[str], what: str) -> list[str]:
     return list(urls)
 
 
-def _checked(interval: float) -> float:
-    check_timeout(interval)
+def _checked(interval: Duration) -> float:
+    interval = check_timeout(interval)
     if not MIN_INTERVAL <= interval <= MAX_INTERVAL:
         raise ConfigError(
             f"interval must be from {MIN_INTERVAL:g} to {MAX_INTERVAL:g} seconds, "

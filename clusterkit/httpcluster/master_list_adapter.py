@@ -15,6 +15,7 @@ import trio
 
 from clusterkit.httpcluster.node_url import HttpNodeInfo, read_node
 from clusterkit.logs import Seldom, log
+from clusterkit.names import Duration, to_seconds
 
 if TYPE_CHECKING:
     from collections import Counter
@@ -117,6 +118,6 @@ class MasterListAdapter:
         """Return infinity: the list has its own time limit during a shutdown."""
         return inf
 
-    async def refresh(self, seconds: float) -> None:
+    async def refresh(self, seconds: Duration) -> None:
         """Wait for the given time, varied at random by up to a tenth."""
-        await trio.sleep(seconds * self.rng.uniform(0.9, 1.1))
+        await trio.sleep(to_seconds(seconds) * self.rng.uniform(0.9, 1.1))

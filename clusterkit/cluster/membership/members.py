@@ -246,7 +246,7 @@ class Members(MemberActor):
     async def probe(self, name: str, timeout: float) -> bool:
         """Return whether this node reaches a member."""
         self._calling_member()
-        self._checked(check_timeout, timeout)
+        timeout = self._checked(check_timeout, timeout)
         if not self._neighbourhood.is_member(self._checked(check_name, name)):
             return False
         with trio.move_on_after(min(timeout, self._runtime.config.call_timeout)):

@@ -23,7 +23,7 @@ from clusterkit.core.hash_ring_validation import check_number
 from clusterkit.core.ring_state import is_join, is_only_if_wanted
 from clusterkit.errors import AlreadyInRing, ConfigError, NotInRing
 from clusterkit.events import LinkUp
-from clusterkit.names import check_name, check_timeout, node_info
+from clusterkit.names import Duration, check_name, check_timeout, node_info
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -144,7 +144,7 @@ class GossipRing(GenServer):
         self._partings.dismiss()
         return await self._wait_for(self._effects.submit(self._enter_new_ring(ring)))
 
-    async def meet(self, address: NodeInfo | str, *, timeout: float = 5.0) -> bool:
+    async def meet(self, address: NodeInfo | str, *, timeout: Duration = 5.0) -> bool:
         """Unite this node's ring with the ring of another node.
 
         All members of both rings are in the united ring.
@@ -167,7 +167,7 @@ class GossipRing(GenServer):
             ConfigError: The address or the timeout is not valid.
         """
         self._check_in_ring()
-        check_timeout(timeout)
+        timeout = check_timeout(timeout)
         return await self._meetings.meet(node_info(address), timeout)
 
     def seek(self, seeds: Iterable[NodeInfo | str]) -> None:
