@@ -1,12 +1,13 @@
-"""Casts wait for an entity that cannot start yet."""
+"""Casts wait for an entity that cannot start yet, or that moves."""
 
 from __future__ import annotations
 
 import pytest
 import trio
 
-from clusterkit import Entity, call, cast
-from clusterkit.errors import RemoteFault
+from clusterkit import Config, Entity, call, cast
+from clusterkit.cluster.entities import waiting_list
+from clusterkit.errors import MailboxFull, RemoteFault
 from clusterkit.testing import simulate
 from tests.waiting import until
 
@@ -105,4 +106,99 @@ def test_casts_are_dropped_and_counted_if_init_is_at_fault(sim_seed):
         await b.cast("j/1", "put", 1)
         await until(lambda: b.statistics().dropped == {"actor_ended": 1})
 
+    simulate(main, seed=sim_seed)
+
+
+async def host_and_sender(sim, cls, **config):
+    a = await sim.start("a", config=Config(busy_wait=60, window_records=16))
+    b = await sim.start("b", entities={"j": cls}, store=STORE, config=Config(**config))
+    await a.meet(b.address)
+    await trio.sleep(3)
+    return a, b
+
+
+class Gated(Entity):
+    """Is busy with its first cast until `gate` is set."""
+
+    gate: trio.Event
+    got: list
+
+    @cast
+    async def put(self, number):
+        await self.gate.wait()
+        self.got.append((self.key, number))
+
+    @call
+    async def ping(self):
+        return True
+
+
+def gated(**attributes):
+    return type("Gated", (Gated,), {"gate": trio.Event(), "got": [], **attributes})
+
+
+def test_casts_wait_for_room_on_a_full_host(sim_seed):
+    async def main(sim):
+        cls = gated()
+        a, b = await host_and_sender(sim, cls, max_entities=1)
+        sent = [(key, number) for key in "xyz" for number in range(3)]
+        for key, number in sent:
+            await a.cast(f"j/{key}", "put", number)
+        await trio.sleep(10)
+        with pytest.raises(MailboxFull, match="max_entities"):
+            await a.call("j/y", "ping")
+        assert b.statistics().entities[0].active == 1
+        assert b.statistics().busy == {"mailbox_full": 1}
+        cls.gate.set()
+        await until(lambda: cls.got == sent)
+
+    simulate(main, seed=sim_seed)
+
+
+def test_a_full_waiting_list_stops_casts_to_the_whole_kind(sim_seed, monkeypatch):
+    monkeypatch.setattr(waiting_list, "MARK", 10)
+
+    async def main(sim):
+        cls = gated()
+        a, b = await host_and_sender(sim, cls, max_entities=2)
+        for key in range(100):
+            a.cast_nowait(f"j/{key}", "put", 0)
+        await trio.sleep(10)
+        assert b.statistics().entities[0].mailbox <= 10 + 2 * 16
+        with pytest.raises(MailboxFull):
+            a.cast_nowait("j/new", "put", 0)
+        with pytest.raises(MailboxFull):
+            await a.call("j/99", "ping")
+        assert await a.ping("b")
+        cls.gate.set()
+        await a.cast("j/99", "put", 1)
+        await until(lambda: len(cls.got) == 101)
+        assert [number for key, number in cls.got if key == "99"] == [0, 1]
+
+    simulate(main, seed=sim_seed)
+
+
+@pytest.mark.parametrize("max_entities", [1, 100])
+def test_a_host_that_shuts_down_passes_on_held_casts(max_entities, sim_seed):
+    class Slow(Entity):
+        mailbox = 1
+
+        @cast
+        async def put(self, number):
+            got.append(number)
+            await trio.sleep(0.5)
+
+    async def main(sim):
+        a, b = await host_and_sender(sim, Slow, max_entities=max_entities)
+        options = {"entities": {"j": Slow}, "config": Config(max_entities=max_entities)}
+        await sim.start("c", seeds=[b.address], store=STORE, **options)
+        await trio.sleep(3)
+        keys = {a.owner(f"{n}", kind="j").id: n for n in range(20)}
+        for number in range(200):
+            a.cast_nowait(f"j/{keys['bc'[number % 2]]}", "put", number)
+        await trio.sleep(1)
+        await sim.stop("b")
+        await until(lambda: sorted(got) == [*range(200)], 200)
+
+    got = []
     simulate(main, seed=sim_seed)

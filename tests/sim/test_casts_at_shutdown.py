@@ -1,0 +1,57 @@
+"""Casts that a shutdown cuts off are counted, by the time that it returns."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+
+from clusterkit import Entity, GenServer, cast
+from clusterkit.events import Dropped
+from clusterkit.testing import simulated
+
+from .rings import listening
+
+once = simulated(seeds=[0])
+
+
+def worker(base, begun):
+    class Worker(base):
+        @cast
+        async def work(self):
+            begun.append(1)
+            await trio.sleep(0.5)
+
+    return Worker
+
+
+@pytest.mark.parametrize("target", ["worker/1", "named"])
+@once
+async def test_casts_in_a_mailbox_are_dropped(sim, target):
+    begun = []
+    a = await sim.start(
+        "a",
+        entities={"worker": worker(Entity, begun)},
+        actors={"named": worker(GenServer, begun)},
+    )
+    for _ in range(100):
+        await a.cast(target, "work")
+    async with listening(a, Dropped) as heard:
+        await a.shutdown()
+        await trio.sleep(0.01)
+    left = 100 - len(begun)
+    assert left > 0
+    assert a.statistics().dropped == {"actor_ended": left}
+    assert sum(event.n for event in heard) == left
+    await sim.stop("a")
+    assert a.statistics().dropped == {"actor_ended": 100 - len(begun)}
+
+
+@once
+async def test_casts_for_a_node_that_is_away_are_undelivered(sim):
+    a, b = await sim.start("a"), await sim.start("b")
+    await a.meet(b.address)
+    await sim.crash("b")
+    for _ in range(5):
+        await a.cast("named@b", "work")
+    await a.shutdown()
+    assert a.statistics().undelivered == {"b": 5}
