@@ -2,11 +2,18 @@
 
 Each runs as a task in the actor's nursery. Its message counts in the mailbox until it
 has ended. If it crashes, the actor crashes, as with any handler.
+
+At most twice the mailbox's mark run at a time. A mailbox takes more casts than that, and
+these wait in a backlog, so that other messages can pass them.
 """
 
 from __future__ import annotations
 
+from collections import deque
+from math import inf
 from typing import TYPE_CHECKING, Any
+
+import trio
 
 from clusterkit.actors.crash_barrier import split_crash
 from clusterkit.actors.crash_log import log_node_ended
@@ -19,10 +26,9 @@ from clusterkit.errors import EncodeError, MessageTooLarge, Rejected
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
-    import trio
-
     from clusterkit.actors.handlers import Handler
     from clusterkit.actors.loop import Loop
+    from clusterkit.actors.mailbox import Item
 
 
 class ConcurrentHandlers:
@@ -33,11 +39,12 @@ class ConcurrentHandlers:
         nursery: The nursery for their tasks.
     """
 
-    __slots__ = ("_loop", "nursery")
+    __slots__ = ("_backlog", "_loop", "nursery")
 
     def __init__(self, loop: Loop, nursery: trio.Nursery) -> None:
         self._loop = loop
         self.nursery = nursery
+        self._backlog: deque[tuple[Handler, Item]] | None = None
 
     def __len__(self) -> int:
         return len(self.nursery.child_tasks)
@@ -54,11 +61,37 @@ class ConcurrentHandlers:
 
     def begin(self, handler: Handler, record: list[Any], origin: Any) -> None:
         """Start a handler for the message that the loop has just taken."""
-        loop = self._loop
-        caller = Caller(loop.runtime, origin, record)
-        size = loop.current[2] if loop.current is not None else 0
+        loop, item = self._loop, self._loop.current
+        size = item[2] if item is not None else 0
         loop.mailbox.begin_handler(size)
+        if item and record[m.KIND] == m.CAST and len(self) >= 2 * loop.server.mailbox:
+            self._backlog = self._backlog or deque()
+            self._backlog.append((handler, item))
+        else:
+            self._start(handler, record, origin, size)
+
+    def _start(
+        self, handler: Handler, record: list[Any], origin: Any, size: int
+    ) -> None:
+        caller = Caller(self._loop.runtime, origin, record)
         self.nursery.start_soon(self._work, handler, record, caller, size)
+
+    def _take_backlog(self, backlog: deque[tuple[Handler, Item]]) -> None:
+        """Start the next cast; if the run ends, treat all as if they were still queued."""
+        loop = self._loop
+        if loop.crash is None and trio.current_effective_deadline() > -inf:
+            handler, (record, origin, size, _) = backlog.popleft()
+            context = self.nursery.parent_task.context.copy()  # not this handler's
+            context.run(self._start, handler, record, origin, size)
+            return
+        items, self._backlog = [item for _, item in backlog], None
+        for item in items:
+            loop.mailbox.end_handler(item[2])
+        loop.handled -= len(items)
+        if loop.ended is None:
+            loop.mailbox.put_back(items)
+        else:
+            loop.ended += items
 
     async def _work(
         self, handler: Handler, record: list[Any], caller: Caller, size: int
@@ -69,6 +102,8 @@ class ConcurrentHandlers:
             await self._run(handler, record, caller)
         finally:
             loop.mailbox.end_handler(size)
+            if self._backlog:
+                self._take_backlog(self._backlog)
             loop.release_senders()
             if loop.draining:
                 loop.exit("shutdown")  # the loop checks again whether it may stop

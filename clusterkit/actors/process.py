@@ -299,6 +299,7 @@ class Process(DirectLoop):
         if self.stop_request is not None:
             self.stop_request.cut = True
             self.stop_request.done.set()
+        self.runtime.drop_counts.drop_waiting(self)
         self.runtime.release(self)
 
     async def _begin(self) -> str | None:

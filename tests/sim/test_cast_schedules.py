@@ -13,7 +13,7 @@ import pytest
 import trio
 
 from clusterkit import Config, Entity, GenServer, cast, create_client
-from clusterkit.errors import MailboxFull, NodeDown, OutboxFull
+from clusterkit.errors import MailboxFull, NodeDown, NodeUnknown, OutboxFull
 from clusterkit.testing import simulate
 from tests.marks import some_long
 from tests.waiting import until
@@ -47,7 +47,9 @@ class World:
             handled[tuple(line)].append(number)
             await trio.sleep(rng.random() * slowness)
 
-        body = {"mailbox": rng.choice((1, 2, 50)), "put": cast(put)}
+        self.is_concurrent = rng.random() < 0.25
+        handler = cast(concurrent=self.is_concurrent)(put)
+        body = {"mailbox": rng.choice((1, 2, 50)), "put": handler}
         stored = {"dump": lambda _: 0, "load": lambda *_: None}
         return type("Slow", (GenServer,), body), type("Key", (Entity,), body | stored)
 
@@ -57,7 +59,10 @@ class World:
         for name in (*HOSTS, *SENDERS):
             seeds = [node.address for node in self.nodes.values()][:1]
             self.nodes[name] = await self.sim.start(
-                name, seeds=seeds, config=self.config, **options if name in HOSTS else {}
+                name,
+                seeds=seeds,
+                config=self.config,
+                **options if name in HOSTS else {},
             )
         await trio.sleep(3)
 
@@ -70,7 +75,7 @@ class World:
                 target = rng.choice(targets)
                 await trio.sleep(rng.random() * 0.5)
             data = bytes(150_000 if rng.random() < 0.02 else rng.randrange(50))
-            with suppress(MailboxFull, OutboxFull, NodeDown):
+            with suppress(MailboxFull, OutboxFull, NodeDown, NodeUnknown):
                 await sender.cast(target, "put", [name, target], number, data)
                 self.accepted[name, target].append(number)
 
@@ -99,7 +104,9 @@ class World:
         await self.start()
         options = {"cookie": "simulated", "platform": self.sim.platform("web")}
         seed = [self.nodes["g"].address]
-        async with create_client("web", nodes=seed, config=self.config, **options) as web:
+        async with create_client(
+            "web", nodes=seed, config=self.config, **options
+        ) as web:
             self.nodes["web"] = web
             async with trio.open_nursery() as nursery:
                 for name in (*SENDERS, "web"):
@@ -112,15 +119,19 @@ class World:
                 else:
                     await self.disturb()
 
-    def count(self, what):
-        every = (getattr(node.statistics(), what) for node in self.nodes.values())
-        return sum(sum(counts.values()) for counts in every)
+    def undelivered(self):
+        return sum(n._runtime.inbound.undelivered.total() for n in self.nodes.values())
+
+    def dropped(self):
+        counts = (node._runtime.drop_counts.dropped for node in self.nodes.values())
+        reasons = ("actor_ended", "no_actor", "mailbox_full")
+        return sum(each[reason] for each in counts for reason in reasons)
 
     def check_order(self):
         for line, numbers in self.handled.items():
             assert len(set(numbers)) == len(numbers), line
             assert set(numbers) <= set(self.accepted[line]), line
-            if "@" in line[1] or not self.has_moves:
+            if not self.is_concurrent and ("@" in line[1] or not self.has_moves):
                 assert numbers == sorted(numbers), line
 
 
@@ -128,7 +139,7 @@ def total(numbers):
     return sum(map(len, numbers.values()))
 
 
-SCHEDULES = some_long(range(6), lambda number: number > 0)
+SCHEDULES = some_long(range(6), *range(1, 6))
 
 
 @pytest.mark.parametrize("number", SCHEDULES)
@@ -138,7 +149,7 @@ def test_no_accepted_cast_is_lost_while_all_processes_live(number, sim_seed):
         await world.play(ends=False)
         await until(lambda: total(world.handled) == total(world.accepted), 300)
         world.check_order()
-        assert world.count("undelivered") == world.count("refused") == 0
+        assert world.undelivered() == world.dropped() == 0
 
     simulate(main, seed=100 * sim_seed + number)
 
@@ -152,13 +163,7 @@ def test_each_cast_is_handled_dropped_or_undelivered(number, sim_seed):
         for name in SENDERS:
             await sim.stop(name)
         world.check_order()
-        reasons = ("actor_ended", "no_actor", "mailbox_full")
-        dropped = sum(
-            node.statistics().dropped.get(reason, 0)
-            for node in world.nodes.values()
-            for reason in reasons
-        )
-        unseen = total(world.accepted) - total(world.handled) - dropped
-        assert 0 <= unseen <= world.count("undelivered")  # those may have arrived
+        unseen = total(world.accepted) - total(world.handled) - world.dropped()
+        assert 0 <= unseen <= world.undelivered()  # those may have arrived
 
     simulate(main, seed=100 * sim_seed + number)

@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from clusterkit import Entity, GenServer, cast
+from clusterkit.cluster.node import cut_off
 from clusterkit.events import Dropped
 from clusterkit.testing import simulated
 
@@ -47,11 +48,23 @@ async def test_casts_in_a_mailbox_are_dropped(sim, target):
 
 
 @once
+async def test_casts_are_counted_if_the_shutdown_is_cut_short(sim):
+    begun = []
+    a = await sim.start("a", actors={"named": worker(GenServer, begun)})
+    for _ in range(100):
+        await a.cast("named", "work")
+    await trio.sleep(1.2)
+    cut_off(a)
+    await sim.stop("a")
+    assert a.statistics().dropped == {"actor_ended": 100 - len(begun)}
+
+
+@once
 async def test_casts_for_a_node_that_is_away_are_undelivered(sim):
     a, b = await sim.start("a"), await sim.start("b")
     await a.meet(b.address)
     await sim.crash("b")
     for _ in range(5):
         await a.cast("named@b", "work")
-    await a.shutdown()
+    await a.shutdown(timeout=0.5)
     assert a.statistics().undelivered == {"b": 5}

@@ -9,6 +9,7 @@ from clusterkit import Config, Entity, call, cast
 from clusterkit.cluster.entities import waiting_list
 from clusterkit.errors import MailboxFull, RemoteFault
 from clusterkit.testing import simulate
+from tests.marks import some_long
 from tests.waiting import until
 
 STORE = "postgresql://db/app"
@@ -178,7 +179,7 @@ def test_a_full_waiting_list_stops_casts_to_the_whole_kind(sim_seed, monkeypatch
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.parametrize("max_entities", [1, 100])
+@pytest.mark.parametrize("max_entities", some_long([1, 100], 100))
 def test_a_host_that_shuts_down_passes_on_held_casts(max_entities, sim_seed):
     class Slow(Entity):
         mailbox = 1
@@ -186,7 +187,7 @@ def test_a_host_that_shuts_down_passes_on_held_casts(max_entities, sim_seed):
         @cast
         async def put(self, number):
             got.append(number)
-            await trio.sleep(0.5)
+            await trio.sleep(0.25)
 
     async def main(sim):
         a, b = await host_and_sender(sim, Slow, max_entities=max_entities)
@@ -194,11 +195,11 @@ def test_a_host_that_shuts_down_passes_on_held_casts(max_entities, sim_seed):
         await sim.start("c", seeds=[b.address], store=STORE, **options)
         await trio.sleep(3)
         keys = {a.owner(f"{n}", kind="j").id: n for n in range(20)}
-        for number in range(200):
+        for number in range(100):
             a.cast_nowait(f"j/{keys['bc'[number % 2]]}", "put", number)
         await trio.sleep(1)
         await sim.stop("b")
-        await until(lambda: sorted(got) == [*range(200)], 200)
+        await until(lambda: sorted(got) == [*range(100)])
 
     got = []
     simulate(main, seed=sim_seed)

@@ -76,13 +76,25 @@ async def test_running_handlers_choke_remote_senders():
 
 
 @virtual
-async def test_casts_beyond_twice_the_mark_are_kept():
+async def test_casts_beyond_twice_the_mark_wait_for_running_handlers():
     async with pair(actors={"x": Slow}) as (a, b):
         for _ in range(40):
             a.cast_nowait("x@b", "work")
         await trio.sleep(4)
+        assert running(b) == 16
         server(b).gate.set()
         await until(lambda: server(b).done == 40)
+
+
+@pytest.mark.parametrize("end", ["stop", "shutdown"])
+@virtual
+async def test_casts_that_wait_for_running_handlers_are_counted_at_the_end(end):
+    async with pair(actors={"x": Slow}) as (a, b):
+        for _ in range(40):
+            a.cast_nowait("x@b", "work")
+        await trio.sleep(1)
+        await (b.stop("x") if end == "stop" else b.shutdown())
+        assert b.statistics().dropped == {"actor_ended": 24}
 
 
 @virtual
