@@ -12,11 +12,13 @@ with `MailboxFull`. That is so at twice the *mark*, the size at which a mailbox 
 
 Casts that were on their way before the Choke have been accepted by their senders. So a
 mailbox takes an *allowance* of them from each peer, whatever its mark. Only a peer that
-ignores the Choke can exceed that, and has its casts refused.
+ignores the Choke can exceed that, and has its casts refused. Working off such a surplus
+can take longer than `busy_wait`, so the Choke is repeated as a sign of progress.
 """
 
 from __future__ import annotations
 
+from math import inf
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -48,11 +50,12 @@ class Excess:
         conversation: The one in which the peer was sent a Choke.
     """
 
-    __slots__ = ("bytes", "casts", "conversation")
+    __slots__ = ("bytes", "casts", "conversation", "is_surplus")
 
     def __init__(self, conversation: int) -> None:
         self.conversation = conversation
         self.casts = self.bytes = 0
+        self.is_surplus = False  # whether some came at twice the mark
 
     def __repr__(self) -> str:
         return f"<Excess casts={self.casts} bytes={self.bytes}>"
@@ -99,8 +102,23 @@ class Backpressure:
         excess = self.choke(mailbox.chokes(), peer, process.name, policy)
         if cast is None:
             return not mailbox.overfull
+        if policy == "wait" and mailbox.overfull and not excess.is_surplus:
+            excess.is_surplus = True
+            self._runtime.spawn(self._report_progress, process, peer, excess)
         beyond = len(mailbox.queue) - mailbox.mark, mailbox.bytes - mailbox.byte_mark
         return self.allows(excess, cast, beyond)
+
+    async def _report_progress(
+        self, process: Process, peer: Peer, excess: Excess
+    ) -> None:
+        """Repeat a Choke after each `refused_interval` in which the mailbox has shrunk."""
+        mailbox, before = process.mailbox, -inf
+        while (mailbox.choked or {}).get(peer) is excess and not peer.gone:
+            beyond = len(mailbox.queue) - mailbox.mark
+            if beyond < before and peer.connection is not None:
+                self._runtime.post_control(peer, [m.CHOKE, process.name])
+            before = beyond
+            await trio.sleep(self._runtime.config.refused_interval)
 
     def choke(
         self, choked: dict[Peer, Excess], peer: Peer, actor: str, policy: Policy

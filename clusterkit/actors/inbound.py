@@ -412,6 +412,8 @@ class Inbound:
     def _on_choke(self, peer: Peer, record: Record) -> None:
         actor = record[m.ACTOR]
         if len(peer.choked) < MAX_CHOKED and len(actor) <= MAX_ACTOR_NAME:
+            if actor in peer.choked:
+                peer.progress[actor] = self._runtime.now()
             self._has_chokes = True
             peer.outbox.end_burst()
             peer.choked[actor] = (

@@ -542,6 +542,7 @@ class Outbound:
             MailboxFull, OutboxFull: There was no room within `busy_wait`, the peer is
                 dead or has left, or the policy is not to wait.
         """
+        began = self._now()
         with trio.move_on_after(self._runtime.config.busy_wait):
             while True:
                 link = self._current_link(link)
@@ -558,6 +559,8 @@ class Outbound:
                     await link.wait_for_room(limit)
                 else:
                     return link
+        if link.progress.get(actor, -inf) > began and not link.full:
+            return link  # a surplus delays the Unchoke, not the actor: the cast is held
         if link.choke_on(actor):
             raise self._runtime.backpressure.full(link.name, actor, event)
         self._count_outbox_full(link, actor)

@@ -108,20 +108,20 @@ DropReason: TypeAlias = Literal[
 
 - `outbox_oldest`, `mailbox_oldest`: a cast made room for a newer message, by the policy
   `drop_oldest`.
-- `mailbox_full`: a cast arrived at a mailbox at twice its limit; the sender learns it
-  from `Refused`.
+- `mailbox_full`: a peer went on casting to a full mailbox beyond its allowance, or the
+  mailbox has `drop_oldest` and is full of calls; the sender learns it from `Refused`.
 - `no_actor`, `no_handler`: a cast to an actor or event that does not exist.
 - `rejected`: middleware has refused a cast.
-- `actor_ended`: a cast was queued when its actor crashed or stopped.
+- `actor_ended`: a cast was queued when its actor crashed or stopped, or its node ended.
 - `undecodable`: a cast has a value that cannot be decoded here.
 - `expired`, `abandoned`: a call was not run, because its time was over or its caller
   had given up.
 - `late_reply`: the caller of an answer had given up.
 - `late_chunk`: a message arrived for a stream that was closed or never existed.
 - `overrun`: a sender exceeded the credit of its stream, which closed the stream.
-- `no_room`: a cast, an answer or a part of a stream over 64 KiB arrived while other
-  messages used all of `assembly_bytes`; or a large message of a stream arrived while
-  too many were unread. The waiting end gets an error."""
+- `no_room`: an answer or a part of a stream over 64 KiB arrived while other messages
+  used all of `assembly_bytes`; or a large message of a stream arrived while too
+  many were unread. The waiting end gets an error."""
 
 
 @frozen

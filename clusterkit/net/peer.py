@@ -169,6 +169,8 @@ class Peer:
             may be a new object for the same node.
         choked: Actors at the peer whose mailboxes are full, and their policy: `wait` or
             `raise`. Casts to them are held in the outbox.
+        progress: When the peer last repeated the Choke of such an actor, which says that
+            it is working off a surplus of casts.
         max_message: Largest message that the peer accepts, in bytes.
         open_calls: Unanswered calls from the peer, by id. Compare their records by
             identity, because a restarted peer may use an id again.
@@ -198,6 +200,7 @@ class Peer:
         "name",
         "open_calls",
         "outbox",
+        "progress",
         "window_excess",
     )
 
@@ -210,6 +213,7 @@ class Peer:
         self.connection: Connection | None = None
         self.gone = False
         self.choked: dict[str, Policy] = {}
+        self.progress: dict[str, float] = {}
         self.max_message = self.outbox.most_under_way = config.max_message
         self.open_calls: dict[int, Record] = {}
         self.dependents = 0
@@ -244,14 +248,20 @@ class Peer:
         if kind in CONTROL:
             self.outbox.append_control(data, kind)
             return 0
-        if kind == DOWN and about in self.outbox.held:
-            self.outbox.hold(str(about), Entry(data, kind, about))
+        if self.choked and self._must_hold(kind, str(about)):
+            self.outbox.hold(Entry(data, kind, about))
             return 0
         return self.outbox.append(data, kind, about, flow)
+
+    def _must_hold(self, kind: int, actor: str) -> bool:
+        if kind == CAST:
+            return self.choke_on(actor) is not None
+        return kind == DOWN and actor in self.outbox.held
 
     def unchoke(self, actor: str) -> None:
         """Note an Unchoke, and send the casts that have waited for it."""
         self.choked.pop(actor, None)
+        self.progress.pop(actor, None)
         for name in list(self.outbox.held) if actor.endswith("/") else [actor]:
             if name in self.outbox.held and self.choke_on(name) is None:
                 self.outbox.release(name)
@@ -276,7 +286,7 @@ class Peer:
         Returns:
             The calls and streams that followed them. They are removed.
         """
-        stopped = set(self.outbox.held)
+        stopped: set[str] = set()
 
         def is_stopped(entry: RawEntry) -> bool:
             _, kind, about = entry
@@ -287,9 +297,9 @@ class Peer:
             return kind in (CAST, DOWN) and about in stopped
 
         removed = self.outbox.remove_from_lanes(is_stopped)
-        for entry in removed:
+        for entry in reversed(removed):  # what is held already was queued later
             if entry.kind not in ASKS:
-                self.outbox.hold(str(entry.about), entry)
+                self.outbox.hold(entry, first=True)
         return [entry for entry in removed if entry.kind in ASKS]
 
     def release_held(self) -> None:
@@ -458,6 +468,7 @@ class Peer:
         if failed.peer_is_new:
             # A new conversation begins without chokes.
             self.choked.clear()
+            self.progress.clear()
             self.release_held()
             self.wake_senders()
         if failed.peer_is_new or failed.lost or failed.dropped or failed.too_large:

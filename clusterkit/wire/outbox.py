@@ -235,11 +235,10 @@ class Outbox:
         self.bulk_bytes += len(entry.data)
         return -number
 
-    def hold(self, actor: str, entry: Entry) -> None:
-        """Keep a Cast or Down out of the lanes, behind those held for its actor."""
-        if actor not in self.held:
-            self.held[actor] = deque()
-        self.held[actor].append(entry)
+    def hold(self, entry: Entry, *, first: bool = False) -> None:
+        """Keep a Cast or Down out of the lanes, as the last or `first` for its actor."""
+        entries = self.held.setdefault(str(entry.about), deque())
+        entries.insert(0 if first else len(entries), entry)
         self.held_count += 1
         self.held_bytes += len(entry.data)
 
@@ -382,12 +381,12 @@ class Outbox:
         held, self.held = self.held, {}
         self.held_count = self.held_bytes = 0
         found = []
-        for actor, entries in held.items():
+        for entries in held.values():
             for entry in entries:
                 if unwanted(entry):
                     found.append(entry)
                 else:
-                    self.hold(actor, entry)
+                    self.hold(entry)
         return found + self.remove_from_lanes(unwanted)
 
     def remove_from_lanes(self, unwanted: Callable[[RawEntry], bool]) -> list[Entry]:

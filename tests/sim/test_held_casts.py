@@ -139,6 +139,17 @@ async def test_a_down_follows_only_the_held_casts_of_its_watcher(sim, is_held):
 
 
 @once
+async def test_a_surplus_fails_no_cast_while_the_actor_makes_progress(sim):
+    a, b = await two(sim, Config(busy_wait=0.05, refused_interval=0.01))
+    for number in range(500):  # half a second of work
+        a.cast_nowait("tiny@b", "put", number)
+    await choked(a)
+    for number in range(500, 600):
+        await a.cast("tiny@b", "put", number)
+    await until(lambda: got(b) == [*range(600)])
+
+
+@once
 async def test_nodes_and_clients_together_lose_no_cast(sim):
     b = await sim.start("b", actors={"tiny": Tiny})
 
