@@ -314,7 +314,7 @@ class Config:
     fit the annotations of the handler, before it runs. Types are compared by kind: any
     number fits `int`. An annotation that cannot be resolved takes any value."""
 
-    max_reminders: int = 100
+    max_reminders: int = 128
     """How many reminders of one kind this host delivers at a time. With hooks of `t`
     seconds it delivers `max_reminders / t` a second. Lower it to what the services can
     bear that the hooks call, divided by the number of hosts."""

@@ -12,7 +12,7 @@ from clusterkit.actors.unfit_functions import is_async
 from clusterkit.errors import ConfigError
 
 if TYPE_CHECKING:
-    from datetime import datetime, timedelta
+    from datetime import datetime, time, timedelta, tzinfo
 
     from clusterkit.actors.reminder import Reminder
     from clusterkit.cluster.entities.activation import Activation
@@ -122,11 +122,15 @@ class Entity(GenServer):
             NotSaved: Another node has saved this key meanwhile, or the store has failed.
                 The caller gets this error even if the handler catches it. The entity
                 ends, and the next message loads what the store has.
+            StoreError: The value is saved, but the store has failed to confirm a
+                reminder that was set before and is due already.
 
         Cancellation:
             The value may be saved or not, so the entity ends as after `NotSaved`.
         """
-        await typed("Activation", self._clusterkit_process).save(self)
+        activation = typed("Activation", self._clusterkit_process)
+        await activation.save(self)
+        await activation.host.reminders.after_save(activation)
 
     async def remind(
         self,
@@ -134,29 +138,35 @@ class Entity(GenServer):
         *,
         at: datetime | None = None,
         after: float | timedelta | None = None,
-        every: float | timedelta | None = None,
+        every: float | timedelta | str | time | None = None,
+        zone: str | tzinfo | None = None,
     ) -> None:
         """Have `handle_reminder` called later; return when the store has that.
 
             await self.remind("renew", at=paid_until, every=timedelta(days=30))
+            await self.remind("digest", every="0 8 * * MON", zone="Europe/Berlin")
 
         A due reminder starts the entity, on the node that then owns its key. The store's
         clock decides when that is.
 
-        It replaces a reminder of the same name, with two exceptions. `every` alone leaves
-        one with this period as it is. And `init`, which runs at each start, leaves one
-        with the same `every` as it is, and never moves one to a later time.
+        It replaces a reminder of the same name, with three exceptions. `every` alone
+        leaves one with this `every` as it is. `init`, which runs at each start, leaves one
+        with the same `every` as it is, and moves one to a later time only for a new cron
+        line. And in a reminder's own hook, the new time follows when the hook succeeds.
 
         Args:
             name: Text of 1 to 128 bytes of UTF-8, without control characters.
             at: When it is due first, with a time zone. A past time is due at once.
-            after: The time until then, instead of `at`. By default one period.
-            every: The period, from 0.1 seconds. None for a reminder that is due once.
+            after: The time until then, instead of `at`. By default as `every` says.
+            every: The period, from 0.1 seconds; a cron line; or a time of day such as
+                "02:00". None for a reminder that is due once.
+            zone: The time zone of a cron line or time of day; UTC by default.
 
         Raises:
             ConfigError: The node has no store, the class has no `handle_reminder`, or an
                 argument is not valid.
-            NotSaved: The entity has ended, or a save has failed. Nothing was changed.
+            NotSaved: The entity has ended, a save has failed, or the reminder's own hook
+                finds that the entity is stale. Nothing was changed.
             StoreError: The store has failed. After `StoreDown` the reminder may be set.
 
         Guarantees:
@@ -166,7 +176,8 @@ class Entity(GenServer):
             The reminder may be set or not.
         """
         activation = typed("Activation", self._clusterkit_process)
-        await activation.host.reminders.set(activation, self, name, (at, after, every))
+        times = at, after, every, zone
+        await activation.host.reminders.set(activation, self, name, times)
 
     async def cancel_reminder(self, name: str) -> None:
         """Remove the reminder `name`, if there is one, even if it is due already.
@@ -195,8 +206,8 @@ class Entity(GenServer):
 
         When it returns, a changed value is saved, and then the reminder counts as
         handled. If it raises, the entity crashes as with any handler, and the reminder
-        comes again after 1, 2, 4 and up to 300 seconds. `Rejected` asks for another try
-        without a crash.
+        comes again within 1, 2, 4 and up to 300 seconds, even if the hook has set its
+        next time. `Rejected` asks for another try without a crash.
 
         Args:
             reminder: Its name, when it was due, and how many times were missed since.

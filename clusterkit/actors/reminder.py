@@ -22,13 +22,17 @@ class Reminder:
             if the delivery is repeated.
         missed: How many further times have passed since `due`. They are not delivered
             one by one.
-        every: Its period; None if it is due only once.
+        every: Its period; None if it has none.
+        cron: Its cron line or time of day, in place of a period; None if it has none.
+        zone: The time zone of `cron`: a name, or an offset such as "+02:00".
     """
 
     name: str
     due: datetime
     missed: int = 0
     every: timedelta | None = None
+    cron: str | None = None
+    zone: str | None = None
 
 
 # So that a handler can return its reminders. Applications keep the plain name.
@@ -36,7 +40,13 @@ register_conversion(
     Reminder,
     "clusterkit.Reminder",
     Conversion(
-        lambda r: [r.name, r.due, r.missed, r.every],
-        lambda fields, _: Reminder(*fields[:4]),
+        lambda r: [
+            r.name,
+            r.due,
+            r.missed,
+            r.every,
+            *([r.cron, r.zone] if r.cron else ()),
+        ],
+        lambda fields, _: Reminder(*fields[:6]),
     ),
 )

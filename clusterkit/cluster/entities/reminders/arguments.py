@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
-from datetime import datetime, timedelta
-from typing import Final
+from datetime import UTC, datetime, time
+from typing import TYPE_CHECKING, Any, Final, cast as typed
 
 from clusterkit.cluster.entities.reminders.schedule import (
-    EPOCH,
     MICROSECOND,
     SECOND,
     Timing,
+    calendar_of,
 )
 from clusterkit.errors import ConfigError
-from clusterkit.names import MAX_KEY, is_key
+from clusterkit.locks.schedule import encode_calendar, parse_schedule
+from clusterkit.names import MAX_KEY, is_key, to_seconds
+
+if TYPE_CHECKING:
+    from clusterkit.locks.schedule import Calendar
 
 MIN_PERIOD: Final = 0.1
 """Seconds. Each delivery takes three transactions."""
@@ -20,6 +24,10 @@ MIN_PERIOD: Final = 0.1
 MAX_YEARS: Final = 1000
 """Bounds all times, so that their sums fit into a `datetime`."""
 
+MAX_CRON: Final = 1000
+"""Characters of a cron line with its zone. An index of PostgreSQL has to hold them."""
+
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MAX_SECONDS: Final = MAX_YEARS * 366 * 86_400
 
 
@@ -33,17 +41,33 @@ def checked_name(name: object) -> str:
     return str.__str__(name)  # of an enum's member, its value
 
 
-def checked_timing(at: object, after: object, every: object) -> Timing:
+def checked_timing(at: object, after: object, every: Any, zone: Any = None) -> Timing:
     """Return the times of a reminder in microseconds, or raise `ConfigError`."""
     if at is None and after is None and every is None:
         raise ConfigError("a reminder needs a time; give at=, after= or every=")
     if at is not None and after is not None:
         raise ConfigError("a reminder has one first time; give at= or after=, not both")
+    cron = _cron(every, zone)
     return Timing(
         None if at is None else _moment(at),
         None if after is None else _duration("after", after, 0),
-        0 if every is None else _duration("every", every, MIN_PERIOD),
+        0 if every is None or cron else _duration("every", every, MIN_PERIOD),
+        cron,
     )
+
+
+def _cron(every: Any, zone: Any) -> str:
+    if zone is None and not isinstance(every, (str, time)):
+        return ""
+    # With a zone and no calendar, this raises the error that jobs have for that.
+    text = encode_calendar(typed("Calendar", parse_schedule(every, zone)))
+    if len(text) > MAX_CRON:
+        raise ConfigError(
+            f"the cron line of a reminder and its zone may have {MAX_CRON} characters, "
+            f"not {len(text)}; use ranges and steps, such as 0-30/2"
+        )
+    calendar_of(text)  # raises for a zone whose name leads nowhere
+    return text
 
 
 def _moment(at: object) -> int:
@@ -57,13 +81,16 @@ def _moment(at: object) -> int:
             f"at={at} has no time zone, and nodes may be in different ones; use "
             "datetime.now(UTC), tzinfo=UTC, or .astimezone() for local time"
         )
-    if abs(at.year - EPOCH.year) > MAX_YEARS:
+    if abs(at.year - _EPOCH.year) > MAX_YEARS:
         raise ConfigError(f"at must be within {MAX_YEARS} years of 1970, not {at}")
-    return (at - EPOCH) // MICROSECOND
+    if at.tzname() == "LMT" and (localize := getattr(at.tzinfo, "localize", None)):
+        # As `tzinfo=`, a zone of pytz has the offset of its oldest era, such as +00:53.
+        at = typed("datetime", localize(at.replace(tzinfo=None)))
+    return (at - _EPOCH) // MICROSECOND
 
 
-def _duration(what: str, value: object, least: float) -> int:
-    seconds = value.total_seconds() if isinstance(value, timedelta) else value
+def _duration(what: str, value: Any, least: float) -> int:
+    seconds = to_seconds(value)
     if (
         isinstance(seconds, bool)
         or not isinstance(seconds, (int, float))

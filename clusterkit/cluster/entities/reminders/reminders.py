@@ -2,27 +2,29 @@
 
 from __future__ import annotations
 
+import logging
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from clusterkit.actors.entity import Entity
-from clusterkit.actors.plain_functions import result_of
 from clusterkit.cluster.entities.reminders.arguments import checked_name, checked_timing
+from clusterkit.cluster.entities.reminders.delivery import Delivery, expect_running
 from clusterkit.cluster.entities.reminders.schedule import (
     STAMP_BITS,
     ensured,
-    handled,
     replaced,
+    restored,
 )
 from clusterkit.cluster.entities.reminders.scheduler import Scheduler
+from clusterkit.cluster.entities.reminders.unsaved import Unsaved
 from clusterkit.errors import (
     BadArguments,
     ConfigError,
     NoSuchHandler,
-    NotSaved,
     Rejected,
     StoreError,
 )
+from clusterkit.logs import log
 from clusterkit.names import is_key
 
 if TYPE_CHECKING:
@@ -30,6 +32,8 @@ if TYPE_CHECKING:
     from clusterkit.cluster.entities.activation import Activation
     from clusterkit.cluster.entities.host import EntityHost
     from clusterkit.cluster.entities.reminders.table import ReminderTable
+
+logger = logging.getLogger("clusterkit.entities")
 
 
 class Reminders:
@@ -42,6 +46,9 @@ class Reminders:
     def __init__(self, host: EntityHost) -> None:
         self._host = host
         self._tables: dict[str, ReminderTable] = {}
+        self._deliveries: dict[str, Delivery] = {}  # by entity, while its hook runs
+        self._unsaved = Unsaved()
+        self._warned = set[str]()
 
     def __repr__(self) -> str:
         return f"<Reminders of {list(self._tables)}>"
@@ -60,55 +67,97 @@ class Reminders:
         activation: Activation,
         entity: Entity,
         name: str,
-        times: tuple[object, object, object],
+        times: tuple[object, object, object, object],
     ) -> None:
-        """Set a reminder with `at`, `after` and `every`; see `Entity.remind`."""
+        """Set a reminder with `at`, `after`, `every` and `zone`; see `Entity.remind`."""
         table = self._table_of(activation)
         name, timing = checked_name(name), checked_timing(*times)
-        _expect_running(activation, entity)
+        expect_running(activation, entity)
         stamp = self._host.store.database().rng.getrandbits(STAMP_BITS)
-        change = ensured if activation.is_in_init else replaced
-        await table.change((activation.key, name), partial(change, timing, stamp))
+        if delivery := self._delivery_of(activation, name):
+            await delivery.follow(timing, stamp)
+            return
+        stored, is_in_init = activation.stored, activation.is_in_init
+        change = partial(ensured if is_in_init else replaced, timing, stamp)
+        kept, now, _ = await table.change((activation.key, name), change)
+        if kept is None:  # a later change of the batch has cancelled it
+            return
+        if stored is not None:
+            self._unsaved.add(stored, name, kept, now)
+        if is_in_init and kept.stamp == stamp and kept.due <= now and not kept.repeats:
+            self._warn_of_past_time(activation, name)
+
+    async def after_save(self, activation: Activation) -> None:
+        """Restore what the entity has set for this save, and another one has removed."""
+        for name, lost in self._unsaved.take_due(activation.stored).items():
+            table = self._tables[activation.kind.name]
+            await table.change((activation.key, name), partial(restored, lost))
 
     async def cancel(self, activation: Activation, entity: Entity, name: str) -> None:
         """Remove a reminder; see `Entity.cancel_reminder`."""
         table, name = self._table_of(activation), checked_name(name)
-        _expect_running(activation, entity)
-        await table.change((activation.key, name), lambda *_: None)
+        expect_running(activation, entity)
+        self._unsaved.discard(activation.stored, name)
+        if delivery := self._delivery_of(activation, name):
+            await delivery.cancel()
+        else:
+            await table.change((activation.key, name), lambda *_: None)
 
     async def of(self, activation: Activation, key: str) -> tuple[Reminder, ...]:
         """Return the reminders of an entity; see `Entity.list_reminders`."""
-        return await self._table_of(activation).of_key(key)
+        found, now = await self._table_of(activation).of_key(key)
+        reminders = []
+        for name, kept in found.items():
+            delivery = self._delivery_of(activation, name)
+            if seen := kept if delivery is None else delivery.as_set(kept):
+                reminders.append(seen.reminder(name, now))
+        return tuple(sorted(reminders, key=lambda r: (r.due, r.name)))
 
-    async def handle(self, activation: Activation, args: list[Any]) -> None:
+    async def handle(self, activation: Activation, args: list[Any]) -> bool:
         """Answer `REMIND`: run the hook if the reminder is still due, and record that.
 
         Raises:
-            Rejected: The store has failed, which is no crash of the entity.
-            NoSuchHandler: This host, unlike the caller, lacks the hook or the store.
+            Rejected: The store has failed or the entity is stale, which is no crash.
+            NoSuchHandler: This host, unlike the caller, lacks the hook, the store or the
+                reminder's zone.
             Exception: Whatever the hook or the save raised.
         """
         if len(args) != 1 or type(args[0]) is not str or not is_key(args[0]):
             raise BadArguments("the name of a reminder is needed")
-        entity, name = activation.entity, args[0]
         try:
-            table = self._table_of(activation)
-            kept, now = await table.get((activation.key, name))
+            delivery = await Delivery.begin(
+                activation, self._table_of(activation), *args
+            )
         except ConfigError as error:
             raise NoSuchHandler(str(error)) from error
         except StoreError as error:
             raise Rejected(f"the reminder cannot be read: {error}") from error
-        if kept is None or kept.due > now:
-            return
-        _expect_running(activation, entity)
-        await result_of(entity.handle_reminder(kept.reminder(name, now)))
-        _expect_running(activation, entity)  # the hook may have caught `NotSaved`
-        await activation.save_changes()
-        change = partial(handled, kept, kept.missed(now))
-        try:
-            await table.change((activation.key, name), change)
-        except StoreError as error:
-            raise Rejected(f"the reminder ran, and may run again: {error}") from error
+        if delivery is not None:
+            self._unsaved.discard(activation.stored, args[0])
+            self._deliveries[activation.name] = delivery
+            try:
+                await delivery.run()
+            finally:
+                del self._deliveries[activation.name]
+        return True
+
+    def _delivery_of(self, activation: Activation, name: str) -> Delivery | None:
+        delivery = self._deliveries.get(activation.name)
+        return delivery if delivery and delivery.reminder.name == name else None
+
+    def _warn_of_past_time(self, activation: Activation, name: str) -> None:
+        if (kind := activation.kind.name) not in self._warned:
+            self._warned.add(kind)
+            log(
+                logger,
+                logging.WARNING,
+                "reminder_fires_at_each_start",
+                kind=kind,
+                entity=activation.name,
+                reminder=name,
+                remedy="init calls remind with an at= that has passed; call it in a "
+                "handler, or only while the saved value says that it is needed",
+            )
 
     def _table_of(self, activation: Activation) -> ReminderTable:
         kind = activation.kind
@@ -123,11 +172,3 @@ class Reminders:
 
 def _has_hook(cls: type[Entity]) -> bool:
     return cls.handle_reminder is not Entity.handle_reminder
-
-
-def _expect_running(activation: Activation, entity: Entity) -> None:
-    """Raise `NotSaved` if the entity no longer stands for its key."""
-    if entity is not activation.server:
-        raise NotSaved("this entity has ended", outcome="stale")
-    if activation.stored is not None and activation.stored.is_fenced:
-        raise NotSaved("a save has failed, so this entity changes no reminder")

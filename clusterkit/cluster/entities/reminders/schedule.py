@@ -7,12 +7,14 @@ reminder. It may be applied twice, since the answer to a commit can be lost.
 
 from __future__ import annotations
 
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, timedelta
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 from clusterkit.actors.reminder import Reminder
+from clusterkit.errors import ConfigError
+from clusterkit.locks.schedule import as_datetime, decode_calendar
 
-EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 MICROSECOND: Final = timedelta(microseconds=1)
 SECOND: Final = 1_000_000
 
@@ -26,6 +28,8 @@ STAMP_BITS: Final = 58
 MAX_FAILURES: Final = 15
 """Failures that are counted. They share a column of 64 bits with the stamp."""
 
+calendar_of: Final = lru_cache(maxsize=1024)(decode_calendar)
+
 
 class Schedule(NamedTuple):
     """When a reminder is due.
@@ -33,9 +37,12 @@ class Schedule(NamedTuple):
     Attributes:
         due: The earliest time that is not handled yet.
         every: The period; 0 for none.
-        stamp: A random number, new each time that the reminder is set.
+        stamp: New each time that the reminder is set. It is random if `due` was given as
+            a moment. Otherwise it is minus the time from which `due` was counted.
         failures: Deliveries for `due` that have failed.
         retry: When a host may claim it: at `due`, or after a lease or a pause.
+        cron: Its zone and its cron line or time of day, in place of a period; or "".
+        then: What replaces it once `due` is handled.
     """
 
     due: int
@@ -43,64 +50,133 @@ class Schedule(NamedTuple):
     stamp: int
     failures: int
     retry: int
+    cron: str = ""
+    then: Schedule | None = None
+
+    @property
+    def repeats(self) -> bool:
+        """Whether it has a period or a cron line."""
+        return bool(self.every or self.cron)
 
     def missed(self, now: int) -> int:
         """Return how many times after `due` have passed."""
+        if self.cron:
+            return calendar_of(self.cron).catch_up(self.due, now)[1]
         return max(0, now - self.due) // self.every if self.every else 0
+
+    def next_after(self, moment: int) -> int:
+        """Return the first time after a moment at which a reminder that repeats is due."""
+        if self.cron:
+            return calendar_of(self.cron).next_after(moment)
+        return moment + self.every - (moment - self.due) % self.every
+
+    def advanced(self, now: int) -> Schedule | None:
+        """Return it as it is when all its times up to now are handled."""
+        return self.moved(self.next_after(now), now) if self.repeats else None
+
+    def moved(self, due: int, now: int) -> Schedule:
+        """Return it with another time, which was counted from now."""
+        return self._replace(due=due, stamp=-now, failures=0, retry=due)
 
     def reminder(self, name: str, now: int) -> Reminder:
         """Return it as the entity sees it."""
-        due, every = EPOCH + self.due * MICROSECOND, self.every * MICROSECOND
-        return Reminder(name, due, self.missed(now), every or None)
+        due, every = as_datetime(self.due, UTC), self.every * MICROSECOND
+        zone, _, cron = self.cron.partition(" ")
+        missed = self.missed(now)
+        return Reminder(name, due, missed, every or None, cron or None, zone or None)
 
     def leased(self, now: int) -> Schedule:
         """Return it with a claim that begins now."""
         return self._replace(retry=now + int(LEASE * SECOND))
 
+    def is_same_time(self, other: Schedule) -> bool:
+        """Return whether it was neither handled nor set anew between the two."""
+        return (self.stamp, self.due) == (other.stamp, other.due)
+
     def is_same_try(self, other: Schedule) -> bool:
-        """Return whether at most the lease differs."""
-        return self._replace(retry=other.retry) == other
+        """Return whether no delivery has ended between the two."""
+        return self.is_same_time(other) and self.failures == other.failures
 
 
 class Timing(NamedTuple):
-    """The times that `Entity.remind` was given; `every` is 0 for no period."""
+    """The times that `Entity.remind` was given; see `Schedule` for `every` and `cron`."""
 
     at: int | None
     after: int | None
     every: int
+    cron: str = ""
 
-    def first(self, now: int) -> int:
-        """Return when the reminder is due first."""
+    def schedule(self, stamp: int, now: int) -> Schedule:
+        """Return the schedule of a reminder that is set now."""
         if self.at is not None:
-            return self.at
-        return now + (self.every if self.after is None else self.after)
+            return Schedule(self.at, self.every, stamp, 0, self.at, self.cron)
+        new = Schedule(now, self.every, stamp, 0, now, self.cron)
+        due = new.next_after(now) if self.after is None else now + self.after
+        return new.moved(due, now)
+
+
+# Changes that an entity asks for.
 
 
 def replaced(timing: Timing, stamp: int, kept: Schedule | None, now: int) -> Schedule:
-    """Set a reminder. A period alone does not restart one that has this period."""
-    if kept and (kept.stamp == stamp or timing == (None, None, kept.every)):
-        return kept
-    due = timing.first(now)
-    return Schedule(due, timing.every, stamp, 0, due)
+    """Set a reminder. A period or cron line alone does not restart one that has it."""
+    if kept is not None:
+        last = kept.then or kept
+        if last.stamp == stamp or timing == (None, None, last.every, last.cron):
+            return kept
+    return timing.schedule(stamp, now)
 
 
 def ensured(timing: Timing, stamp: int, kept: Schedule | None, now: int) -> Schedule:
     """Set a reminder in `init`, which also runs when that very reminder is due."""
+    new = timing.schedule(stamp, now)
     if kept is None:
-        return replaced(timing, stamp, None, now)
-    if kept.every == timing.every or kept.due <= max(now, timing.first(now)):
-        return kept._replace(every=timing.every)
-    return replaced(timing, stamp, kept, now)
+        return new
+    if kept.then is not None:
+        return kept._replace(then=ensured(timing, stamp, kept.then, now))
+    if (kept.every, kept.cron) == (new.every, new.cron):
+        return kept
+    if new.repeats:  # a changed schedule counts from now: its past times were never due
+        new = new if new.due >= now else new.moved(new.next_after(now), now)
+        if kept.due <= now:
+            return kept._replace(then=new)
+    if kept.due > max(now, new.due) or (new.cron and kept.repeats):
+        return new
+    return kept._replace(every=new.every, cron=new.cron)
+
+
+def restored(lost: Schedule, kept: Schedule | None, _now: int) -> Schedule:
+    """Set a reminder again, if it is gone."""
+    return kept or lost
+
+
+def followed(
+    delivered: Schedule, timing: Timing, stamp: int, kept: Schedule | None, now: int
+) -> Schedule:
+    """Set a reminder while its hook runs. That may fail, so the present time stays."""
+    new = replaced(timing, stamp, kept, now)
+    if kept is None or new is kept or not kept.is_same_time(delivered):
+        return new
+    return kept._replace(then=new)
+
+
+def ended(delivered: Schedule, kept: Schedule | None, _now: int) -> Schedule | None:
+    """Cancel a reminder while its hook runs: the present time is its last."""
+    if kept is None or not kept.is_same_time(delivered):
+        return None
+    return kept._replace(every=0, cron="", then=None)
+
+
+# Changes of a delivery.
 
 
 def handled(
-    delivered: Schedule, missed: int, kept: Schedule | None, _now: int
+    delivered: Schedule, advanced: Schedule | None, kept: Schedule | None, _now: int
 ) -> Schedule | None:
     """Go on to the next time, unless the reminder was set anew meanwhile."""
-    if kept is None or (kept.stamp, kept.due) != (delivered.stamp, delivered.due):
+    if kept is None or not kept.is_same_time(delivered):
         return kept
-    due = kept.due + missed * delivered.every + kept.every
-    return kept._replace(due=due, failures=0, retry=due) if kept.every else None
+    return kept.then or (advanced if kept.repeats else None)
 
 
 def renewed(claimed: Schedule, kept: Schedule | None, now: int) -> Schedule | None:
@@ -108,10 +184,41 @@ def renewed(claimed: Schedule, kept: Schedule | None, now: int) -> Schedule | No
     return kept.leased(now) if kept and kept.is_same_try(claimed) else kept
 
 
-def postponed(claimed: Schedule, kept: Schedule | None, now: int) -> Schedule | None:
-    """Pause after a delivery has failed."""
+def released(claimed: Schedule, kept: Schedule | None, _now: int) -> Schedule | None:
+    """Give up a claim, so that another host can take it at once."""
+    return kept._replace(retry=kept.due) if kept and kept.is_same_try(claimed) else kept
+
+
+def postponed(
+    claimed: Schedule, kept: Schedule | None, now: int, *, share: float = 1.0
+) -> Schedule | None:
+    """Pause after a delivery has failed, for a share of the full pause."""
     if kept is None or not kept.is_same_try(claimed):
         return kept
-    pause = min(1 << kept.failures, LONGEST_PAUSE) * SECOND
+    pause = int(min(1 << kept.failures, LONGEST_PAUSE) * SECOND * share)
     failures = min(kept.failures + 1, MAX_FAILURES)
     return kept._replace(failures=failures, retry=now + pause)
+
+
+def corrected(latest: int, kept: Schedule | None, now: int) -> Schedule | None:
+    """Count from now what was counted from a time after `latest`, which has not come."""
+    if kept is None:
+        return None
+    kept = kept._replace(then=corrected(latest, kept.then, now))
+    if -kept.stamp > latest:
+        try:
+            return kept.moved(_recounted(kept, now), now)
+        except ConfigError:  # this host lacks the zone; a delivery here reports that
+            return kept
+    if kept.retry > max(kept.due, latest + LONGEST_PAUSE * SECOND):
+        return kept._replace(retry=kept.due)
+    return kept
+
+
+def _recounted(kept: Schedule, now: int) -> int:
+    delay = kept.due + kept.stamp
+    if not kept.cron and delay >= kept.every:
+        return now + delay
+    first = kept.next_after(now)
+    # If it was at most one time ahead, that time has had its delivery, if early.
+    return kept.due if kept.due <= kept.next_after(first) else first

@@ -3,32 +3,48 @@
 The store cannot tell who owns a key. So any host claims any reminder, and the router
 finds the owner. A claim only saves work: the entity reads the reminder again in its turn,
 so a second call for the same time does nothing.
+
+Reminders that are due together often need one service, and fail together if it is
+overloaded. So their pauses are random, and retries pass a narrower gate than first tries.
 """
 
 from __future__ import annotations
 
 import logging
+from contextlib import nullcontext
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import trio
 
 from clusterkit.actors.faults import describe
-from clusterkit.cluster.entities.reminders.schedule import LEASE, postponed, renewed
+from clusterkit.cluster.entities.reminders.gate import Gate
+from clusterkit.cluster.entities.reminders.schedule import (
+    LEASE,
+    postponed,
+    released,
+    renewed,
+)
+from clusterkit.cluster.entities.reminders.sql import Request
 from clusterkit.cluster.entities.reminders.table import ReminderTable
-from clusterkit.errors import ClusterError, StoreError
+from clusterkit.errors import ActorDown, ClusterError, NodeDown, StoreError
 from clusterkit.logs import Seldom, log
 from clusterkit.names import OWNER
 
 if TYPE_CHECKING:
     from clusterkit.cluster.entities.host import EntityHost
+    from clusterkit.cluster.entities.reminders.rows import Id
     from clusterkit.cluster.entities.reminders.schedule import Schedule
-    from clusterkit.cluster.entities.reminders.sql import Change, Id
+    from clusterkit.cluster.entities.reminders.sql import Change
 
 logger = logging.getLogger("clusterkit.entities")
 
+Lane: TypeAlias = "tuple[str, bool]"
+"""A key, and whether these of its reminders have failed before."""
+
 REMIND: Final = "_remind"
-"""The call that lets an entity handle a reminder, if that is due. It has the name."""
+"""The call that lets an entity handle a reminder, if that is due. It has the name. The
+answer is True; that of a release without cron reminders is None."""
 
 POLL: Final = 1.0
 """Most seconds between two looks at the store."""
@@ -43,6 +59,13 @@ claimed again after their lease."""
 
 MAX_CLAIMED: Final = 4000
 """Claims from which on a host takes no more; well below `Config.inbound_calls`."""
+
+MIN_RETRIES: Final = 2
+"""Retries at a time, at first and while they fail."""
+
+GROWTH: Final = 0.25
+"""What a round of retries that succeed adds to that number. Each overshoot wastes a
+timeout's worth of work, so it should be rare."""
 
 FIRST_TIMEOUT: Final = 30.0
 LONGEST_TIMEOUT: Final = 600.0
@@ -68,7 +91,9 @@ class Scheduler:
         self._kind = kind
         self._runtime = host.runtime
         self._rng = database.rng
-        self._claimed: dict[str, dict[str, Schedule]] = {}  # by key and name
+        self._claimed: dict[Lane, dict[str, Schedule]] = {}  # each by name
+        self._all = Gate(host.runtime.config.max_reminders)
+        self._retries = Gate(MIN_RETRIES)
         self._count = 0
         self._progress = trio.lowlevel.ParkingLot()
         self._sleep = trio.CancelScope()
@@ -80,7 +105,13 @@ class Scheduler:
 
     async def run(self) -> None:
         """Claim and deliver reminders, until cancelled."""
-        self._runtime.spawn(self._renew_claims)
+        for run in (
+            self._renew_claims,
+            self._all.run,
+            self._retries.run,
+            self.table.clock.run,
+        ):
+            self._runtime.spawn(run)
         while True:
             await self._host.census.complete.wait()
             self._sleep = trio.CancelScope(deadline=self._runtime.now() + POLL)
@@ -102,7 +133,7 @@ class Scheduler:
         return [host.node.id for host in hosts]
 
     def _may_claim(self) -> bool:
-        is_host = self._runtime.ending is None and self._runtime.name in self._hosts()
+        is_host = not self._is_ending() and self._runtime.name in self._hosts()
         return is_host and self._count < MAX_CLAIMED
 
     async def _look(self) -> None:
@@ -122,44 +153,83 @@ class Scheduler:
         self._expect(wait)
 
     def _add(self, key: str, name: str, claimed: Schedule) -> None:
-        names = self._claimed.get(key)
+        lane = key, claimed.failures > 0
+        if claimed.failures and self._count >= MAX_CLAIMED // 2:
+            return  # it is claimed again after its lease; first tries need the room
+        names = self._claimed.get(lane)
         if names is None:
-            names = self._claimed[key] = {}
-            self._runtime.spawn(self._deliver_all, key, names)
+            names = self._claimed[lane] = {}
+            self._runtime.spawn(self._deliver_all, lane, names)
         if name in names or len(names) < BATCH:
             self._count += names.pop(name, None) is None
             names[name] = claimed
 
-    async def _deliver_all(self, key: str, names: dict[str, Schedule]) -> None:
+    async def _deliver_all(self, lane: Lane, names: dict[str, Schedule]) -> None:
         """Deliver the reminders of a key one at a time, so as not to fill its mailbox."""
+        key, is_retry = lane
         while names:
             name, claimed = next(iter(names.items()))
-            if self._runtime.ending is None:  # otherwise the lease runs out
-                await self._deliver(key, name, claimed)
+            async with (
+                self._retries.place(claimed.failures) if is_retry else nullcontext(),
+                self._all.place(),
+            ):
+                claimed = names[name]
+                change = await self._deliver(key, name, claimed)
+            if change is not None:
+                await self._record((key, name), change)
             if names[name] is claimed:  # otherwise it was claimed again meanwhile
                 del names[name]
                 self._count -= 1
                 self._progress.unpark()
-        del self._claimed[key]
+        del self._claimed[lane]
 
-    async def _deliver(self, key: str, name: str, claimed: Schedule) -> None:
-        entity = f"{self._kind}/{key}"
+    async def _deliver(self, key: str, name: str, claimed: Schedule) -> Change | None:
+        """Call the entity; return what is left to record."""
+        runtime, entity = self._runtime, f"{self._kind}/{key}"
+        if self._is_ending():
+            return partial(released, claimed)
         timeout = min(FIRST_TIMEOUT * 2**claimed.failures, LONGEST_TIMEOUT)
         try:
-            await self._runtime.router.call(OWNER, entity, REMIND, (name,), {}, timeout)
+            knows_cron = await runtime.router.call(
+                OWNER, entity, REMIND, (name,), {}, timeout
+            )
         except ClusterError as error:
+            if self._is_ending() and isinstance(error, (ActorDown, NodeDown)):
+                return partial(released, claimed)
             self._report("reminder_failed", error, entity=entity, reminder=name)
-            try:
-                await self.table.change((key, name), partial(postponed, claimed))
-            except StoreError as failure:  # it is tried again after the lease
-                self._report("reminder_not_postponed", failure, entity=entity)
+            self._adapt(claimed, has_failed=True)
+            return partial(postponed, claimed, share=self._rng.uniform(0.5, 1.0))
+        self._adapt(claimed, has_failed=False)
+        if claimed.cron and not knows_cron:
+            why = "its owner runs a release without cron reminders; upgrade that host"
+            self._report("reminder_waits", why, entity=entity, reminder=name)
+            return partial(renewed, claimed)  # removes it if that host has cancelled it
+        return None
+
+    def _is_ending(self) -> bool:
+        return self._runtime.ending is not None
+
+    def _adapt(self, claimed: Schedule, *, has_failed: bool) -> None:
+        """Fit the retries at a time to what succeeds, as TCP does with its window."""
+        if claimed.failures:
+            limit = self._retries.limit
+            limit = limit / 2 if has_failed else limit + GROWTH / limit
+            self._retries.limit = min(max(limit, MIN_RETRIES), self._all.limit)
+
+    async def _record(self, id: Id, change: Change) -> None:
+        try:
+            await self.table.change(id, change)
+        except StoreError as error:  # it is tried again after the lease
+            if not self._is_ending():
+                entity = f"{self._kind}/{id[0]}"
+                self._report("reminder_not_postponed", error, entity=entity)
 
     async def _renew_claims(self) -> None:
         while True:
             await trio.sleep(LEASE / 3)
-            changes: list[tuple[Id, Change]] = [
-                ((key, name), partial(renewed, claimed))
-                for key, names in self._claimed.items()
+            changes = [
+                Request((key, name), partial(renewed, claimed))
+                for (key, _), names in self._claimed.items()
                 for name, claimed in names.items()
             ]
             try:
@@ -168,7 +238,8 @@ class Scheduler:
             except StoreError as error:
                 self._report("reminders_not_renewed", error)
 
-    def _report(self, event: str, error: Exception, **fields: Any) -> None:
+    def _report(self, event: str, error: Exception | str, **fields: Any) -> None:
         if (more := self._seldom.due(event)) is not None:
-            fields |= {"error": describe(error), **more}
+            text = error if isinstance(error, str) else describe(error)
+            fields |= {"error": text, **more}
             log(logger, logging.WARNING, event, kind=self._kind, **fields)

@@ -7,15 +7,15 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from clusterkit.cluster.entities.reminders import sql
+from clusterkit.cluster.entities.reminders.clock_watch import ClockWatch
 from clusterkit.cluster.entities.reminders.schedule import SECOND
 from clusterkit.store.batch import BatchQueue
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from clusterkit.actors.reminder import Reminder
+    from clusterkit.cluster.entities.reminders.rows import Id
     from clusterkit.cluster.entities.reminders.schedule import Schedule
-    from clusterkit.cluster.entities.reminders.sql import Change, Id
     from clusterkit.store.database import Database
 
 
@@ -27,11 +27,15 @@ class ReminderTable:
         kind: The kind of the entities.
         expect: Called after changes, with the seconds until the first of these
             reminders can be claimed.
+
+    Attributes:
+        clock: Sees the store's time in each answer.
     """
 
     def __init__(
         self, database: Database, kind: str, expect: Callable[[float], None]
     ) -> None:
+        self.clock = ClockWatch(database, kind, self.change_all)
         self._database = database
         self._kind = kind
         self._expect = expect
@@ -40,36 +44,33 @@ class ReminderTable:
     def __repr__(self) -> str:
         return f"<ReminderTable {self._kind} waiting={self._changes.waiting}>"
 
-    async def change(self, id: Id, change: Change) -> tuple[Schedule | None, int]:
-        """Apply a change in the next batch; return the schedule and the store's time."""
-        return await self._changes.submit((id, change))
+    async def change(
+        self, id: Id, change: sql.Change, version: int | None = None
+    ) -> sql.Result:
+        """Apply a change in the next batch; see `sql.Request`."""
+        return await self._changes.submit(sql.Request(id, change, version))
 
-    async def get(self, id: Id) -> tuple[Schedule | None, int]:
-        """Return a schedule and the store's time, after the changes that wait."""
-        return await self.change(id, lambda kept, _: kept)
-
-    async def change_all(
-        self, changes: list[tuple[Id, Change]]
-    ) -> list[tuple[Schedule | None, int]]:
+    async def change_all(self, requests: list[sql.Request]) -> list[sql.Result]:
         """Apply changes in one transaction."""
-        work = partial(sql.change_all, self._kind, changes)
+        work = partial(sql.change_all, self._kind, requests)
         results = await self._database.transact(work)
-        waits = (new.retry - now for new, now in results if new is not None)
-        self._expect(min(waits, default=inf) / SECOND)
+        now, changed = results[0].now, [r.kept for r in results if r.kept is not None]
+        self.clock.see(now, changed)
+        self._expect(min((kept.retry - now for kept in changed), default=inf) / SECOND)
         return results
 
-    async def of_key(self, key: str) -> tuple[Reminder, ...]:
-        """Return the reminders of an entity, the earliest first."""
+    async def of_key(self, key: str) -> tuple[dict[str, Schedule], int]:
+        """Return the reminders of an entity by name, and the store's time."""
         work = partial(sql.of_key, self._kind, key)
-        (found, now), _ = await self._database.request(work, "read")
-        reminders = (kept.reminder(name, now) for (_, name), kept in found.items())
-        return tuple(sorted(reminders, key=lambda r: (r.due, r.name)))
+        found, _ = await self._database.request(work, "read")
+        return found
 
     async def next_claim(self) -> float:
         """Return the seconds until a reminder can be claimed."""
         work = partial(sql.next_claim, self._kind)
-        wait, _ = await self._database.request(work, "read")
-        return inf if wait is None else wait / SECOND
+        (first, now), _ = await self._database.request(work, "read")
+        self.clock.see(now)
+        return inf if first is None else (first - now) / SECOND
 
     async def claim(self, most: int) -> dict[Id, Schedule]:
         """Claim due reminders. If the answer is lost, they wait for the lease to end."""
