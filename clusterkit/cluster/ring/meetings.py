@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.cluster.reserved_names import RING
+from clusterkit.cluster.ring.seeds import know_seeds
 from clusterkit.errors import (
     CallTimeout,
     ClusterError,
@@ -148,8 +149,7 @@ class Meetings:
 
     def _begin_seeking(self, seed: NodeInfo) -> None:
         kernel = self._runtime.kernel
-        if seed.id != kernel.me.name and kernel.address_of(seed.id) is None:
-            kernel.set_address(seed)  # so that it can be called by name at once
+        know_seeds(kernel, [seed])
         self.seeking[seed] = None
         if seed not in self._sought:
             self._sought.add(seed)
