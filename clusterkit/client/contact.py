@@ -365,7 +365,8 @@ class Contact:
                     seen, others = read_members(table), self._stand_ins()
                     if seen.is_alone and await self._any_has_others(others, name):
                         return
-                    self._view.update(seen)
+                    if self.node is None:  # else the cancellation is on its way
+                        self._view.update(seen)
         except ClusterError as error:
             log(logger, logging.DEBUG, "not_asked", peer=name, error=error)
 
