@@ -95,8 +95,10 @@ def test_a_member_stands_in_for_the_only_given_node(sim_seed, how):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.parametrize("target", ["counter", "counter@b"])
-def test_the_first_call_after_a_long_outage_of_all_hosts_dials(sim_seed, target):
+@pytest.mark.parametrize(
+    ("back", "target"), [("ab", "counter"), ("ab", "counter@b"), ("b", "counter@b")]
+)
+def test_the_first_call_after_a_long_outage_of_all_hosts_dials(sim_seed, back, target):
     async def main(sim):
         await hosts(sim, "ab")
         config = Config(backoff_patience=1.0, backoff_long_cap=600.0)
@@ -107,8 +109,8 @@ def test_the_first_call_after_a_long_outage_of_all_hosts_dials(sim_seed, target)
             await sim.crash("b")
             await until(lambda: down)
             await sim.crash("a")
-            await trio.sleep(60)
-            for name in "ab":
+            await trio.sleep(25)
+            for name in back:
                 await sim.restart(name)
             await trio.sleep(1)
             assert await client.call(target, "add", 1) == 1
