@@ -26,24 +26,28 @@ P = ParamSpec("P")
 F = TypeVar("F")
 
 
-def start(thread: NodeThread) -> None:
-    """Start a node's thread, and return when the node runs.
+def start(thread: NodeThread) -> Callable[[], None]:
+    """Start a node's thread.
 
-    Raises:
-        Exception: Whatever has kept the node from starting.
+    Returns:
+        A function that waits until the node runs, or raises what has kept it from that.
     """
     started, ended, waiting = Request(), Request(), Lock()
     waiting.acquire()
     started.tell = waiting.release
     ended.tell = lambda: None
     thread.start(started, ended)
-    try:
-        waiting.acquire()
-    except BaseException:  # Ctrl-C
-        thread.close()
-        raise
-    started.outcome()
-    thread.runtime.elsewhere = OnThreads(thread.runtime.thread)
+
+    def wait() -> None:
+        try:
+            waiting.acquire()
+        except BaseException:  # Ctrl-C
+            thread.close()
+            raise
+        started.outcome()
+        thread.runtime.elsewhere = OnThreads(thread.runtime.thread)
+
+    return wait
 
 
 def _blocking(
@@ -61,7 +65,8 @@ def _blocking(
     @contextmanager
     def created(*args: P.args, **options: P.kwargs) -> Iterator[F]:
         thread = make_thread(create, *args, **options)
-        start(thread)
+        wait = start(thread)
+        wait()
         try:
             yield front(Bridge(thread))
         finally:

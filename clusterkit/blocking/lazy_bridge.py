@@ -63,14 +63,17 @@ class _Start:
         self.error: BaseException | None = None
         self.is_closed = False
         self._setups = setups
-        self.starter = threading.Thread(
+        # At once, so that `close` finds a thread to end.
+        self._wait_for_node = start(thread)
+        self._starter = threading.Thread(
             target=self._run, name="clusterkit-start", daemon=True
         )
+        self._starter.start()
 
     def _run(self) -> None:
         thread = self.bridge.thread
         try:
-            start(thread)
+            self._wait_for_node()
             self._setups.repeat()
             self.started.set()
             self.bridge.run(arrive, thread.node)
@@ -103,7 +106,7 @@ class _Start:
             thread = self.bridge.thread
             if thread.is_current and not hasattr(thread, "node"):
                 raise ClusterError(TOO_EARLY)
-            if thread.is_current or threading.current_thread() is self.starter:
+            if thread.is_current or threading.current_thread() is self._starter:
                 return True  # the start waits for this thread
             if not _wait(self.started, must):
                 return False
@@ -178,7 +181,6 @@ class LazyBridge(Bridge):
                 running = self._running
                 if running is None or not running.is_usable:
                     running = self._running = _Start(self._make(), self._setups)
-                    running.starter.start()
         return running
 
     def after_fork(self, *, starts: bool) -> None:

@@ -83,6 +83,7 @@ def listens(kind):
         until(lambda: own)
         assert refused(ClusterError, lambda: front.channels.join("ticks", print))
 
+    in_worker(front, lambda: None)  # it ends while it starts
     in_worker(front, work)
 
 

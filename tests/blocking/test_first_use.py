@@ -17,6 +17,7 @@ from clusterkit.errors import (
     WrongCookie,
 )
 from tests.aio.running import COOKIE, HERE, Store, on_asyncio
+from tests.marks import some_long
 
 # A use that waits for one of these does not end within the test's time limit.
 PATIENT = Config(down_after=900, dial_timeout=900, call_timeout=900)
@@ -74,13 +75,15 @@ OF_NODES = {
 }
 
 
-@pytest.mark.parametrize("use", USES | OF_NODES)
+@pytest.mark.parametrize(
+    "use", some_long(USES | OF_NODES, "cast", "stream", "ping", "owner", "members")
+)
 def test_the_first_use_of_a_node_sees_the_cluster(cluster, use):
     with lazy("node", cluster, config=Config(down_after=30)) as node:
         assert (USES | OF_NODES)[use](node)
 
 
-@pytest.mark.parametrize("use", USES)
+@pytest.mark.parametrize("use", some_long(USES, "cast", "stream", "ping", "owner"))
 def test_the_first_use_of_a_client_sees_the_cluster(cluster, use):
     with lazy("client", cluster, config=Config(down_after=30)) as client:
         assert USES[use](client)
