@@ -10,10 +10,11 @@ from __future__ import annotations
 import sys
 from dataclasses import fields
 from math import inf
-from typing import Any, Final, Literal, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
+from clusterkit.names import Duration, to_seconds
 
 VERSION: Final = "0.1.0"
 """The release; programs read it as `clusterkit.__version__`."""
@@ -54,10 +55,16 @@ Detector: TypeAlias = Literal["probe", "phi"]
 MAX_THRESHOLD: Final = 100.0
 """Upper limit for `phi_threshold`; useful thresholds are far below it."""
 
+NOT_TIMES: Final = ("give_up_tries", "phi_threshold")
+"""The fields of type `float` that are no seconds, and so take no `timedelta`."""
+
 
 @frozen(kw_only=True)
 class Config:
-    """The configuration of a node; the defaults suit a LAN of a few hundred nodes."""
+    """The configuration of a node; the defaults suit a LAN of a few hundred nodes.
+
+    A time is given as seconds or as a `timedelta`. Its attribute has the seconds.
+    """
 
     call_timeout: float = 5.0
     """How long a call waits for its answer; 5 s is also the default of Erlang's
@@ -319,9 +326,74 @@ class Config:
     seconds it delivers `max_reminders / t` a second. Lower it to what the services can
     bear that the hooks call, divided by the number of hosts."""
 
+    if TYPE_CHECKING:  # a time is given as a `Duration`, and read as seconds
+
+        def __init__(
+            self,
+            *,
+            call_timeout: Duration = ...,
+            max_message: int = ...,
+            dial_timeout: Duration = ...,
+            handshake_timeout: Duration = ...,
+            handshake_slots: int = ...,
+            backoff_first: Duration = ...,
+            backoff_cap: Duration = ...,
+            backoff_patience: Duration = ...,
+            backoff_long_cap: Duration = ...,
+            give_up_after: Duration = ...,
+            give_up_tries: float = ...,
+            tie_wait: Duration = ...,
+            ping_after: Duration = ...,
+            dead_after: Duration = ...,
+            frame_timeout: Duration = ...,
+            down_after: Duration = ...,
+            idle_close: Duration = ...,
+            full_mesh: int = ...,
+            ack_delay: Duration = ...,
+            ack_bytes: int = ...,
+            window_bytes: int = ...,
+            window_records: int = ...,
+            assembly_bytes: int = ...,
+            outbox_messages: int = ...,
+            outbox_bytes: int = ...,
+            outbox_policy: Policy = ...,
+            busy_wait: Duration = ...,
+            mailbox_policy: Policy = ...,
+            mailbox_bytes: int = ...,
+            inbound_calls: int = ...,
+            stream_bytes: int = ...,
+            stream_timeout: Duration = ...,
+            refused_interval: Duration = ...,
+            gossip_interval: Duration = ...,
+            gossip_fanout: int = ...,
+            tombstone_ttl: Duration = ...,
+            probe_timeout: Duration = ...,
+            detector: Detector = ...,
+            phi_form: Form = ...,
+            phi_threshold: float = ...,
+            phi_pause: Duration = ...,
+            phi_min_deviation: Duration = ...,
+            forget_after: Duration = ...,
+            remove_after: Duration = ...,
+            state_tombstone_ttl: Duration = ...,
+            store_timeout: Duration = ...,
+            event_buffer: int = ...,
+            drain_timeout: Duration = ...,
+            held_after: Duration = ...,
+            stuck_after: Duration = ...,
+            busy_poll: bool = ...,
+            max_entities: int = ...,
+            check_arguments: bool = ...,
+            max_reminders: int = ...,
+        ) -> None: ...
+
     def __post_init__(self) -> None:
         for field in fields(self):
-            check_knob(field.name, getattr(self, field.name), field.type)
+            value = getattr(self, field.name)
+            if field.type == "float" and field.name not in NOT_TIMES:
+                value = to_seconds(value)
+                object.__setattr__(self, field.name, value)
+            check_knob(field.name, value, field.type)
         if not self.backoff_first <= self.backoff_cap <= self.backoff_long_cap:
             raise ConfigError(
                 "backoff_first must not exceed backoff_cap, and backoff_cap must not "

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, cast as typed
 from clusterkit.actors.server import GenServer, reserve
 from clusterkit.actors.unfit_functions import is_async
 from clusterkit.errors import ConfigError
+from clusterkit.names import Duration, to_seconds
 
 if TYPE_CHECKING:
     from datetime import datetime, time, timedelta, tzinfo
@@ -57,7 +58,7 @@ class Entity(GenServer):
         version.
     """
 
-    idle: ClassVar[float | None] = None
+    idle: ClassVar[Duration | None] = None
 
     def __init_subclass__(cls, **kwargs: Any) -> None:
         super().__init_subclass__(**kwargs)
@@ -66,12 +67,12 @@ class Entity(GenServer):
                 f"a handler of {cls.__qualname__} cannot have the name {name!r}: it is "
                 "used by Entity; rename the handler"
             )
-        idle: object = cls.idle
+        idle: Any = to_seconds(cls.idle)
         is_number = isinstance(idle, (int, float)) and not isinstance(idle, bool)
-        if cls.idle is not None and not (is_number and cls.idle > 0):
+        if idle is not None and not (is_number and idle > 0):
             raise ConfigError(
                 f"{cls.__qualname__}.idle must be seconds above 0, math.inf or None, "
-                f"not {idle!r}"
+                f"not {cls.idle!r}"
             )
         for name in ("dump", "load", "merge"):
             if is_async(getattr(cls, name)):

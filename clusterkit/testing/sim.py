@@ -28,6 +28,7 @@ from clusterkit.cluster.exception_groups import collapsed_groups
 from clusterkit.cluster.platform import Platform
 from clusterkit.cluster.shutdown import Shutdown
 from clusterkit.errors import ConfigError
+from clusterkit.names import Duration, to_seconds
 from clusterkit.store.location import parse_location
 from clusterkit.testing.message_tap import MessageTap
 from clusterkit.testing.recording import Kind
@@ -215,14 +216,14 @@ class ClusterSimulation(Simulation):
         self._tell(Kind.RESUME, process, f"{host} resumed")
         self._resume(process)
 
-    def set_clock(self, host: str, ahead: float) -> None:
+    def set_clock(self, host: str, ahead: Duration) -> None:
         """Set the wall clock of a host, which is right by default.
 
         Args:
             host: The host's name.
             ahead: Seconds by which the clock is ahead; negative if it is behind.
         """
-        self._clocks[host] = ahead
+        self._clocks[host] = ahead = to_seconds(ahead)
         self.trace(f"the clock of {host} is {ahead:+g} s off")
 
     async def restart(
@@ -256,7 +257,7 @@ class ClusterSimulation(Simulation):
         )
         return await self._begin(host, process)
 
-    async def converged(self, timeout: float = 30.0) -> None:
+    async def converged(self, timeout: Duration = 30.0) -> None:
         """Wait until the running nodes agree on their rings.
 
         They agree when each node has met its running seeds, and has the same members,
@@ -272,6 +273,7 @@ class ClusterSimulation(Simulation):
         Cancellation:
             Ends the wait.
         """
+        timeout = to_seconds(timeout)
         with trio.move_on_after(timeout):
             # No single event tells when all nodes agree, so check again and again.
             while not self._agreed():  # noqa: ASYNC110
@@ -416,7 +418,7 @@ def simulate(
     main: Callable[[ClusterSimulation], Awaitable[object]],
     *,
     seed: int = 0,
-    limit: float = LIMIT,
+    limit: Duration = LIMIT,
 ) -> Trace:
     """Run `main(sim)` on a simulated cluster in virtual time; return the trace.
 

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 import trio
 
 from clusterkit.errors import ConfigError, StoreError, StoreFull
+from clusterkit.names import Duration, to_seconds
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.engine import Attempt, Unavailable
 from clusterkit.store.sqlite import run_work
@@ -59,8 +60,9 @@ class MemoryStore:
     def __repr__(self) -> str:
         return f"<MemoryStore latency={self._latency:g}>"
 
-    def latency(self, seconds: float, *, spread: float = 0.0) -> None:
+    def latency(self, seconds: Duration, *, spread: Duration = 0.0) -> None:
         """Let each request take `seconds`, plus a random time of up to `spread`."""
+        seconds, spread = to_seconds(seconds), to_seconds(spread)
         if not (seconds >= 0 and spread >= 0):
             raise ConfigError(f"a latency must be 0 or more, not {seconds} + {spread}")
         self._latency, self._spread = seconds, spread
@@ -96,9 +98,9 @@ class MemoryStore:
         self._is_full = True
         self._trace("the store is full")
 
-    def set_clock(self, ahead: float) -> None:
+    def set_clock(self, ahead: Duration) -> None:
         """Set the database's wall clock `ahead` by seconds; leases do not use it."""
-        self._ahead = ahead
+        self._ahead = ahead = to_seconds(ahead)
         self._trace(f"the clock of the store is {ahead:+g} s off")
 
     def heal(self) -> None:

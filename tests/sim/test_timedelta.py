@@ -1,14 +1,22 @@
 """A `timedelta` means its seconds, wherever seconds are taken."""
 
 from contextlib import contextmanager
+from dataclasses import fields, replace
 from datetime import timedelta
 
 import pytest
 import trio
 
-from clusterkit import GenServer, aio, blocking, call, cast, stream
+from clusterkit import Config, Entity, GenServer, aio, blocking, call, cast, stream
+from clusterkit.config import NOT_TIMES
 from clusterkit.discovery import Beacons, Dns, MasterList, SeedFile
-from clusterkit.errors import CallTimeout, ConfigError, NoSuchActor, StreamTimeout
+from clusterkit.errors import (
+    CallTimeout,
+    ConfigError,
+    NodeDown,
+    NoSuchActor,
+    StreamTimeout,
+)
 from clusterkit.testing import simulate
 from tests.aio.running import HERE, on_asyncio
 
@@ -121,3 +129,55 @@ def test_the_intervals_of_sources():
         assert source(where, interval=TWO)._interval == 2
         with pytest.raises(ConfigError, match="interval"):
             source(where, interval=timedelta(0))
+
+
+def test_the_times_of_a_config():
+    config = Config(give_up_after=60, remove_after=60, stuck_after=60)
+    times = {
+        field.name: timedelta(seconds=getattr(config, field.name))
+        for field in fields(Config)
+        if field.type == "float" and field.name not in NOT_TIMES
+    }
+    assert replace(config, **times) == config
+    for name, value in (("call_timeout", timedelta(0)), ("phi_threshold", TWO)):
+        with pytest.raises(ConfigError, match=name):
+            Config(**{name: value})
+
+
+def test_the_idle_time_of_an_entity():
+    class Visits(Entity):
+        idle = TWO
+        n = 0
+
+        @call
+        def visit(self):
+            self.n += 1
+            return self.n
+
+    async def main(sim):
+        node = await sim.start("a", entities={"visits": Visits})
+        for pause, n in ((1, 1), (4, 2), (0, 1)):
+            assert await node.call("visits/k", "visit") == n
+            await trio.sleep(pause)
+
+    simulate(main, seed=1)
+    with pytest.raises(ConfigError, match="idle"):
+        type("Never", (Entity,), {"idle": timedelta(0)})
+
+
+def test_meetings_shutdowns_and_the_simulated_clocks():
+    async def main(sim):
+        node = await sim.start("a", actors={"s": Silent}, store="db")
+        await sim.converged(TWO)
+        with takes(2), pytest.raises(NodeDown):
+            await node.meet("b@b:1", timeout=TWO)
+        sim.set_clock("a", -TWO)
+        assert sim.platform("a").wall_clock() == pytest.approx(sim.wall() - 2, abs=0.01)
+        sim.store("db").set_clock(TWO)
+        sim.store("db").latency(TWO / 2, spread=timedelta(0))
+        with takes(1):
+            await node.store.table("t").get("k")
+        await node.shutdown(timeout=TWO)
+        assert node.phase == "ended"
+
+    simulate(main, seed=1)
