@@ -7,10 +7,12 @@ import trio
 
 from clusterkit import call
 from clusterkit.testing import simulated
+from tests.marks import some_long
 
 from .carts import Cart, cart
 from .rings import until
 
+once = simulated(seeds=[0])
 STORE = "app.db"
 
 
@@ -35,7 +37,7 @@ async def take_over_from_frozen_host(sim):
     return cart(a, key), cart(b, key)
 
 
-@simulated()
+@once
 async def test_a_host_compares_versions_as_soon_as_it_learns_that_it_was_away(sim):
     at_a, at_b = await take_over_from_frozen_host(sim)
     await at_a.call(Cart.buy, 2)
@@ -45,7 +47,7 @@ async def test_a_host_compares_versions_as_soon_as_it_learns_that_it_was_away(si
     assert await at_b.call(Cart.get) == [1, 2]
 
 
-@simulated()
+@once
 async def test_it_compares_again_after_a_late_save_of_the_other_host(sim):
     at_a, at_b = await take_over_from_frozen_host(sim)
     async with trio.open_nursery() as nursery:
@@ -56,8 +58,8 @@ async def test_it_compares_again_after_a_late_save_of_the_other_host(sim):
     assert await at_b.call(Cart.get) == [1, 2]
 
 
-@pytest.mark.parametrize("silent", [False, True])
-@simulated(seeds=[0])
+@pytest.mark.parametrize("silent", some_long([False, True], True))
+@once
 async def test_a_comparison_that_the_store_has_failed_is_repeated(sim, silent):
     at_a, at_b = await take_over_from_frozen_host(sim)
     await at_a.call(Cart.buy, 2)

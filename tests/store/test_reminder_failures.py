@@ -1,13 +1,16 @@
 """A due time is kept until a current entity has handled it, whatever its hook has set."""
 
-from datetime import timedelta
+from collections import defaultdict
+from datetime import UTC, datetime, timedelta
 from math import inf
 
 import pytest
 import trio
 
-from clusterkit import Entity, call
+from clusterkit import Config, Entity, call
 from clusterkit.errors import Rejected
+from clusterkit.testing import simulate
+from tests.marks import some_long
 from tests.store.alarms import STORE, World, logged, once, sleeping
 from tests.store.nodes import node_with
 from tests.waiting import until
@@ -49,7 +52,9 @@ def sets(**times):
 cancels = sets()
 
 
-@pytest.mark.parametrize("failure", [raises, rejects, cannot_save, hangs])
+@pytest.mark.parametrize(
+    "failure", some_long([raises, rejects, cannot_save, hangs], rejects, hangs)
+)
 @pytest.mark.parametrize(
     ("first", "steps"),
     [
@@ -120,14 +125,40 @@ async def test_a_handler_replaces_a_failed_reminder_and_what_follows_it(sim, tim
     assert len(world.store.execute("select 1 from ck_reminder")) == len(times)
 
 
+@pytest.mark.parametrize("is_offline", [False, True])
 @once
-async def test_a_host_that_shuts_down_releases_its_claims(sim, caplog):
-    world = await World(sleeping(1)).start(sim)
-    world.insert((n, "r") for n in range(200))
+async def test_a_host_that_ends_or_goes_offline_releases_its_claims(
+    sim, caplog, is_offline
+):
+    world = await World(sleeping(1)).start(sim, config=Config(max_reminders=2))
+    world.insert((n, "r") for n in range(5))
     await until(lambda: world.rung)
-    await sim.stop("a")
-    left = world.store.execute("select stamp, retry from ck_reminder")
-    assert left == [(0, 0)] * (200 - len(world.rung)) != []
+    if is_offline:
+        sim.nodes["a"].set_online(False)
+        await trio.sleep(3)
+    else:
+        await sim.stop("a")
+    assert world.store.execute("select stamp, retry from ck_reminder") == [(0, 0)] * 3
+    assert (len(world.rung), logged(caplog, "reminder_failed")) == (2, [])
+
+
+@once
+async def test_a_hook_that_its_owners_shutdown_cuts_off_has_not_failed(sim, caplog):
+    world = await World(sleeping(inf)).start(sim, "ab")
+    await trio.sleep(2)
+    world.store.down("b")  # so that a claims
+    key = next(
+        k
+        for k in map(str, range(999))
+        if sim.nodes["a"].owner(k, kind="alarm").id == "b"
+    )
+    world.insert([(key, "r")])
+    await trio.sleep(2)
+    world.store.up()
+    await until(lambda: world.rung)
+    await sim.stop("b")
+    await until(lambda: len(world.rung) == 2, 2)
+    assert world.store.execute("select stamp from ck_reminder") == [(0,)]
     assert logged(caplog, "reminder_failed") == []
 
 
@@ -231,3 +262,41 @@ async def test_saves_of_the_entity_itself_do_not_repeat_a_reminder(sim):
         await world.all_handled(2)
     assert len(world.rung) == 2
     assert sim.nodes["a"].statistics().entities[0].started == 1
+
+
+@pytest.mark.long
+def test_a_chain_of_hooks_misses_no_link_through_random_faults(sim_seed):
+    async def main(sim):
+        rng, done, step = (
+            sim.generator("faults"),
+            defaultdict(set),
+            timedelta(seconds=2),
+        )
+
+        async def hook(alarm):
+            due = world.rung[-1].reminder.due
+            await alarm.remind("r", at=due + step)
+            await trio.sleep(rng.uniform(0, 0.3))
+            if rng.random() < 0.2:
+                raise rng.choice([ValueError, Rejected])("not now")
+            done[alarm.key].add(due)
+
+        world = await World(hook).start(sim, "abc")
+        first = datetime.fromtimestamp(int(sim.wall()), UTC)
+        for key in "uvwxyz":
+            await world.call("set", key=key, at=first)
+        world.store.lose_answers(0.2)
+        world.store.fail_requests(0.1)
+        for end in (sim.crash, sim.stop):
+            await trio.sleep(rng.uniform(1, 4))
+            await end(name := rng.choice("abc"))
+            await trio.sleep(rng.uniform(0, 4))
+            await sim.restart(name)
+        sim.partition({"a"}, {"b", "c"})
+        await trio.sleep(10)
+        sim.heal()
+        world.store.heal()
+        wanted = {first + n * step for n in range(20)}
+        await until(lambda: all(done[key] >= wanted for key in "uvwxyz"), 90)
+
+    simulate(main, seed=sim_seed)

@@ -13,6 +13,7 @@ from clusterkit.cluster.entities.reminders.arguments import checked_timing
 from clusterkit.cluster.entities.reminders.rows import rows_of, schedule_of
 from clusterkit.cluster.entities.reminders.schedule import Schedule
 from clusterkit.errors import ConfigError, Rejected
+from tests.marks import some_long
 from tests.store.alarms import LONG_AGO, World, logged, once
 from tests.store.nodes import node_with
 from tests.waiting import until
@@ -127,7 +128,12 @@ def test_a_schedule_is_read_as_it_was_written(kept):
 
 @pytest.mark.parametrize("is_overdue", [False, True])
 @pytest.mark.parametrize(
-    "times", [{"every": 60}, {"at": LONG_AGO, "every": 60}, {"every": "* * * * *"}]
+    "times",
+    [
+        {"every": 5},
+        {"at": LONG_AGO, "every": 5},
+        pytest.param({"every": "* * * * *"}, marks=pytest.mark.long),
+    ],
 )
 @once
 async def test_a_schedule_that_init_changes_counts_from_now(sim, times, is_overdue):
@@ -172,7 +178,7 @@ async def test_a_past_moment_in_init_is_warned_of_once(sim, caplog, times, warni
     assert len(logged(caplog, "reminder_fires_at_each_start")) == warnings
 
 
-@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("restarts", some_long([False, True], True))
 @pytest.mark.parametrize(
     ("times", "hook"),
     [

@@ -132,9 +132,12 @@ class Scheduler:
         hosts = self._runtime.router.placement.kinds.get(self._kind, ())
         return [host.node.id for host in hosts]
 
+    def _is_host(self) -> bool:
+        """Return whether this node takes keys: it is neither offline nor ending."""
+        return self._runtime.ending is None and self._runtime.name in self._hosts()
+
     def _may_claim(self) -> bool:
-        is_host = not self._is_ending() and self._runtime.name in self._hosts()
-        return is_host and self._count < MAX_CLAIMED
+        return self._is_host() and self._count < MAX_CLAIMED
 
     async def _look(self) -> None:
         if not self._may_claim():
@@ -186,16 +189,18 @@ class Scheduler:
     async def _deliver(self, key: str, name: str, claimed: Schedule) -> Change | None:
         """Call the entity; return what is left to record."""
         runtime, entity = self._runtime, f"{self._kind}/{key}"
-        if self._is_ending():
+        if not self._is_host():
             return partial(released, claimed)
+        owner = runtime.router.owner(entity)
         timeout = min(FIRST_TIMEOUT * 2**claimed.failures, LONGEST_TIMEOUT)
         try:
             knows_cron = await runtime.router.call(
                 OWNER, entity, REMIND, (name,), {}, timeout
             )
         except ClusterError as error:
-            if self._is_ending() and isinstance(error, (ActorDown, NodeDown)):
-                return partial(released, claimed)
+            has_left = not self._is_host() or runtime.router.owner(entity) != owner
+            if has_left and isinstance(error, (ActorDown, NodeDown)):
+                return partial(released, claimed)  # the hook is not at fault
             self._report("reminder_failed", error, entity=entity, reminder=name)
             self._adapt(claimed, has_failed=True)
             return partial(postponed, claimed, share=self._rng.uniform(0.5, 1.0))
@@ -205,9 +210,6 @@ class Scheduler:
             self._report("reminder_waits", why, entity=entity, reminder=name)
             return partial(renewed, claimed)  # removes it if that host has cancelled it
         return None
-
-    def _is_ending(self) -> bool:
-        return self._runtime.ending is not None
 
     def _adapt(self, claimed: Schedule, *, has_failed: bool) -> None:
         """Fit the retries at a time to what succeeds, as TCP does with its window."""
@@ -220,7 +222,7 @@ class Scheduler:
         try:
             await self.table.change(id, change)
         except StoreError as error:  # it is tried again after the lease
-            if not self._is_ending():
+            if self._runtime.ending is None:
                 entity = f"{self._kind}/{id[0]}"
                 self._report("reminder_not_postponed", error, entity=entity)
 
