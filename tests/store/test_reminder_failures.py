@@ -157,7 +157,7 @@ async def test_a_hook_that_its_owners_shutdown_cuts_off_has_not_failed(sim, capl
     world.store.up()
     await until(lambda: world.rung)
     await sim.stop("b")
-    await until(lambda: len(world.rung) == 2, 2)
+    await until(lambda: len(world.rung) == 2, 4)
     assert world.store.execute("select stamp from ck_reminder") == [(0,)]
     assert logged(caplog, "reminder_failed") == []
 

@@ -36,15 +36,17 @@ _TEXTS: Final = ("kind", "key", "name")
 _COLUMNS: Final = ", ".join(Row._fields)
 _SELECT: Final = f"select {_COLUMNS} from ck_reminder"
 
-# One statement, so that the rows of a reminder are of one moment.
-_READ: Final = " union all ".join(
-    f"select kept.* from wanted cross join ck_reminder kept where {match}"
-    for match in (
-        "kept.kind = :kind and kept.key = wanted.key and kept.name = wanted.name",
-        "kept.kind = :cron and kept.key = wanted.key || :separator || wanted.name",
-        "kept.kind = :next and kept.key = wanted.key || :separator || wanted.name",
-    )
+_MATCHES: Final = (
+    "kept.kind = :kind and kept.key = wanted.key and kept.name = wanted.name",
+    "kept.kind = :cron and kept.key = wanted.key || :separator || wanted.name",
+    "kept.kind = :next and kept.key = wanted.key || :separator || wanted.name",
 )
+_LOOK_UP: Final = {
+    "sqlite": "select kept.* from wanted cross join ck_reminder kept where {}",
+    # The order makes it use the primary key, even for a kind that its statistics lack.
+    "postgresql": """select one.* from wanted,
+        lateral (select * from ck_reminder kept where {} order by name) one""",
+}
 
 
 class Request(NamedTuple):
@@ -178,7 +180,9 @@ def _read(
     found: dict[Id, list[Row]] = {which: [] for which in ids}
     if ids:
         given, values = _given(transaction, ("key", "name"), ids)
-        query = f"with wanted (key, name) as ({given}) {_READ}"
+        # One statement, so that the rows of a reminder are of one moment.
+        parts = map(_LOOK_UP[transaction.dialect.engine].format, _MATCHES)
+        query = f"with wanted (key, name) as ({given}) {' union all '.join(parts)}"
         values |= {**_kinds(kind), "separator": SEPARATOR}
         for row in _select(transaction, query, **values):
             found[row.id].append(row)
