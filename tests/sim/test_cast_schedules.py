@@ -41,7 +41,7 @@ class World:
         )
 
     def classes(self):
-        rng, handled, slowness = self.rng, self.handled, self.rng.choice((0.01, 0.3))
+        rng, handled, slowness = self.rng, self.handled, self.rng.choice((0.1, 0.5))
 
         async def put(self, line, number, data):
             handled[tuple(line)].append(number)
@@ -114,6 +114,7 @@ class World:
                 if ends:
                     await trio.sleep(self.rng.random() * 5)
                     for host in self.rng.sample(HOSTS, 2):
+                        await self.nodes[host].shutdown(timeout=self.rng.random())
                         await self.sim.stop(host)
                     nursery.cancel_scope.cancel()
                 else:
@@ -139,7 +140,7 @@ def total(numbers):
     return sum(map(len, numbers.values()))
 
 
-SCHEDULES = some_long(range(6), *range(1, 6))
+SCHEDULES = some_long(range(6), 0, 1, 2, 3, 5)
 
 
 @pytest.mark.parametrize("number", SCHEDULES)

@@ -361,17 +361,15 @@ def test_a_sender_that_cannot_wait_gets_mailbox_full_at_once(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-def test_a_burst_at_a_full_mailbox_is_refused_and_reported(sim_seed):
+def test_a_burst_at_a_full_mailbox_arrives_whole(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab", actors={"slow": Slow})
         async with listening(a, Refused, Undelivered) as received:
             for n in range(100):
                 a.cast_nowait("slow@b", "add", n)
             await trio.sleep(20)
-        items = await b.call("slow", "all")
-        assert items == list(range(len(items)))
-        assert sum(e.n for e in received if e.actor == "slow") == 100 - len(items)
-        assert 8 <= len(items) < 100
+        assert await b.call("slow", "all") == list(range(100))
+        assert not received
 
     simulate(main, seed=sim_seed)
 
