@@ -63,6 +63,8 @@ class Link(Peer):
             was in none, or had been removed from it.
         said_bye: Whether either end has said Bye. Then `pinned` alone is no reason to
             dial.
+        ended_with_bye: Whether the last session ended with a Bye, even one that came too
+            late to count for `said_bye`.
         retry_policy: Computes the pauses between dials, and when to stop.
     """
 
@@ -80,6 +82,7 @@ class Link(Peer):
         self.reconnects = -1
         self.ring = ""
         self.said_bye = False
+        self.ended_with_bye = False
         self.retry_policy = RetryPolicy(kernel.config)
         self._kernel = kernel
         self._traffic = Traffic()
@@ -336,7 +339,7 @@ class Link(Peer):
             self._kernel.busy_poll_for(self.name),
         )
         self._end_rest()
-        self.down = self.said_bye = False
+        self.down = self.said_bye = self.ended_with_bye = False
         self.failure = None
         self.reconnects += 1
         self._requested_at = 0
@@ -522,7 +525,8 @@ class Link(Peer):
         late = connection.session.peer_left and (
             connection.session.last_pong < self._requested_at
         )
-        self.said_bye = reason == "bye" and not late
+        self.ended_with_bye = reason == "bye"
+        self.said_bye = self.ended_with_bye and not late
         if connection.session.peer_left:  # a Bye of ours does not end the peer's calls
             kept = SENT_AFTER_RESTART | CONTROL  # its Chokes outlast the Bye
             self.outbox.remove(lambda entry: entry[1] not in kept)

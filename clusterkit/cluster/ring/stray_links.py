@@ -103,7 +103,7 @@ class StrayLinks:
         """
         if link.given_up is not None or not _is_unused(link):
             return
-        if link.said_bye or not link.conversations.received:
+        if link.ended_with_bye or not link.conversations.received:
             self._drop(link)
         else:
             link.rest()
