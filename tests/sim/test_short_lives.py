@@ -86,7 +86,7 @@ LIVES = {
 }
 
 
-@pytest.mark.parametrize("life", some_long(LIVES, "has_seeds", "is_met"))
+@pytest.mark.parametrize("life", some_long(LIVES, *list(LIVES)[1:]))
 def test_a_node_that_ends_at_any_moment_of_its_meeting_is_gone(sim_seed, life):
     async def main(sim):
         a, b = await form(sim, "ab", disk=True)

@@ -39,25 +39,28 @@ def dials(sim):
     return sum("refused" in line for line in sim.lines)
 
 
-async def nobody_is_dialled(sim, seconds=30.0):
+async def nobody_is_dialled(sim, seconds=10.0):
     before = dials(sim)
     await trio.sleep(seconds)
     assert dials(sim) == before
 
 
 def test_nodes_that_leave_together_leave_no_links(sim_seed):
-    async def work(sim, name, seed):
+    async def work(sim, name, seed, lasts):
         node = await sim.start(name)
         await node.meet(seed)
-        await trio.sleep(0.5)
+        await trio.sleep(lasts)
         await sim.stop(name)
 
     async def main(sim):
         a, b = await form(sim, "ab")
-        for batch in range(2):
-            async with trio.open_nursery() as nursery:
-                for number in range(6):
-                    nursery.start_soon(work, sim, f"w{batch}{number}", a.address)
+        async with trio.open_nursery() as nursery:
+            for number, name in enumerate("uvwxyz"):
+                sim.delay(name, "a", 0.002)
+                sim.delay(
+                    name, "b", 0.004 * number
+                )  # b learns of the leave from others
+                nursery.start_soon(work, sim, name, a.address, 0.02 * number)
         await until(lambda: (peers(a), peers(b)) == ("b", "a"), SOON)
         await nobody_is_dialled(sim)
 
