@@ -75,7 +75,9 @@ def _frozen(cls: type, options: Mapping[str, bool]) -> type:
 
     def complete() -> Mapping[str, Any]:
         twin = type(cls)(cls.__name__, cls.__bases__, written.copy())
-        made = vars(dataclass(frozen=True, slots=True, **options)(twin))
+        generated: type = dataclass(frozen=True, slots=True, **options)(twin)
+        # A copy: the garbage collector empties the namespace of a class that it frees.
+        made = dict(vars(generated))
         for name in late:
             # Keep what a program, or a test's patch, has assigned meanwhile.
             if type(vars(slotted).get(name)) is _Late:

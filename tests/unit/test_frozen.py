@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import gc
 import inspect
 import pickle  # noqa: TID251 - stays within the test
 import subprocess
@@ -457,3 +458,17 @@ def test_a_frozen_class_may_derive_from_a_dataclass():
 
     assert Heir(1).fourth == 4
     assert Heir.__slots__ == ("fourth",)
+
+
+def test_a_garbage_collection_while_the_methods_are_set_does_no_harm():
+    class Collecting(type):
+        def __setattr__(cls, name, value):
+            if name == "__repr__" and name in vars(cls):
+                gc.collect()  # as the allocations of another thread may cause
+            super().__setattr__(name, value)
+
+    @frozen
+    class Empty(metaclass=Collecting):
+        """No slot of its own keeps the generated class alive."""
+
+    assert Empty() == Empty()
