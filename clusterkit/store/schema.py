@@ -54,6 +54,14 @@ create table ck_reminder (
 ){strict};
 create index ck_reminder_retry on ck_reminder (kind, retry)"""
 
+CRON: Final = "/cron"
+NEXT: Final = "/next"
+"""Follow an entity's kind in the extra rows of its reminders. No kind of an entity has a
+slash."""
+
+SEPARATOR: Final = "\n"
+"""Stands between key and name in the key of an extra row. Neither can contain it."""
+
 _RANDOM_ID: Final = {
     "sqlite": "lower(hex(randomblob(16)))",
     "postgresql": "md5(gen_random_uuid()::text)",

@@ -14,6 +14,7 @@ from clusterkit.logs import Seldom, log
 from clusterkit.store.row_updates import RowUpdates
 from clusterkit.store.rows import MAX_KIND, Rows, check_text
 from clusterkit.store.scan import Scan
+from clusterkit.store.schema import CRON, NEXT, SEPARATOR
 from clusterkit.store.sweep import sweep_hourly
 from clusterkit.store.table import Table
 from clusterkit.wire.conversions import Findings
@@ -32,7 +33,7 @@ logger = logging.getLogger("clusterkit.store")
 RESERVED: Final = "_"
 """The first character of the kinds that clusterkit itself uses."""
 
-# A reminder may have further rows, for its cron line and its next time.
+# A reminder may have extra rows, for its cron line and its next time.
 _DELETE_REMINDERS: Final = (
     "delete from ck_reminder where kind = :kind and key = :key",
     "delete from ck_reminder where kind in (:cron, :next) and key > :low and key < :high",
@@ -298,10 +299,10 @@ class Store:
 
 
 def _delete_reminders(kind: str, key: str, transaction: Transaction) -> None:
-    own, further = _DELETE_REMINDERS
-    transaction.execute(own, kind=kind, key=key)
-    kinds = {"cron": f"{kind}/cron", "next": f"{kind}/next"}
-    transaction.execute(further, **kinds, low=f"{key}\n", high=f"{key}\v")
+    main, extra = _DELETE_REMINDERS
+    transaction.execute(main, kind=kind, key=key)
+    low, high = key + SEPARATOR, key + chr(ord(SEPARATOR) + 1)
+    transaction.execute(extra, cron=kind + CRON, next=kind + NEXT, low=low, high=high)
 
 
 def _unreserved(kind: Any) -> Any:

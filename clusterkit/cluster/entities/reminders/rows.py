@@ -1,4 +1,4 @@
-"""How a `Schedule` lies in the rows of `ck_reminder`.
+"""How a `Schedule` is stored in the rows of `ck_reminder`.
 
 Each reminder has a main row under the kind of its entity. Earlier releases know only that
 row. A cron line, and what follows the present time, are extra rows under kinds that those
@@ -11,6 +11,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from clusterkit.cluster.entities.reminders.schedule import MAX_FAILURES, Schedule
+from clusterkit.store.schema import CRON, NEXT, SEPARATOR
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -18,18 +19,11 @@ if TYPE_CHECKING:
 Id: TypeAlias = "tuple[str, str]"
 """The key of an entity, and the name of its reminder."""
 
-CRON: Final = "/cron"
-NEXT: Final = "/next"
-"""Follow the entity's kind in that of an extra row. No entity's kind has a slash."""
-
-SEPARATOR: Final = "\n"
-"""Stands between key and name in the key of an extra row. Neither can contain it."""
-
 COUNTS: Final = MAX_FAILURES + 1
 """The column `stamp` is the stamp times this, plus the failures."""
 
 NEVER: Final = 221_845_392_000_000_000
-"""The year 9000: the time in the main row of a cron reminder, so that none claims it."""
+"""The year 9000: the time in the main row of a cron reminder, so no host claims it."""
 
 _NO_PERIOD: Final = 1
 """The period in that row. No program can give it, so `remind` always replaces the row."""

@@ -11,17 +11,10 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
-from clusterkit.cluster.entities.reminders.rows import (
-    COUNTS,
-    CRON,
-    NEXT,
-    SEPARATOR,
-    Row,
-    rows_of,
-    schedule_of,
-)
+from clusterkit.cluster.entities.reminders.rows import COUNTS, Row, rows_of, schedule_of
 from clusterkit.cluster.entities.reminders.schedule import LONGEST_PAUSE, SECOND
 from clusterkit.cluster.entities.revalidation import read_versions
+from clusterkit.store.schema import CRON, NEXT, SEPARATOR
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
