@@ -71,7 +71,12 @@ def with_descendants(task: Task, skipped: int = 0) -> list[Task]:
 
 def waiting_line(task: Task) -> str | None:
     """Return where a task waits in the application's code, as `file:line`."""
-    frames = filter(None, map(frame_of, awaitables(task)))
+    return coroutine_line(task.coro)
+
+
+def coroutine_line(coroutine: Any) -> str | None:
+    """Return the same for a coroutine, which may be one of asyncio."""
+    frames = filter(None, map(frame_of, chain(coroutine)))
     return application_line((frame, frame.f_lineno) for frame in frames)
 
 
@@ -109,7 +114,7 @@ def check_time_limit(limit: object) -> float | None:
     """Return a `time_limit` as seconds; None if there is none.
 
     Raises:
-        ConfigError: It is no length of time above 0.
+        ConfigError: It is not a length of time above 0.
     """
     seconds = to_seconds(limit)
     if seconds is None:

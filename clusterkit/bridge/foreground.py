@@ -40,7 +40,7 @@ class Foreground:
 
     def on_signal(self, number: int, _: object = None) -> None:
         """End the node at the first signal, at once at the second; or reload cookies."""
-        node, timeout = self._thread.node, self._thread.drain_timeout
+        node, timeout = self._thread.node, self._thread.config.drain_timeout
         if number == signal.SIGHUP and not self._hangups.ends():
             self._post(Task(node.cookies.reload_or_log))
         elif not self._is_ending:

@@ -60,7 +60,6 @@ class NodeThread:
         runtime: The node's runtime.
         copier: Copies what goes from one thread to another.
         config: The node's config.
-        drain_timeout: As in the node's config.
         cause: The error that has ended the node.
         is_over: Whether the thread takes no more requests.
         loop: The asyncio loop in which handlers may run coroutines, if there is one.
@@ -77,7 +76,6 @@ class NodeThread:
     ) -> None:
         self._create = create
         self.config = config or Config()
-        self.drain_timeout = self.config.drain_timeout
         self._pid = os.getpid()
         self._posted: deque[Request] = deque()
         self._is_awake = False
@@ -176,14 +174,14 @@ class NodeThread:
         if self.is_copy or self.is_over:
             return
         self.leave()
-        self._thread.join(self.drain_timeout + GRACE)
+        self._thread.join(self.config.drain_timeout + GRACE)
         if self._thread.is_alive():
             self.log_held()
 
     @property
     def patience(self) -> float:
         """Seconds to wait for the node's end."""
-        return self.drain_timeout + GRACE
+        return self.config.drain_timeout + GRACE
 
     def log_held(self) -> None:
         """Log that the node's end was not waited for any longer."""

@@ -20,7 +20,7 @@ from clusterkit.actors.waiting import (
     application_line,
     awaitables,
     chain,
-    frame_of,
+    coroutine_line,
     past_limit,
     waiting_line,
     with_descendants,
@@ -87,9 +87,7 @@ def coroutine_probe(coroutine: Any) -> Probe:
     def probe() -> Wait:
         if getattr(coroutine, "cr_running", False):
             return while_running()
-        waits = list(chain(coroutine))
-        frames = filter(None, map(frame_of, waits))
-        return Wait(application_line((f, f.f_lineno) for f in frames), waits[-1:])
+        return Wait(coroutine_line(coroutine), list(chain(coroutine))[-1:])
 
     return probe
 

@@ -64,7 +64,7 @@ class Daily:
         # From the day before, whose time a jump may have moved past midnight.
         day = as_datetime(moment, self.zone).date() - timedelta(days=1)
         while True:
-            due = _as_moment(datetime.combine(day, self.at, self.zone))
+            due = as_moment(datetime.combine(day, self.at, self.zone))
             if due > moment:
                 return due
             day += timedelta(days=1)
@@ -100,7 +100,7 @@ class Cron:
         count, usual = 0, list[int]()
         while (first := self.next_after(due)) <= now:
             day = datetime.combine(as_datetime(first, self.zone), time(), self.zone)
-            begin, end = _as_moment(day), _as_moment(day + timedelta(days=1))
+            begin, end = as_moment(day), as_moment(day + timedelta(days=1))
             offsets = {as_datetime(m, self.zone).utcoffset() for m in (begin - 1, end)}
             is_usual = due < begin and end <= now and len(offsets) == 1
             if is_usual and usual:
@@ -117,7 +117,7 @@ class Cron:
 
         for match in CronSim(self.line, as_datetime(moment, self.zone)):
             # From within a repeated hour, cronsim returns times of its first pass.
-            if (due := _as_moment(match)) > moment:
+            if (due := as_moment(match)) > moment:
                 moment = due
                 yield due
 
@@ -126,6 +126,11 @@ Calendar: TypeAlias = Daily | Cron
 
 Schedule: TypeAlias = Interval | Calendar | None
 """None is for a job that runs one time ever."""
+
+
+def as_moment(local: datetime) -> int:
+    """Return a `datetime` with a zone as microseconds since 1970."""
+    return (local - _EPOCH) // _MICROSECOND
 
 
 def as_datetime(moment: int, zone: tzinfo) -> datetime:
@@ -193,10 +198,6 @@ def describe(schedule: Interval | Calendar) -> str:
         seasons = (datetime(2025, month, 1, tzinfo=schedule.zone) for month in (1, 7))
         zone = "/".join(f"{day:%z}" for day in seasons)
     return f"{zone} {_times_of(schedule)}"
-
-
-def _as_moment(local: datetime) -> int:
-    return (local - _EPOCH) // _MICROSECOND
 
 
 def _calendar(text: str, zone: tzinfo) -> Calendar:

@@ -2,17 +2,12 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime, time
+from datetime import datetime, time
 from typing import TYPE_CHECKING, Any, Final, cast as typed
 
-from clusterkit.cluster.entities.reminders.schedule import (
-    MICROSECOND,
-    SECOND,
-    Timing,
-    calendar_of,
-)
+from clusterkit.cluster.entities.reminders.schedule import SECOND, Timing, calendar_of
 from clusterkit.errors import ConfigError
-from clusterkit.locks.schedule import encode_calendar, parse_schedule
+from clusterkit.locks.schedule import as_moment, encode_calendar, parse_schedule
 from clusterkit.names import MAX_KEY, is_key, to_seconds
 
 if TYPE_CHECKING:
@@ -27,7 +22,6 @@ MAX_YEARS: Final = 1000
 MAX_CRON: Final = 1000
 """Characters of a cron line with its zone. An index of PostgreSQL has to hold them."""
 
-_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MAX_SECONDS: Final = MAX_YEARS * 366 * 86_400
 
 
@@ -81,12 +75,12 @@ def _moment(at: object) -> int:
             f"at={at} has no time zone, and nodes may be in different ones; use "
             "datetime.now(UTC), tzinfo=UTC, or .astimezone() for local time"
         )
-    if abs(at.year - _EPOCH.year) > MAX_YEARS:
+    if abs(at.year - 1970) > MAX_YEARS:
         raise ConfigError(f"at must be within {MAX_YEARS} years of 1970, not {at}")
     if at.tzname() == "LMT" and (localize := getattr(at.tzinfo, "localize", None)):
         # As `tzinfo=`, a zone of pytz has the offset of its oldest era, such as +00:53.
         at = typed("datetime", localize(at.replace(tzinfo=None)))
-    return (at - _EPOCH) // MICROSECOND
+    return as_moment(at)
 
 
 def _duration(what: str, value: Any, least: float) -> int:

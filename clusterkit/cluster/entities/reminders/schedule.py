@@ -15,7 +15,6 @@ from clusterkit.actors.reminder import Reminder
 from clusterkit.errors import ConfigError
 from clusterkit.locks.schedule import as_datetime, decode_calendar
 
-MICROSECOND: Final = timedelta(microseconds=1)
 SECOND: Final = 1_000_000
 
 LEASE: Final = 10.0
@@ -80,7 +79,7 @@ class Schedule(NamedTuple):
 
     def reminder(self, name: str, now: int) -> Reminder:
         """Return it as the entity sees it."""
-        due, every = as_datetime(self.due, UTC), self.every * MICROSECOND
+        due, every = as_datetime(self.due, UTC), timedelta(microseconds=self.every)
         zone, _, cron = self.cron.partition(" ")
         missed = self.missed(now)
         return Reminder(name, due, missed, every or None, cron or None, zone or None)
