@@ -112,10 +112,9 @@ class Jobs:
         database.spawn_awaited(self._run, runner)
         return Job(runner)
 
-    def stuck(self) -> dict[str, bool]:
-        """Return for the name of each job whether a run of it is stuck on this node."""
-        stuck = {runner.terms.name for runner in self._runners if runner.is_stuck}
-        return {r.terms.name: r.terms.name in stuck for r in self._runners}
+    def stuck(self) -> set[str]:
+        """Return the names of the jobs whose run is stuck on this node."""
+        return {runner.terms.name for runner in self._runners if runner.is_stuck}
 
     def stop(self) -> bool:
         """Begin no more runs; return whether there are jobs to `finish`."""

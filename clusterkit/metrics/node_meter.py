@@ -86,7 +86,7 @@ class NodeMeter:
         for label, n in counts.items():
             yield "handlers_stuck", (label,), n
         # No label: a program may make up the name of a job for each piece of work.
-        yield "jobs_stuck", (), sum(self._node._jobs.stuck().values())
+        yield "jobs_stuck", (), len(self._node._jobs.stuck())
 
     def _entities(self) -> Iterator[Sample]:
         host = self._node._features.entities

@@ -54,10 +54,10 @@ async def test_only_a_run_that_does_not_move_is_stuck(sim, caplog):
     assert warnings(caplog) == [
         {"job": "hangs", "seconds": "60", "at": line_of(hangs, 1)}
     ]
-    assert [name for name, stuck in node._jobs.stuck().items() if stuck] == ["hangs"]
+    assert node._jobs.stuck() == {"hangs"}
     job.cancel()
     await trio.sleep(1)
-    assert not any(node._jobs.stuck().values())
+    assert not node._jobs.stuck()
 
 
 @scenario
