@@ -480,7 +480,7 @@ class JobFailed(ClusterError):
 
 
 class SizeDiffers(StoreError):
-    """A semaphore is in use with another size; give it the same size everywhere."""
+    """A semaphore is in use with another size; use that size, or `previous_size`."""
 
     code = "size_differs"
 

@@ -47,7 +47,7 @@ class Excess:
     """The casts that a peer has sent to a full mailbox.
 
     Args:
-        conversation: The one in which the peer was sent a Choke.
+        conversation: The conversation in which the peer was sent a Choke.
     """
 
     __slots__ = ("bytes", "casts", "conversation", "is_surplus")
@@ -158,9 +158,8 @@ class Backpressure:
         """
         if process.make_room():
             return True
-        return self.policy(process.server) == "drop_oldest" and self._drop_oldest(
-            process
-        )
+        policy = self.policy(process.server)
+        return policy == "drop_oldest" and self._drop_oldest(process)
 
     async def wait_for_room(self, process: Process, event: str) -> None:
         """Wait until a cast from this node fits into a full mailbox.

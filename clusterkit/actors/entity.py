@@ -48,9 +48,9 @@ class Entity(GenServer):
     reminders do not.
 
     Class attributes:
-        idle: Seconds without a call or cast after which the entity ends; `math.inf` for
-            never. None means 300, or never if its value would be lost: it has `dump`,
-            and the node has no store.
+        idle: Seconds, or a `timedelta`, without a call or cast after which the entity
+            ends; `math.inf` for never. None means 300, or never if its value would be
+            lost: it has `dump`, and the node has no store.
 
     Guarantees:
         A key has one running entity while all hosts agree on who is alive. In a
@@ -89,8 +89,12 @@ class Entity(GenServer):
     def dump(self) -> Any:
         """Return the value that moves with the key, and that a store keeps.
 
-        It may be anything that can be sent in a message. None stands for no value, and
-        deletes a stored one.
+        It may be anything that can be sent in a message. A subclass of a container, such
+        as a `Counter`, is kept as the plain value. None stands for no value, and deletes
+        a stored one.
+
+        The host also calls it between handlers, to look for changes. So it must change
+        nothing.
         """
         return None
 
@@ -115,8 +119,8 @@ class Entity(GenServer):
     async def save(self) -> None:
         """Write the value of `dump` to the node's store; return when it is safe there.
 
-        An entity that moves, is idle or shuts down saves its changes by itself. Call
-        this for changes that must survive a crash.
+        The host saves changes by itself: every few seconds, and when the entity moves, is
+        idle or shuts down. Call this for changes that must survive a crash.
 
         Raises:
             ConfigError: The node has no store, or the class has no `dump`.

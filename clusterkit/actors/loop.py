@@ -361,7 +361,7 @@ class Loop:
         return self.exit_reason
 
     def survives(self, error: BaseException, record: list[Any], origin: Any) -> bool:
-        """Report a handler's error if it is no crash; return whether that is so."""
+        """Return whether the actor survives a handler's error; if so, report it."""
         if isinstance(error, StartRefused) and record[m.KIND] not in m.ASKS:
             # As if the handler had not tried: other actors may still need this one.
             crash_log.log_not_started(self.name)

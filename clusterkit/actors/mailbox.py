@@ -1,7 +1,8 @@
 """The mailbox of an actor: a queue with a high-water mark, and the task that reads it.
 
 At the mark, senders are choked and wait on their side; `backpressure` decides on the
-messages that were already on their way. Any number of messages that arrive together wake the actor once.
+messages that were already on their way. Any number of messages that arrive together
+wake the actor once.
 
 The messages of running concurrent handlers count as if they were still queued, since
 nothing else would limit the number of handlers. Internal messages, such as timers and

@@ -39,6 +39,7 @@ SWEEPS: Final = 4
 """Sweeps in `stuck_after`. A warning comes up to one sweep late."""
 
 MIN_INTERVAL: Final = 0.01
+"""Seconds between two sweeps at least, so that a tiny `stuck_after` cannot spin."""
 
 YIELD_EVERY: Final = 256
 """Busy actors after which a sweep lets other tasks run."""
@@ -73,7 +74,7 @@ class StuckHandlers:
 
     Args:
         registry: The node's actors and entities.
-        stuck_after: Seconds from which on a handler is stuck.
+        stuck_after: Seconds after which a handler is stuck.
     """
 
     def __init__(self, registry: Registry, stuck_after: float) -> None:

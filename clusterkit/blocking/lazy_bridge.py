@@ -154,7 +154,7 @@ class LazyBridge(Bridge):
         if timeout is None:
             timeout = getattr(running.bridge.thread.config, default)
         seconds = check_timeout(timeout)
-        # Even the start of a node that meets no delay may outlast a short timeout.
+        # Even a start without any delay may outlast a short timeout.
         deadline = monotonic() + max(seconds, GRACE)
         # The use keeps half of its time: it may not need the nodes that are silent.
         if not running.wait(deadline, deadline - seconds / 2 if seconds < inf else inf):
@@ -194,7 +194,7 @@ class LazyBridge(Bridge):
             self._begin()
 
     def _tidy(self) -> bool:
-        """Drop the setups that have ended, if the node still runs; return whether."""
+        """Return whether the node still runs; if so, drop the setups that have ended."""
         running = self._running
         if running is None or running.is_closed or running.bridge.thread.is_over:
             return False

@@ -68,7 +68,7 @@ async def create_cluster(
     Args:
         name: Name of the node, unique in its ring. `{host}` in it becomes the name of
             this machine, `{pid}` the number of this process, and `{random}` eight random
-            digits.
+            hexadecimal digits.
         host: Address to listen on. The default is 127.0.0.1, which only this machine
             can reach. With `discover` the default is all addresses, and the node
             advertises the one that leads to the network.

@@ -2,7 +2,8 @@
 
 Members can ping it, ask for its actors, its links and the fingerprints of its cookies,
 ask whether an actor takes a cast or what holds up a call, and make it read its own cookie
-file again. They cannot send it cookies. `overview.queries` adds reports, traces and actions.
+file again. They cannot send it cookies. `overview.queries` adds reports, traces and
+actions.
 """
 
 from __future__ import annotations

@@ -34,7 +34,8 @@ values (:name, :ticket, :owner, :weight, :ttl, {now} + :ttl)"""
 _RENEW: Final = """
 update ck_claim set owner = :owner, ttl = :ttl, expires = {now} + :ttl
 where name = :name and ticket = :ticket and owner in (:holder, :waiter) returning 1"""
-# It is not deleted, because its holder may live. A second is more than clocks are slewed.
+# A lease that is too long is cut, not deleted: its holder may be alive. The margin of a
+# second allows for a clock that is slewed.
 _SHORTEN: Final = """
 update ck_claim set expires = {now} + ttl
 where name = :name and expires > {now} + ttl + 1000000 returning 1"""

@@ -1,7 +1,7 @@
 """`Owner`: the text in the column `owner` of a claim.
 
-It is a word, a space, and the node's name. The word also tells what the table has no
-column for; nodes that do not know those marks only compare it.
+It is a word, a space, and the node's name. Marks after the word hold the facts that the
+table has no column for. Nodes that do not know the marks only compare the text.
 """
 
 from __future__ import annotations

@@ -26,7 +26,7 @@ MAX_TTL: Final = 86_400.0
 """Longest lease of a lock. It is renewed, so a lock can be held for longer."""
 
 WAITER_TTL: Final = 5.0
-"""Longest lease of a waiter, and so the most that one that has died holds up the queue."""
+"""Longest lease of a waiter. A waiter that has died holds up the queue for this long."""
 
 
 @frozen

@@ -1,7 +1,7 @@
 """`Timetable`: which due times of a job's schedule count on this node.
 
-Those before a change of the schedule do not. During a deploy the nodes have different
-schedules, and each follows its own; no node moves the progress for another's.
+Due times before a change of the schedule do not count. During a deploy the nodes have
+different schedules, and each node follows only its own.
 """
 
 from __future__ import annotations

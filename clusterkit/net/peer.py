@@ -37,8 +37,8 @@ if TYPE_CHECKING:
 
 UNSENT_BYTES: Final = 64 * 1024
 UNSENT_MESSAGES: Final = 2048
-"""While a link is up, senders of casts wait if more than this is unsent. So
-little has to be held when a Choke arrives."""
+"""While a link is up, senders of casts wait if more than this is unsent. So little
+has to be held when a Choke arrives."""
 
 
 UNSENT_BULK: Final = 1024 * 1024

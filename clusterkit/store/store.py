@@ -267,8 +267,8 @@ class Store:
         data = encode_stored(self._codec, value, findings)
         for field in sorted(findings.left_out - self._left_out):
             self._left_out.add(field)
-            remedy = "its value cannot be encoded, so the constructor sets it at a load"
-            log(logger, logging.WARNING, "field_not_stored", field=field, reason=remedy)
+            reason = "its value cannot be encoded, so the constructor sets it at a load"
+            log(logger, logging.WARNING, "field_not_stored", field=field, reason=reason)
         return data
 
     def database(self) -> Database:

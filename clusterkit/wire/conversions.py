@@ -2,8 +2,8 @@
 
 A conversion has two functions. `take` returns what is sent for an instance. `build`
 returns an instance for what has arrived, which may come from another version of the
-class. `register` in `registration.py` gives a class its conversion. Those of dataclasses and
-models are in `field_conversion.py`.
+class. `register` in `registration.py` gives a class its conversion. Those of
+dataclasses and models are in `field_conversion.py`.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ An instance arrives with the values that its fields had. Its constructor runs al
 same: it sets what is not a field, and checks what another version of the class has made.
 Fields that it has changed are set back afterwards.
 
-A constructor may refuse an instance that is in order: defaults and assignments are not
+A constructor may refuse an instance that is valid: defaults and assignments are not
 validated, a `Json` field holds what was parsed, a `FutureDatetime` passes. Such an
 instance is built without the constructor, if `_Fields._is_trusted` allows that.
 """
@@ -151,7 +151,7 @@ class _Fields(ABC):
     def _is_trusted(
         self, values: dict[str, Any], content: Any, reader: Reader, *, is_same: bool
     ) -> bool:
-        """Return whether values that the constructor has refused may do without it."""
+        """Return whether to build an instance that the constructor has refused."""
         is_stored = reader.findings is not None
         if is_same and (is_stored or self._fingerprint.has_code):
             return True  # the class's own code may have made a value of any type
@@ -335,19 +335,16 @@ class ModelFields(_Fields):
             )
         extra, given = None, values.keys() & own.keys()
         if cls.model_config.get("extra") == "allow":
-            extra, given = (
-                {n: v for n, v in values.items() if n not in own},
-                set(values),
-            )
+            extra = {n: v for n, v in values.items() if n not in own}
+            given = set(values)
         model = cls.__new__(cls)
         object.__setattr__(model, "__dict__", own)
         object.__setattr__(model, "__pydantic_fields_set__", given)
         if not cls.__pydantic_root_model__:
             object.__setattr__(model, "__pydantic_extra__", extra)
             object.__setattr__(model, "__pydantic_private__", None)
-        with suppress(
-            Exception
-        ):  # it sets the private attributes, and may refuse again
+        # It sets the private attributes, and may refuse the values again.
+        with suppress(Exception):
             model.model_post_init(None)
         return model
 
@@ -410,9 +407,9 @@ def _note_inner(values: Iterable[Any], found: dict[int, Callable[[], None]]) -> 
                 _restore, value, given, _copy(given), exactly=True
             )
             _note_inner(given.values(), found)
-        if (
-            others
-        ):  # one may not have arrived, and the outer constructor sets it: a parent
+        if others:
+            # Only those that have arrived: the outer constructor may set another one, such
+            # as a reference to the parent.
             had = {
                 name: getattr(value, name) for name in others if hasattr(value, name)
             }

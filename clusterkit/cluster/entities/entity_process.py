@@ -138,7 +138,7 @@ class EntityProcess(Process):
         self.state = "running" if self.exit_reason is None else "closing"
         self.merge_values()
         if self.kind.has_value and not self.kind.dumper.is_checked:
-            # Its author shall hear of a bad `dump` now, and not at the first move.
+            # Report a bad `dump` now, and not only at the first move.
             check = partial(self.kind.dumper.try_dump, self)
             self.mailbox.put_internal([BETWEEN, check])
         return None
@@ -291,9 +291,8 @@ class EntityProcess(Process):
         """Run `terminate`, then save the value or keep it for the next run."""
         await super()._terminate(reason)
         stored = self.stored
-        if (
-            stored is not None
-        ):  # or the next run would load the row before it is written
+        if stored is not None:
+            # Otherwise the next run could load the row before it is written.
             await stored.wait_for_saves()
         if self.crash is not None or (stored is not None and stored.is_fenced):
             return
@@ -327,7 +326,7 @@ class EntityProcess(Process):
 
 
 def _is_outage(error: BaseException) -> bool:
-    """Return whether a start has failed for a state of the store that passes."""
+    """Return whether a start has failed for a temporary problem of the store."""
     if isinstance(error, NotSaved):
         return error.__cause__ is None or _is_outage(error.__cause__)
     return isinstance(error, (StoreDown, StoreFull, StoreReadOnly, Stale))

@@ -30,6 +30,7 @@ AFTER_CHANGE: Final = 2.0
 """Seconds after a change of the hosts. By then the other side knows of it, too."""
 
 LOOKS_AGAIN: Final = 0.25
+"""Seconds between two checks whether the other hosts are settled."""
 
 BATCH: Final = 1000
 """Keys in one query."""

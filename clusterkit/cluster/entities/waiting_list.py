@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from clusterkit.net.peer import Peer
 
 MARK: Final = 4096
-"""Entities at which the list is full, in about 12 MB. So it is if their first casts have
-`mailbox_bytes`."""
+"""Entities at which the list is full; they take about 12 MB. It is also full when their
+first casts add up to `mailbox_bytes`."""
 
 FIRST_PAUSE: Final = 0.001
 LONGEST_PAUSE: Final = 0.1

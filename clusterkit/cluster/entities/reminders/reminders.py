@@ -88,7 +88,7 @@ class Reminders:
             self._warn_of_past_time(activation, name)
 
     async def after_save(self, activation: Activation) -> None:
-        """Restore what the entity has set for this save, and another one has removed."""
+        """Set again the due reminders of this save that another entity has removed."""
         for name, lost in self._unsaved.take_due(activation.stored).items():
             table = self._tables[activation.kind.name]
             await table.change((activation.key, name), partial(restored, lost))

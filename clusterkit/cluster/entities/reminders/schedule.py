@@ -70,7 +70,7 @@ class Schedule(NamedTuple):
         return moment + self.every - (moment - self.due) % self.every
 
     def advanced(self, now: int) -> Schedule | None:
-        """Return it as it is when all its times up to now are handled."""
+        """Return the schedule that is left when all times up to now are handled."""
         return self.moved(self.next_after(now), now) if self.repeats else None
 
     def moved(self, due: int, now: int) -> Schedule:
