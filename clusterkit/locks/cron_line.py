@@ -20,6 +20,9 @@ _NICKNAMES: Final = {
     "@YEARLY": "0 0 1 1 *",
     "@ANNUALLY": "0 0 1 1 *",
 }
+_CYCLES: Final = ((60, "hour"), (24, "day"), (31, "month"), (12, "year"), (7, "week"))
+"""For each field, how many values it has, and the time after which they repeat."""
+
 _LONG_NAME: Final = (
     r"\b((SUN|MON|TUES?|WED(NES)?|THU(RS?)?|FRI|SAT(UR)?)(DAYS?)?|JANUARY|FEBRUARY|MARCH"
     r"|APRIL|JUNE|JULY|AUGUST|SEPT(EMBER)?|OCTOBER|NOVEMBER|DECEMBER)\b"
@@ -75,7 +78,7 @@ def _check_form(text: str, fields: list[str]) -> None:
     if len(fields) != 5:
         problem = 'is neither a time of day, such as "02:00", nor a cron line'
         raise _refusal(text, f"{problem}; give an interval as a number, and {_FIELDS}")
-    for field, most, unit in ((fields[0], 60, "hour"), (fields[1], 24, "day")):
+    for field, (most, unit) in zip(fields, _CYCLES, strict=True):
         # cron would run "*/90" each hour.
         if any(int(step) > most for step in re.findall(r"/([0-9]+)", field)):
             problem = f"has a step above {most}, but cron counts anew each {unit}"
