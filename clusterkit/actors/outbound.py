@@ -505,7 +505,7 @@ class Outbound:
 
     def _put_local(self, record: list[Any]) -> None:
         runtime, actor = self._runtime, record[m.ACTOR]
-        process = runtime.registry.get(actor) or runtime.activate(actor)
+        process = runtime.registry.get(actor) or runtime.activate_for_cast(actor)
         if process is None:
             runtime.inbound.drop_unknown(record, runtime.name)
             if not runtime.registry.may_have_had(actor):

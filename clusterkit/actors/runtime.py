@@ -98,6 +98,7 @@ class Runtime:
         router: Sends messages to entities, wherever they are.
         activate: Returns a new entity for a name that is not in the registry; None if
             this node hosts no such kind. Raises `MailboxFull` if it has no room.
+        activate_for_cast: The same for a cast from this node, which may wait for room.
         copies: As `copy_local`.
         calls: The calls of this node that wait for an answer.
         cycles: Explains the timeouts of calls that wait for each other.
@@ -167,6 +168,7 @@ class Runtime:
         self.now = trio.lowlevel.current_clock().current_time
         self.router = Router(self)
         self.activate: Callable[[str], Process | None] = lambda _: None
+        self.activate_for_cast: Callable[[str], Process | None] = self.activate
         self.call: Callable[..., Coroutine[Any, Any, Any]] = self.outbound.call
         self.cast = self.outbound.cast
         self.cast_nowait: Callable[..., None] = self.outbound.cast_nowait

@@ -156,6 +156,27 @@ def test_casts_wait_for_room_on_a_full_host(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+def test_casts_from_the_full_host_itself_wait_until_its_list_is_full(
+    sim_seed, monkeypatch
+):
+    monkeypatch.setattr(waiting_list, "MARK", 2)
+
+    async def main(sim):
+        cls = gated()
+        _, b = await host_and_sender(sim, cls, max_entities=1)
+        sent = [(key, number) for key in "xyz" for number in range(3)]
+        for key, number in sent:
+            await b.cast(f"j/{key}", "put", number)
+        with pytest.raises(MailboxFull, match="max_entities"):
+            await b.cast("j/new", "put", 0)
+        await trio.sleep(10)
+        assert b.statistics().entities[0].active == 1
+        cls.gate.set()
+        await until(lambda: cls.got == sent)
+
+    simulate(main, seed=sim_seed)
+
+
 def test_a_full_waiting_list_stops_casts_to_the_whole_kind(sim_seed, monkeypatch):
     monkeypatch.setattr(waiting_list, "MARK", 10)
 

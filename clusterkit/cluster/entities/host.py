@@ -93,6 +93,7 @@ class EntityHost:
         # Entities get these context variables, not those of their first caller.
         self._context = copy_context()
         runtime.activate = self.activate
+        runtime.activate_for_cast = self.activate_for_cast
         runtime.inbound.enlist = self.waiting.enlist
         self.drain = Drain(self)
         gossip.around_leave = self.drain.leaving
@@ -159,6 +160,19 @@ class EntityHost:
         if not self.make_room():
             raise self.no_room(name)
         return self.add(kind, name)
+
+    def activate_for_cast(self, name: str) -> Activation | None:
+        """As `activate`, for a cast from this node; on a full host the entity waits.
+
+        Raises:
+            MailboxFull: The waiting list is full, too.
+        """
+        try:
+            return self.activate(name)
+        except MailboxFull:
+            if max(self.waiting.beyond_mark()) >= 0:
+                raise
+        return self.waiting.add(self.kinds[name.partition("/")[0]], name, 0)
 
     def no_room(self, name: str) -> MailboxFull:
         """Return the error for a message to an entity that has no room to start."""

@@ -54,10 +54,14 @@ class WaitingList:
     def __contains__(self, activation: Activation) -> bool:
         return activation in self._sizes
 
+    def beyond_mark(self) -> tuple[int, int]:
+        """Return the entities and the bytes beyond the mark; negative below it."""
+        return len(self) - MARK, self._bytes - self._host.runtime.config.mailbox_bytes
+
     def enlist(self, name: str, peer: Peer, size: int) -> Activation | None:
         """Add an entity for a peer's cast of `size` bytes; None if that is refused."""
         runtime, kind = self._host.runtime, self._host.kinds[name.partition("/")[0]]
-        beyond = len(self) - MARK, self._bytes - runtime.config.mailbox_bytes
+        beyond = self.beyond_mark()
         if max(beyond) >= 0:
             everyone, pressure = f"{kind.name}/", runtime.backpressure
             choked = self._choked.setdefault(everyone, {})
