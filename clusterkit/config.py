@@ -227,7 +227,8 @@ class Config:
     `node.stream(timeout=)`."""
 
     refused_interval: float = 1.0
-    """Shortest time between two reports of refused casts to their sender."""
+    """Shortest time between two reports of refused casts to their sender, and between two
+    signs that an overfull mailbox makes progress. Keep it below `busy_wait`."""
 
     gossip_interval: float = 1.0
     """How often the ring runs an anti-entropy round: a digest to one member, which

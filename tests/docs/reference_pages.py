@@ -216,7 +216,7 @@ def configuration() -> str:
     ]
     return page(
         "# Configuration",
-        "Times are in seconds, sizes in bytes. Files and environment variables for the same options are in [settings](settings.md), "
+        "Times are in seconds or a `timedelta`, sizes in bytes. Files and environment variables for the same options are in [settings](settings.md), "
         "those of the command line in [cluster-cli](cli.md).",
         "## Options of `create_cluster`",
         table("option", "default", "meaning", rows=options),
@@ -382,6 +382,7 @@ ACTOR = (
     "gossip",
     "lists",
     "part",
+    "withdraw",
 )
 
 STATE = ("set", "get", "delete", "peers", "keys", "value")
@@ -540,7 +541,8 @@ def event_rows() -> list[tuple[str, str]]:
 def api() -> str:
     parts = [
         "# Public names",
-        "Every public name in one line; the docstrings say more. `await` marks what has to be awaited.",
+        "Every public name in one line; the docstrings say more. `await` marks what has to be awaited. "
+        "Each length of time is in seconds or a `timedelta`; its annotation is `Duration`.",
         "## `clusterkit`",
         table(
             "name",
