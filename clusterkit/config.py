@@ -314,7 +314,7 @@ class Config:
     max_entities: int = 100_000
     """How many entities this node runs at a time. For one more, the longest idle one
     ends early, if its class lets it end when idle. Otherwise a caller gets
-    `MailboxFull`, and casts from other nodes wait. Values that other hosts hand over are
+    `MailboxFull`, and casts wait. Values that other hosts hand over are
     taken in beyond this number."""
 
     check_arguments: bool = False

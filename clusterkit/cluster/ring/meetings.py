@@ -123,9 +123,8 @@ class Meetings:
         They get this after the request, however late they read both.
         """
         for peer in self._membership.asked:
-            if peer in self._runtime.kernel.peers and not self._membership.is_member(
-                peer
-            ):
+            has_link = peer in self._runtime.kernel.peers
+            if has_link and not self._membership.is_member(peer):
                 with suppress(ClusterError):  # then the peer will find this node dead
                     self._runtime.cast_nowait(peer, RING, "withdraw", (), {})
 

@@ -2,8 +2,8 @@
 
 A removal ends one run of a node: the process that was removed stays alone. If it
 happened before this process started, or before any member listed it, the process is a
-new one and looks for its ring. So it does if no operator has decided the removal, but
-`remove_after`.
+new one and looks for its ring. It also looks for its ring if `remove_after` has removed
+it, and no operator.
 """
 
 from __future__ import annotations
