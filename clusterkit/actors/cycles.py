@@ -92,14 +92,16 @@ class Cycles:
     async def _search(self, pending: Pending, caller: str, deadline: float) -> None:
         first = _call(caller, pending)
         try:
-            cycle = await self._follow([first], set())
-            if caller and not cycle:  # the cycle may close late
-                await trio.sleep(max(deadline - trio.current_time(), 0) * LAST_LOOK)
-                if pending.id in self._runtime.calls.pending:
-                    cycle = await self._follow([first], set())
-            if cycle:
-                pending.cycle = _described(cycle)
-            await trio.sleep_until(deadline)  # this limits the searches per second
+            # A question that outlived the call would hold up a shutdown.
+            with trio.move_on_at(deadline):
+                cycle = await self._follow([first], set())
+                if caller and not cycle:  # the cycle may close late
+                    await trio.sleep(max(deadline - trio.current_time(), 0) * LAST_LOOK)
+                    if pending.id in self._runtime.calls.pending:
+                        cycle = await self._follow([first], set())
+                if cycle:
+                    pending.cycle = _described(cycle)
+                await trio.sleep_forever()  # this limits the searches per second
         finally:
             self._searches -= 1
 

@@ -35,7 +35,13 @@ PARTS = {
     "Kernel": Kernel,
 }
 INTERNAL = {
-    "GossipRing": {"announced_name", "seeks_company", "meet_found", "remove_dead"},
+    "GossipRing": {
+        "announced_name",
+        "end",
+        "seeks_company",
+        "meet_found",
+        "remove_dead",
+    },
     "Services": {"end"},
     "Masters": {"end", "follow"},
 }

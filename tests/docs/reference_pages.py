@@ -379,6 +379,7 @@ def signature(member: object, name: str, *, bound: bool = False) -> str:
 # What a ring has as an actor is for the node, not for the application.
 ACTOR = (
     *[name for name in vars(GenServer) if name != "name"],
+    "end",
     "gossip",
     "lists",
     "part",
@@ -541,8 +542,7 @@ def event_rows() -> list[tuple[str, str]]:
 def api() -> str:
     parts = [
         "# Public names",
-        "Every public name in one line; the docstrings say more. `await` marks what has to be awaited. "
-        "Each length of time is in seconds or a `timedelta`; its annotation is `Duration`.",
+        "Every public name in one line; the docstrings say more. `await` marks what has to be awaited. Each length of time is in seconds or a `timedelta`; its annotation is `Duration`.",
         "## `clusterkit`",
         table(
             "name",

@@ -7,7 +7,7 @@ from itertools import pairwise
 import pytest
 import trio
 
-from clusterkit import Entity, GenServer, Supervisor, call, cast, later
+from clusterkit import Config, Entity, GenServer, Supervisor, call, cast, later
 from clusterkit.actors import cycles
 from clusterkit.errors import BadArguments, CallTimeout, ClusterError
 from clusterkit.testing import simulated
@@ -192,3 +192,16 @@ async def test_many_timeouts_cause_few_questions_and_hide_no_cycle():
         before = b._runtime.local("_node").handled
         assert "x@a calls y@b relay" in await error_of_x(a, ["y@b", "x@a"], "relay")
         assert b._runtime.local("_node").handled - before <= cycles.MAX_OUTSIDE + 1
+
+
+@simulated(seeds=[0])
+async def test_no_question_outlives_the_call_that_it_is_about(sim):
+    config = Config(down_after=900, dead_after=900)
+    a = await sim.start("a", config=config)
+    b = await sim.start("b", config=config)
+    await a.kernel.connect(b.address)
+    sim.partition(["a"], ["b"])
+    with pytest.raises(CallTimeout):
+        await a.call("any@b", "get", timeout=1)
+    await trio.sleep(0.01)
+    assert a.kernel.peers["b"].dependents == 0

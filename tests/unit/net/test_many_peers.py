@@ -7,6 +7,7 @@ from random import Random
 
 import trio
 
+from clusterkit.cluster.ring.stray_links import StrayLinks
 from clusterkit.net import kernel
 from clusterkit.net.handshake_io import send_all
 from clusterkit.testing import MemoryNetwork
@@ -54,6 +55,7 @@ async def test_refusals_of_many_different_names_do_not_fill_the_log(caplog):
 @virtual
 async def test_unneeded_links_are_forgotten_when_there_are_many(monkeypatch):
     monkeypatch.setattr(kernel, "MAX_LINKS", 20)
+    monkeypatch.setattr(StrayLinks, "sweep", lambda _: None)  # it would be first
     async with pair() as (a, b):
         for number in range(100):
             name = f"n{number}"

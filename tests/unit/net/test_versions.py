@@ -9,6 +9,7 @@ from random import Random
 import pytest
 import trio
 
+from clusterkit.actors.backpressure import Backpressure
 from clusterkit.actors.server import GenServer
 from clusterkit.errors import (
     CallTimeout,
@@ -112,7 +113,9 @@ async def overfill(node):
 
 @BOTH_WAYS
 @virtual
-async def test_every_kind_of_record_may_have_additional_fields(first, second):
+async def test_every_kind_of_record_may_have_additional_fields(
+    first, second, monkeypatch
+):
     """The later release sends each kind, and this release handles it correctly."""
     heard = []
     async with two(first, second) as (_, a, b):
@@ -152,7 +155,8 @@ async def test_every_kind_of_record_may_have_additional_fields(first, second):
         await trio.sleep(1)
         await now.cast("small@later", "put", "last")
         later.pause("small")
-        for number in range(100):  # Refused: sent without regard to the Choke
+        monkeypatch.setattr(Backpressure, "allows", lambda *_: False)
+        for number in range(100):  # Refused: sent beyond the allowance
             now.kernel.peers["later"].choked.clear()
             now.cast_nowait("small@later", "put", number)
         await trio.sleep(2)
