@@ -84,6 +84,9 @@ class Cycles:
         """Begin a search for a call that times out at `deadline`."""
         if pending.actor.startswith("_") or self._searches >= MAX_SEARCHES:
             return
+        node, kernel = pending.peer.name, self._runtime.kernel
+        if node != self._runtime.name and not kernel.is_connected(node):
+            return  # the question would only wait in the outbox, and hold up a shutdown
         caller = self._actor_of(pending.task)
         if caller or self._searches < MAX_OUTSIDE:
             self._searches += 1
@@ -92,16 +95,14 @@ class Cycles:
     async def _search(self, pending: Pending, caller: str, deadline: float) -> None:
         first = _call(caller, pending)
         try:
-            # A question that outlived the call would hold up a shutdown.
-            with trio.move_on_at(deadline):
-                cycle = await self._follow([first], set())
-                if caller and not cycle:  # the cycle may close late
-                    await trio.sleep(max(deadline - trio.current_time(), 0) * LAST_LOOK)
-                    if pending.id in self._runtime.calls.pending:
-                        cycle = await self._follow([first], set())
-                if cycle:
-                    pending.cycle = _described(cycle)
-                await trio.sleep_forever()  # this limits the searches per second
+            cycle = await self._follow([first], set())
+            if caller and not cycle:  # the cycle may close late
+                await trio.sleep(max(deadline - trio.current_time(), 0) * LAST_LOOK)
+                if pending.id in self._runtime.calls.pending:
+                    cycle = await self._follow([first], set())
+            if cycle:
+                pending.cycle = _described(cycle)
+            await trio.sleep_until(deadline)  # this limits the searches per second
         finally:
             self._searches -= 1
 

@@ -195,13 +195,12 @@ async def test_many_timeouts_cause_few_questions_and_hide_no_cycle():
 
 
 @simulated(seeds=[0])
-async def test_no_question_outlives_the_call_that_it_is_about(sim):
+async def test_no_question_waits_for_a_node_that_is_not_connected(sim):
     config = Config(down_after=900, dead_after=900)
     a = await sim.start("a", config=config)
     b = await sim.start("b", config=config)
-    await a.kernel.connect(b.address)
     sim.partition(["a"], ["b"])
     with pytest.raises(CallTimeout):
-        await a.call("any@b", "get", timeout=1)
+        await a.call(f"any@{b.address}", "get", timeout=1)
     await trio.sleep(0.01)
     assert a.kernel.peers["b"].dependents == 0
