@@ -84,8 +84,7 @@ class Cycles:
         """Begin a search for a call that times out at `deadline`."""
         if pending.actor.startswith("_") or self._searches >= MAX_SEARCHES:
             return
-        node, kernel = pending.peer.name, self._runtime.kernel
-        if node != self._runtime.name and not kernel.is_connected(node):
+        if not self._runtime.kernel.is_connected(pending.peer.name):
             return  # the question would only wait in the outbox, and hold up a shutdown
         caller = self._actor_of(pending.task)
         if caller or self._searches < MAX_OUTSIDE:
