@@ -4,15 +4,20 @@ import os
 
 import pytest
 
+from tests.store.pgbouncer import PgBouncer, find_program
 from tests.store.postgres import Postgres, find_programs
+
+
+def _missing(program, package):
+    end = pytest.fail if os.environ.get("CI") else pytest.skip
+    end(f"{program} is not installed: apt-get install {package}")
 
 
 @pytest.fixture(scope="session")
 def postgres_server():
     programs = find_programs()
     if programs is None:
-        end = pytest.fail if os.environ.get("CI") else pytest.skip
-        end("PostgreSQL is not installed: apt-get install postgresql")
+        _missing("PostgreSQL", "postgresql")
     with Postgres(programs) as server:
         yield server
 
@@ -27,6 +32,24 @@ def postgres(postgres_server):
 @pytest.fixture
 def postgres_url(postgres):
     return postgres.fresh_url()
+
+
+@pytest.fixture(scope="session")
+def pgbouncer_program():
+    """For a pooler of one's own: `with PgBouncer(pgbouncer_program, server) as pooler`."""
+    return find_program() or _missing("PgBouncer", "pgbouncer")
+
+
+@pytest.fixture
+def pgbouncer(pgbouncer_program, postgres):
+    """A new pooler in transaction mode, in front of `postgres`."""
+    with PgBouncer(pgbouncer_program, postgres) as pooler:
+        yield pooler
+
+
+@pytest.fixture
+def pgbouncer_url(pgbouncer):
+    return pgbouncer.fresh_url()
 
 
 @pytest.fixture
