@@ -46,6 +46,9 @@ CLOSE_WAIT: Final = 1.0
 LISTEN_AGAIN: Final = 1.0
 """Seconds between two attempts to listen for notices."""
 
+PROBE_AGAIN: Final = 0.5
+"""Seconds before each probe of a store that is down."""
+
 
 class Database:
     """One node's use of the database of its store.
@@ -58,7 +61,9 @@ class Database:
         id: The random id that the store got with its tables; "" before `open`.
         retries: Number of attempts that failed for a reason that may pass.
         durations: How long requests took with all their attempts, by mode.
-        is_down: Whether the last request that ended had found no answer in time.
+        is_down: Whether the last request that ended had found no answer in time. The
+            node then probes the store until it answers.
+        answered_at: When a request has last succeeded, in trio's time.
         is_closed: Whether `cut` was called.
     """
 
@@ -78,6 +83,7 @@ class Database:
         self.retries = 0
         self.durations = {mode: Histogram() for mode in get_args(Mode)}
         self.is_down = False
+        self.answered_at = -inf
         self.is_closed = False
         self._engine = engine
         self._nursery: trio.Nursery | None = None
@@ -88,6 +94,7 @@ class Database:
         self._listeners: dict[str, list[Callable[[str], object]]] = {}
         self._seldom = Seldom(trio.current_time)
         self._outage_logged = False
+        self._is_probing = False
 
     def __repr__(self) -> str:
         state = "closed" if self.is_closed else "down" if self.is_down else "open"
@@ -162,7 +169,18 @@ class Database:
             finally:
                 del self._requests[scope]
                 self.durations[mode].add(trio.current_time() - began)
+        if self.id and not self._is_probing:
+            self._is_probing = True
+            self.spawn(self._probe_while_down, mode)
         raise self._given_up(seconds, reason, in_doubt=in_doubt or attempt.in_doubt)
+
+    async def probe(self, mode: Mode = "read") -> bool:
+        """Return whether the store answers a trivial request in time."""
+        try:
+            await self.request(lambda t: t.execute("select 1"), mode)
+        except StoreError:
+            return False
+        return True
 
     def listen(self, topic: str, callback: Callable[[str], object]) -> None:
         """Call a function with the payload of each `Transaction.notify` of a topic.
@@ -245,6 +263,14 @@ class Database:
             self._awaited -= 1
             self._drained.unpark_all()
 
+    async def _probe_while_down(self, mode: Mode) -> None:
+        """Probe in the mode that has failed: a locked SQLite file still answers reads."""
+        while self.is_down:
+            await trio.sleep(PROBE_AGAIN)
+            if self.is_down:
+                await self.probe(mode)
+        self._is_probing = False
+
     async def _listen(self) -> None:
         while True:
             try:
@@ -265,6 +291,7 @@ class Database:
         if self._outage_logged:
             log(logger, logging.INFO, "store_up", store=str(self.location))
         self.is_down = self._outage_logged = False
+        self.answered_at = trio.current_time()
 
     def _given_up(self, seconds: float, reason: str, *, in_doubt: bool) -> StoreDown:
         if self.is_closed:

@@ -90,6 +90,24 @@ async def test_an_outage_of_a_minute_fails_callers_in_time_and_logs_once(sim, ca
     assert "hunter2" not in f"{caplog.text}{errors}{store}{sim.lines}"
 
 
+@pytest.mark.parametrize("silent", [False, True])
+@simulated
+async def test_an_idle_node_notices_that_its_store_is_back(sim, silent):
+    store, database = (await sim.start("a", store="app.db")).store, sim.store("app.db")
+    for _ in range(2):
+        database.down(silent=silent)
+        with pytest.raises(StoreDown):
+            await store.save("k", "a", 0, 1)
+        await trio.sleep(30)
+        assert store.statistics().is_down
+        database.up()
+        await trio.sleep(1)
+        assert not store.statistics().is_down
+    answered_at = store.database().answered_at
+    await trio.sleep(30)
+    assert store.database().answered_at == answered_at
+
+
 @simulated
 async def test_queues_are_bounded_and_drop_cancelled_saves(sim, monkeypatch):
     monkeypatch.setattr(batch, "QUEUE", 10)
