@@ -2,15 +2,21 @@
 
 A thread that is given up keeps its connection and its place until it ends. So a
 database that hangs costs one thread for each connection, however long it hangs.
+
+All modes share the connections, and work takes the one that was used last. So a node that
+does one thing at a time uses one connection, and the others stay idle until they close.
 """
 
 from __future__ import annotations
 
 import os
 import threading
-from typing import TYPE_CHECKING, Protocol, TypeVar
+import time
+from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 import trio
+
+from clusterkit.store.engine import Unavailable
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -18,6 +24,10 @@ if TYPE_CHECKING:
     from clusterkit.store.engine import Attempt, Mode, Transaction
 
 R = TypeVar("R")
+
+SPARE: Final = 1.0
+"""Seconds after which an idle connection closes, unless it is the last one. It is well
+below `Config.store_timeout`, so that a node which finds the server full gets a place."""
 
 
 class Connection(Protocol):
@@ -41,15 +51,27 @@ class Pool:
 
     Args:
         connection: Returns a connection that is not open yet.
-        transactions: Number of connections for the mode `transaction`.
+        transactions: Number of transactions at a time, besides one read and one save.
+        linger: Returns the seconds after which the last idle connection closes. Without
+            it, all connections stay open.
     """
 
-    def __init__(self, connection: Callable[[], Connection], transactions: int) -> None:
+    def __init__(
+        self,
+        connection: Callable[[], Connection],
+        transactions: int,
+        linger: Callable[[], float] | None = None,
+    ) -> None:
         sizes = {"read": 1, "save": 1, "transaction": transactions}
-        self._limiters = {mode: trio.CapacityLimiter(n) for mode, n in sizes.items()}
-        self._idle = {m: [connection() for _ in range(n)] for m, n in sizes.items()}
+        # trio before 0.32 has no limiter of size 0.
+        self._limiters = {m: trio.CapacityLimiter(n) for m, n in sizes.items() if n}
+        self._new = connection
+        self._linger = linger
+        self._idle: list[tuple[Connection, float]] = []  # each with its last use
         self._busy: dict[Attempt, Connection] = {}
         self._changed = threading.Condition()
+        self._reaper: threading.Thread | None = None
+        self._closing = threading.Event()
         self._process = os.getpid()
 
     def __repr__(self) -> str:
@@ -88,18 +110,57 @@ class Pool:
 
     def _run(self, work: Callable[[Transaction], R], mode: Mode, attempt: Attempt) -> R:
         with self._changed:
-            connection = self._busy[attempt] = self._idle[mode].pop()
+            self._start_reaper()
+            connection = self._idle.pop()[0] if self._idle else self._new()
+            self._busy[attempt] = connection
+        has_failed = False
         try:
             attempt.check()
             return connection.run(work, mode, attempt)
+        except Unavailable:
+            has_failed = True
+            raise
         finally:
             with self._changed:
-                self._idle[mode].append(self._busy.pop(attempt))
+                # If the server is full, the retry has to get a connection that is open.
+                place = 0 if has_failed else len(self._idle)
+                self._idle.insert(place, (self._busy.pop(attempt), time.monotonic()))
                 self._changed.notify()
 
+    def _start_reaper(self) -> None:
+        if self._reaper is None and self._linger is not None:
+            reaper = threading.Thread(
+                target=self._reap,
+                args=(self._linger,),
+                name="clusterkit store reaper",
+                daemon=True,
+            )
+            reaper.start()
+            self._reaper = reaper
+
+    def _reap(self, linger: Callable[[], float]) -> None:
+        """Close connections that are idle for too long, until there are none."""
+        while not self._closing.wait(SPARE / 4):
+            with self._changed:
+                if not self._idle and not self._busy:
+                    self._reaper = None
+                    return
+                now, last = time.monotonic(), len(self._idle) - 1
+                expired = [
+                    connection
+                    for n, (connection, used) in enumerate(self._idle)
+                    if now - used > (linger() if n == last else SPARE)
+                ]
+                self._idle = [each for each in self._idle if each[0] not in expired]
+            for connection in expired:
+                connection.close()
+
     def _close(self) -> None:
+        self._closing.set()
         with self._changed:
             self._changed.wait_for(lambda: not self._busy)
-            connections = [each for idle in self._idle.values() for each in idle]
-        for connection in connections:
+            idle, self._idle, reaper = self._idle, [], self._reaper
+        for connection, _ in idle:
             connection.close()
+        if reaper is not None:
+            reaper.join()
