@@ -9,6 +9,7 @@ from math import isfinite
 from typing import Final
 
 from clusterkit.logs import field_text, trace_fields
+from clusterkit.tracebacks import shortened
 
 MAX_DEPTH: Final = 4
 """Levels of lists and maps that keep their form. Deeper ones become text."""
@@ -42,8 +43,8 @@ class JsonFormatter(logging.Formatter):
         if extra:
             line["fields"] = _plain(extra, MAX_DEPTH)
         if record.exc_info:
-            line["exception"] = self.formatException(record.exc_info)
-        elif record.exc_text:  # the record comes from another process
+            line["exception"] = shortened(self.formatException(record.exc_info))
+        elif record.exc_text:  # from another process, or with secrets in its frames
             line["exception"] = record.exc_text
         if record.stack_info:
             line["stack"] = self.formatStack(record.stack_info)

@@ -1,16 +1,20 @@
 """Structured log lines: a constant event name, then `key=value` fields.
 
 The fields are part of the text and of the record's `extra`: a plain handler prints
-them, a JSON formatter finds them. Never log payloads or cookies.
+them, a JSON formatter finds them. An event is one record, also if it has a traceback.
+Never log payloads or cookies.
 """
 
 from __future__ import annotations
 
 import logging
+import re
 from contextvars import ContextVar
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from clusterkit.errors import ENDS_PROGRAM
+from clusterkit.text import escaped
+from clusterkit.tracebacks import escaped_traceback
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -42,17 +46,55 @@ class _UnconfiguredHandler(logging.Handler):
 logging.getLogger("clusterkit").addHandler(_UnconfiguredHandler(logging.ERROR))
 
 
-def log(logger: logging.Logger, level: int, event: str, /, **fields: object) -> None:
+class Confidential(NamedTuple):
+    """An error whose frames hold secrets. Error trackers upload the variables of frames."""
+
+    error: BaseException
+
+
+def log(
+    logger: logging.Logger,
+    level: int,
+    event: str,
+    raised: BaseException | Confidential | None = None,
+    /,
+    **fields: object,
+) -> None:
     """Log an event with its fields, if the logger is enabled for the level.
 
-    Fields that are None are left out. A value with spaces, quotes or control characters
-    is quoted, and one over 1,000 characters is cut.
+    Args:
+        logger: The logger.
+        level: The level.
+        event: A constant. It is part of `record.msg`, by which error trackers group.
+        raised: An error to log with its traceback, as `exc_info`. Of a `Confidential`
+            one the record has only the text.
+        **fields: Those that are None are left out. A value with spaces, quotes or
+            control characters is quoted, and one over 1,000 characters is cut. A name
+            after a `_` is only in `record.fields`, since the text has its value already.
     """
     if not logger.isEnabledFor(level):
         return
     given = {key: value for key, value in fields.items() if value is not None}
-    text = " ".join(f"{key}={_quoted(value)}" for key, value in given.items())
-    logger.log(level, "%s %s", event, text, extra={"event": event, "fields": given})
+    text = " ".join(f"{k}={_quoted(v)}" for k, v in given.items() if k[0] != "_")
+    given = {key.removeprefix("_"): value for key, value in given.items()}
+    template, args = (f"{event} %s", (text,)) if text else (event, ())
+    error = raised.error if isinstance(raised, Confidential) else raised
+    info = None
+    if isinstance(raised, BaseException):
+        info = type(raised), raised, raised.__traceback__
+    file, line, function, _ = logger.findCaller(stacklevel=2)
+    extra = {"event": event, "fields": given}
+    token = logged_error.set(error)
+    try:
+        record = logger.makeRecord(
+            logger.name, level, file, line, template, args, info, function, extra
+        )
+    finally:
+        logged_error.reset(token)
+    if error is not None:
+        # Every `logging.Formatter` prints this in place of a traceback of its own.
+        record.exc_text = escaped_traceback(error)
+    logger.handle(record)
 
 
 class Seldom:
@@ -133,5 +175,9 @@ def field_text(value: object) -> str:
 
 def _quoted(value: object) -> str:
     text = field_text(value)
-    plain = text.isprintable() and not set(text) & set(" \"'=")
-    return text if text and plain else repr(text)
+    if text and not re.search(r"""[\s"'=]""", text) and escaped(text) == text:
+        return text
+    # Like `repr`, which would also escape the joiners in words and emoji.
+    quote = '"' if "'" in text and '"' not in text else "'"
+    inner = text.replace("\\", "\\\\").replace(quote, f"\\{quote}")
+    return f"{quote}{escaped(inner)}{quote}"

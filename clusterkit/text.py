@@ -1,9 +1,11 @@
-"""Text as people save and type it: decode files, split them into lines, trim values.
+"""Text as people save, type and read it: decode and split files, trim values, escape.
 
 Editors save the same text in several forms: with a byte order mark, in UTF-16, with
 other line ends. Every text file and standard input is read here, so that the form makes
 no difference. A line in an unknown encoding is marked and not guessed: in a cookie or
 an address, a wrong letter would go unnoticed.
+
+On its way to a terminal or a log, all text passes `escaped`.
 """
 
 from __future__ import annotations
@@ -21,6 +23,15 @@ NOT_TEXT: Final = "it is not UTF-8 text; save it as UTF-8"
 
 MOST_NAMED: Final = 10
 """Number of mistakes of one kind that a message names."""
+
+MARGIN: Final = "    | "
+"""Stands before the further lines of a text, so that none passes for a line of ours."""
+
+_CONTROLS: Final = (
+    r"[\x00-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff"
+    r"\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069]"  # Unicode's Bidi_Control
+)
+"""Not all that is unprintable: scripts and emoji need joiners and other spaces."""
 
 _BROKEN: Final = re.compile("[\0\ud800-\udfff]")
 """What bytes become that are not text: half characters; and zeros, which UTF-16 without
@@ -147,6 +158,34 @@ def listed(mistakes: Iterable[str], between: str = "; ") -> str:
     more = len(found) - MOST_NAMED
     rest = [f"and {more} more"] if more > 0 else []
     return between.join([*found[:MOST_NAMED], *rest])
+
+
+def escaped(text: str, keep: str = "") -> str:
+    r"""Return a text with escapes for what could control a terminal or forge a line.
+
+    Those are control characters, separators of lines, controls of the writing direction
+    and half characters. JSON without indentation stays JSON with the same values.
+
+    >>> print(escaped("grün\x1b[2J\n\u202e"))
+    grün\x1b[2J\n\u202e
+
+    Args:
+        text: Any text.
+        keep: Control characters to leave as they are.
+    """
+    if text.isprintable():
+        return text
+    return re.sub(_CONTROLS, lambda c: c[0] if c[0] in keep else _escape(c[0]), text)
+
+
+def _escape(control: str) -> str:
+    # JSON has no \x, and has escaped all before the space itself.
+    return repr(control)[1:-1] if control < " " else f"\\u{ord(control):04x}"
+
+
+def continued(text: str) -> str:
+    """Return a text `escaped`, with `MARGIN` before each line but the first."""
+    return escaped(text, keep="\n").replace("\n", f"\n{MARGIN}")
 
 
 def unquoted(text: str) -> str:

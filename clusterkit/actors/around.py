@@ -7,7 +7,8 @@ from types import GeneratorType
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from clusterkit.actors.crash_barrier import is_crash
-from clusterkit.actors.faults import describe, traceback_of
+from clusterkit.actors.crash_log import as_logged
+from clusterkit.actors.faults import describe
 from clusterkit.errors import Rejected
 from clusterkit.logs import log
 
@@ -108,5 +109,12 @@ def log_failure(seldom: Seldom, message: Message, error: BaseException) -> None:
     """Log an error of a middleware with its traceback, unless the same was just logged."""
     if (due := seldom.due(type(error).__name__)) is not None:
         fields = {"actor": message.actor, "error": describe(error), **due}
-        log(logger, logging.ERROR, "middleware_failed", **fields)
-        logger.error(traceback_of(error))
+        raised = as_logged(error, message.type, message.event)
+        log(
+            logger,
+            logging.ERROR,
+            "middleware_failed",
+            raised,
+            **fields,
+            handler=message.event,
+        )

@@ -130,7 +130,7 @@ class ConcurrentHandlers:
                 else:
                     self._crashed(crash, record, origin)
             if rest is not None:
-                log_node_ended(loop.name, record, rest)
+                log_node_ended(loop, record, rest)
                 if rest is error:
                     raise
                 # The handler crashed while it was cancelled with its actor.

@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import logging
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from clusterkit.actors.faults import describe, text_of, traceback_of
-from clusterkit.logs import log, logged_error
+from clusterkit.actors.faults import describe, text_of
+from clusterkit.actors.secrecy import is_secret
+from clusterkit.logs import Confidential, log
 from clusterkit.wire import messages as m
+
+if TYPE_CHECKING:
+    from clusterkit.actors.loop import Loop
+    from clusterkit.actors.server import GenServer
 
 logger = logging.getLogger("clusterkit.actors")
 
@@ -23,25 +28,45 @@ def hint_for(error: BaseException) -> str | None:
     return None
 
 
+def as_logged(
+    error: BaseException, cls: type[GenServer] | None, event: str | None
+) -> BaseException | Confidential:
+    """Return the error of a message as `log` takes it, given the actor's class."""
+    return Confidential(error) if cls is not None and is_secret(cls, event) else error
+
+
+def handler_of(record: list[Any] | None) -> str:
+    """Return the name of the method that handles a message; `init` without one."""
+    if record is None:
+        return "init"
+    return str(record[m.EVENT]) if len(record) > m.EVENT else "handle_info"
+
+
 def log_crash(
-    actor: str, event: str | None, error: BaseException, hint: str | None
-) -> str:
-    """Log a crash with its traceback, and return that.
+    loop: Loop,
+    event: str | None,
+    error: BaseException,
+    hint: str | None,
+    handler: str | None,
+) -> None:
+    """Log a crash with its traceback.
 
     Args:
-        actor: The actor's name.
+        loop: The actor.
         event: The event that it was handling; None outside of calls and casts.
         error: The exception.
         hint: What may have caused it.
+        handler: The method that raised, if there is no event.
     """
-    fields = {"actor": actor, "event": event, "error": describe(error), "hint": hint}
-    token = logged_error.set(error)
-    try:
-        log(logger, logging.ERROR, "actor_crashed", **fields)
-        logger.error(traceback := traceback_of(error))
-    finally:
-        logged_error.reset(token)
-    return traceback
+    fields = {
+        "actor": loop.name,
+        "event": event,
+        "error": describe(error),
+        "hint": hint,
+    }
+    raised = as_logged(error, type(loop.server), event)
+    fields |= {"_handler": event} if event else {"handler": handler}
+    log(logger, logging.ERROR, "actor_crashed", raised, **fields)
 
 
 def log_not_started(actor: str) -> None:
@@ -49,13 +74,13 @@ def log_not_started(actor: str) -> None:
     log(logger, logging.INFO, "start_refused", actor=actor, reason="the node is ending")
 
 
-def log_node_ended(actor: str, record: list[Any] | str, error: BaseException) -> None:
-    """Log which handler ended the process, since `SystemExit` shows no traceback.
+def log_node_ended(loop: Loop, record: list[Any] | str, error: BaseException) -> None:
+    """Log which handler ended the process, since Python is silent about `SystemExit`.
 
     Does nothing if the error is no `SystemExit` and no group with one.
 
     Args:
-        actor: The actor's name.
+        loop: The actor.
         record: The message that it was handling, or the name of the method that ran.
         error: The exception.
     """
@@ -66,20 +91,23 @@ def log_node_ended(actor: str, record: list[Any] | str, error: BaseException) ->
         error = group.exceptions[0]
     if not isinstance(error, SystemExit):
         return
-    if not isinstance(record, str):
-        record = record[m.EVENT] if len(record) > m.EVENT else "handle_info"
-    fields = {"actor": actor, "handler": record, "error": describe(error)}
-    log(logger, logging.ERROR, "node_ended_by_handler", **fields)
+    handler = record if isinstance(record, str) else handler_of(record)
+    fields = {"actor": loop.name, "handler": handler, "error": describe(error)}
+    raised = as_logged(error, type(loop.server), handler)
+    log(logger, logging.ERROR, "node_ended_by_handler", raised, **fields)
 
 
-def log_unsent(actor: str, record: list[Any], peer: str, error: Exception) -> None:
+def log_unsent(loop: Loop, record: list[Any], peer: str, error: Exception) -> None:
     """Log an answer that could not be sent.
 
     Args:
-        actor: The actor's name.
+        loop: The actor.
         record: The call.
         peer: The caller's node.
         error: Why the answer could not be sent.
     """
-    fields = {"actor": actor, "event_": record[m.EVENT], "peer": peer, "error": error}
-    log(logger, logging.ERROR, "answer_not_sent", **fields)
+    event = record[m.EVENT]
+    fields = {"actor": loop.name, "event": event, "peer": peer, "error": error}
+    fields["_event_"] = event  # its former name, which programs may read
+    raised = as_logged(error, type(loop.server), event)
+    log(logger, logging.ERROR, "answer_not_sent", raised, **fields)

@@ -21,6 +21,7 @@ from clusterkit.errors import (
     RemoteFault,
     subclasses,
 )
+from clusterkit.tracebacks import MAX_TRACEBACK
 from clusterkit.wire import messages as m
 from clusterkit.wire.validation import MAX_DEPTH, holds_undecodable, too_deep
 
@@ -29,9 +30,6 @@ if TYPE_CHECKING:
 
 MAX_TEXT: Final = 4096
 """Characters of an error's text that are sent."""
-
-MAX_TRACEBACK: Final = 32_768
-"""Characters of a crash's traceback that are logged."""
 
 MAX_LEAVES: Final = 3
 """Errors in a group that its text names."""

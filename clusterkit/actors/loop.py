@@ -21,7 +21,7 @@ import trio
 from clusterkit.actors import crash_log
 from clusterkit.actors.crash_barrier import is_crash
 from clusterkit.actors.ending import StartRefused
-from clusterkit.actors.faults import is_an_answer, text_of
+from clusterkit.actors.faults import is_an_answer, text_of, traceback_of
 from clusterkit.actors.handlers import LATER, LIFECYCLE, Handler
 from clusterkit.actors.mailbox import Item, Mailbox, abandoned
 from clusterkit.actors.misfits import misfit_behind
@@ -247,7 +247,7 @@ class Loop:
                     await self._handle_other(record, origin)
             except BaseException as error:  # the crash barrier
                 if not is_crash(error):
-                    crash_log.log_node_ended(self.name, record, error)
+                    crash_log.log_node_ended(self, record, error)
                     raise
                 if passes is not None and 0 < kind <= m.CAST:
                     chain.show_failure(self, record, origin, error)
@@ -388,7 +388,7 @@ class Loop:
         This is not a crash: the answer may only be too large for this caller, and the
         state of the actor is sound.
         """
-        crash_log.log_unsent(self.name, record, origin.name, error)
+        crash_log.log_unsent(self, record, origin.name, error)
 
     def count_abandoned(self, origin: Any, n: int = 1) -> None:
         """Count calls that are dropped because their callers have given up."""
@@ -488,7 +488,7 @@ class Loop:
         hint = misfit or crash_log.hint_for(error)
         text = f"{text_of(error)} ({hint})" if hint else text_of(error)
         event = record[m.EVENT] if record and len(record) > 2 else None
-        self.log_crash(error, event, hint)
+        self.log_crash(error, event, hint, crash_log.handler_of(record))
         if record is not None:
             self.end_run()  # before the caller learns of the crash and sends more
         if record is not None and record[m.KIND] in m.ASKS:
@@ -513,11 +513,15 @@ class Loop:
             self.ended = self.mailbox.remove_all()
 
     def log_crash(
-        self, error: BaseException, event: str | None, hint: str | None = None
+        self,
+        error: BaseException,
+        event: str | None,
+        hint: str | None = None,
+        handler: str | None = None,
     ) -> None:
         """Log a crash with its traceback, and remember it for the overview."""
-        traceback = crash_log.log_crash(self.name, event, error, hint)
-        self.runtime.crashes.add(self, event, error, traceback)
+        crash_log.log_crash(self, event, error, hint, handler)
+        self.runtime.crashes.add(self, event, error, traceback_of(error))
 
     def drop_cast(
         self, event: str, peer: str, error: object, reason: DropReason = "no_handler"

@@ -14,7 +14,7 @@ import trio
 
 from clusterkit.actors.concurrent_handlers import ConcurrentHandlers
 from clusterkit.actors.crash_barrier import is_crash, split_crash
-from clusterkit.actors.crash_log import log_node_ended
+from clusterkit.actors.crash_log import handler_of, log_node_ended
 from clusterkit.actors.direct_loop import DirectLoop
 from clusterkit.actors.faults import describe
 from clusterkit.actors.handlers import own_handlers
@@ -313,7 +313,7 @@ class Process(DirectLoop):
                 await result_of(server.init())
         except BaseException as error:  # the crash barrier
             if not is_crash(error):
-                log_node_ended(self.name, "init", error)
+                log_node_ended(self, "init", error)
                 raise
             if startup is not None:  # `start` raises it, so it is not logged
                 self.crash = error
@@ -393,7 +393,7 @@ class Process(DirectLoop):
             await result_of(self.server.terminate(reason))
         except BaseException as error:  # the crash barrier
             if not is_crash(error):
-                log_node_ended(self.name, "terminate", error)
+                log_node_ended(self, "terminate", error)
                 raise
             self.log_crash(error, "terminate")
 
@@ -406,7 +406,8 @@ class Process(DirectLoop):
         if crash is not None:
             self.end_run()
             self.crash = crash
-            self.log_crash(crash, None)
+            handler = handler_of(self.current[0]) if self.current else None
+            self.log_crash(crash, None, handler=handler)
         if rest is not None:
             raise rest
         return type(crash).__name__
@@ -462,7 +463,7 @@ class Process(DirectLoop):
                 self.server = self._prepared(self._factory(), self.runtime)
             except BaseException as error:  # the crash barrier
                 if not is_crash(error):
-                    log_node_ended(self.name, "__init__", error)
+                    log_node_ended(self, "__init__", error)
                     raise
                 self.log_crash(error, "__init__")
                 crash, excused = error, False

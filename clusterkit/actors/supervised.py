@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, cast as typed
 import trio
 
 from clusterkit.actors.children import Children
+from clusterkit.actors.crash_log import as_logged, handler_of
 from clusterkit.actors.faults import describe, text_of
 from clusterkit.actors.mailbox import count
 from clusterkit.actors.process import Process
@@ -140,12 +141,15 @@ class SupervisedProcess(Process):
             self.runtime.inbound_calls.fail(origin, record, fault)
             origin.flush()
         level = logging.WARNING if is_call else logging.ERROR  # no caller learns of it
+        handler = handler_of(record)
         fields = {
             "actor": self.name,
             "error": describe(error),
             "at": raising_line(error),
+            "handler": handler,
         }
-        log(logger, level, "child_not_started", **fields)
+        raised = as_logged(error, type(self.server), handler)
+        log(logger, level, "child_not_started", raised, **fields)
         return True
 
     # End within a limited time.

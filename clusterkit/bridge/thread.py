@@ -200,7 +200,7 @@ class NodeThread:
             atexit.unregister(self.close)
             self._stop_taking()
         if self._started.is_over and self.cause is not None:
-            log(logger, logging.ERROR, "node_died", error=self.cause)
+            log(logger, logging.ERROR, "node_died", self.cause, error=self.cause)
         self._started.end(error=self.cause or self.down())
         self._ended.end(error=self.cause)
 

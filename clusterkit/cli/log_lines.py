@@ -15,6 +15,8 @@ from clusterkit.cli.output import REFUSED, discard
 from clusterkit.cli.startup import PROGRAM
 from clusterkit.json_logs import JsonFormatter, timestamp
 from clusterkit.logs import trace_fields
+from clusterkit.text import continued
+from clusterkit.tracebacks import escaped_traceback
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -23,17 +25,19 @@ if TYPE_CHECKING:
 class LineFormatter(logging.Formatter):
     """Formats a record as `TIME LEVEL LOGGER EVENT key=value …`, with the time in UTC.
 
-    A record without an event, such as a traceback, has its text there instead.
+    A record of the program has its text there instead, escaped. A traceback follows.
     """
 
     def format(self, record: logging.LogRecord) -> str:
         """Return the line for a record."""
         first, newline, rest = record.getMessage().rstrip().partition("\n")
         ids = "".join(f" {key}={value}" for key, value in trace_fields(record).items())
-        text = first + ids + newline + rest
-        if record.exc_info:
-            text = f"{text}\n{self.formatException(record.exc_info)}"
-        return f"{timestamp(record)} {record.levelname} {record.name} {text}"
+        text = f"{record.levelname} {record.name} {first}{ids}{newline}{rest}"
+        line = f"{timestamp(record)} {continued(text)}"
+        error = record.exc_info[1] if record.exc_info else None
+        if error is not None:  # `exc_text` may be that of another formatter
+            return f"{line}\n{escaped_traceback(error)}"
+        return line + continued(f"\n{record.exc_text}") if record.exc_text else line
 
 
 @contextmanager

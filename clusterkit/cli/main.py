@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import sys
-import traceback
 from itertools import takewhile
 from typing import TYPE_CHECKING, Final
 
@@ -32,6 +31,7 @@ from clusterkit.cli.startup import INTERRUPTED, loaded
 from clusterkit.cluster import early_signals
 from clusterkit.cluster.commands.spec import Where
 from clusterkit.errors import ClusterError
+from clusterkit.tracebacks import escaped_traceback
 from clusterkit.wire.messages import PROTOCOL
 
 if TYPE_CHECKING:
@@ -92,7 +92,7 @@ def _run(words: Sequence[str]) -> int:
     except (BrokenPipeError, OutputLost):
         raise
     except Exception as error:  # noqa: BLE001 - the last line of defence
-        traceback.print_exc()
+        tell(escaped_traceback(error))
         return output.error(ClusterError(f"{type(error).__name__}: {error}"))
 
 

@@ -2,6 +2,8 @@
 
 On a terminal data is a table or a picture, elsewhere one line of JSON for each result.
 The JSON is a stable interface; the text for people may change.
+
+All text is escaped here and in `render`, so commands pass it as it is.
 """
 
 from __future__ import annotations
@@ -20,6 +22,7 @@ from clusterkit.cli.tables import Style
 from clusterkit.cluster.commands.spec import View
 from clusterkit.errors import ClusterError, ConfigError, Rejected
 from clusterkit.frozen import frozen
+from clusterkit.text import continued, escaped
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -138,34 +141,45 @@ class Output:
             self.text(result_line(data if command is None else _plain(command, data)))
             return
         if command.unchanged and data is False:
-            self.text(command.unchanged.format_map(request.values))
+            self.line(command.unchanged.format_map(request.values))
             return
         result = Result(
             data=data, beside=beside or {}, options=request.view, style=self._style
         )
-        self.text(render(command.view, result))
+        self._write(render(command.view, result))
 
     def event(self, data: dict[str, Any]) -> None:
         """Print one event of `watch`."""
-        self.text(json.dumps(data) if self.as_json else render_event(data, self._style))
+        self._write(
+            json.dumps(data) if self.as_json else render_event(data, self._style)
+        )
 
     def error(self, error: ClusterError) -> int:
         """Print an error; return its exit status."""
         failure = Failure.of(error)
         if self.as_json:
             self.text(failure.line())
-        self.note(f"{self._prefix}{failure.message}")
+        message = f"{self._prefix}{failure.message}"
+        is_list = isinstance(error, ConfigError)  # it has a line for each mistake
+        tell(message if is_list else continued(message))
         if isinstance(error, HintedError) and error.hint:
-            self.note(error.hint)
+            tell(error.hint)
         return failure.status
 
+    def line(self, text: str) -> None:
+        """Print data as one line, whatever it contains; otherwise like `text`."""
+        self._write(escaped(text))
+
     def text(self, text: str) -> None:
-        """Print data and flush it; print nothing if the text is empty.
+        """Print data with its line ends and tabs, and flush it; nothing if it is empty.
 
         Raises:
             OutputLost: The text cannot be written.
             BrokenPipeError: The process that read stdout has gone.
         """
+        self._write(escaped(text, keep="\n\t"))
+
+    def _write(self, text: str) -> None:
         if not text:
             return
         try:
@@ -178,7 +192,7 @@ class Output:
 
     def note(self, text: str) -> None:
         """Print a message for the user on stderr."""
-        tell(text)
+        tell(continued(text))
 
 
 def _plain(command: Command, data: Any) -> Any:
@@ -192,9 +206,9 @@ def _plain(command: Command, data: Any) -> Any:
 
 
 def tell(text: str) -> None:
-    """Print a line on stderr, if possible."""
+    """Print lines on stderr, if possible."""
     try:
-        print(text, file=sys.stderr, flush=True)
+        print(escaped(text, keep="\n"), file=sys.stderr, flush=True)
     except OSError:
         # There is no place left for the message; the exit status still reports it.
         discard(sys.stderr)

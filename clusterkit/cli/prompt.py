@@ -19,6 +19,7 @@ from prompt_toolkit.completion import CompleteEvent, Completer, Completion
 from prompt_toolkit.patch_stdout import patch_stdout
 
 from clusterkit.cli.completion import offers
+from clusterkit.text import escaped
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -47,9 +48,9 @@ class TableCompleter(Completer):
     ) -> Iterable[Completion]:
         """Yield the possible completions at the cursor."""
         for offer in offers(document.text_before_cursor, self._known()):
-            yield Completion(
-                offer.word, start_position=-len(offer.typed), display_meta=offer.help
-            )
+            if escaped(offer.word) == offer.word:  # with escapes it is another name
+                meaning = escaped(offer.help)
+                yield Completion(offer.word, -len(offer.typed), display_meta=meaning)
 
 
 class Prompt:
@@ -72,7 +73,7 @@ class Prompt:
         output: Output | None = None,
     ) -> None:
         self._session: PromptSession[str] = PromptSession(
-            text,
+            lambda: escaped(text()),
             completer=TableCompleter(known),
             complete_while_typing=False,
             enable_history_search=True,

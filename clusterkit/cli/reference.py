@@ -68,6 +68,10 @@ print text, and so does `help` without `--json`.
 [an error](errors.md), `usage`, `forbidden`, or the code with which an actor of the
 application rejected a call.
 
+Names, keys, replies and errors cannot control the terminal. Control characters,
+separators of lines and controls of the writing direction are shown as escapes, such as
+`\\x1b` or `\\u202e`. In JSON they are JSON's escapes, so the values stay the same.
+
 The variable `NO_COLOR` turns colours off, unless it is empty.
 """
 

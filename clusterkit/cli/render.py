@@ -1,13 +1,14 @@
 """Results as text for people: tables, pictures and single words.
 
 There is one function for each `View` of the command table. All are pure: they take the
-data and return the text, without a newline at its end.
+data and return the text, without a newline at its end. `render` escapes the data before
+they get it, so their widths are right and the only control characters are their own.
 """
 
 from __future__ import annotations
 
 import json
-from dataclasses import field
+from dataclasses import field, replace
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.cli.bench_picture import bench_picture
@@ -17,6 +18,7 @@ from clusterkit.cli.tables import NOTHING, Style, fits, table
 from clusterkit.cluster.commands.spec import View
 from clusterkit.frozen import frozen
 from clusterkit.names import NodeInfo
+from clusterkit.text import escaped
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -53,6 +55,8 @@ def render(view: View, result: Result) -> str:
     A node that has left its ring still lists itself. Shown as a table, that would look
     like a ring of one node, which holds all keys.
     """
+    data = _PREPARED[view](result.data) if view in _PREPARED else result.data
+    result = replace(result, data=_escaped(data), beside=_escaped(result.beside))
     ring = result.data if view is View.RING else result.beside.get("ring")
     if ring and ring[0].get("ring") == "":  # earlier releases do not say it
         return f"{ring[0]['id']} is in no ring; to enter one, `join` it and `meet` a member"
@@ -62,15 +66,28 @@ def render(view: View, result: Result) -> str:
 def render_event(event: Mapping[str, Any], style: Style) -> str:
     """Return an event as one line."""
     fields = [
-        f"{key}={_field(value)}"
+        escaped(f"{key}={_field(value)}")
         for key, value in event.items()
         if key not in {"event", "time"} and value is not None
     ]
-    return " ".join([event["time"], style.bold(event["event"]), *fields])
+    time, name = escaped(event["time"]), escaped(event["event"])
+    return " ".join([time, style.bold(name), *fields])
 
 
-def _value(result: Result) -> str:
-    return json.dumps(result.data, ensure_ascii=False)
+def _escaped(data: Any) -> Any:
+    if isinstance(data, dict):
+        return {_escaped(key): _escaped(value) for key, value in data.items()}
+    if isinstance(data, (list, tuple)):
+        return [_escaped(each) for each in data]
+    return escaped(data) if isinstance(data, str) else data
+
+
+def _json(value: Any) -> str:
+    return json.dumps(value, ensure_ascii=False)
+
+
+def _word(result: Result) -> str:
+    return str(result.data)
 
 
 def _node(result: Result) -> str:
@@ -156,6 +173,10 @@ def _actors(result: Result) -> str:
     )
 
 
+def _with_errors_in_a_line(rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    return [row | {"error": " ".join((row.get("error") or "").split())} for row in rows]
+
+
 def _tree_of_actors(result: Result) -> str:
     depths: dict[str, int] = {}
     rows = []
@@ -166,7 +187,7 @@ def _tree_of_actors(result: Result) -> str:
             state = f"waits {row['pause']:.1f} s"
         name = "  " * depth + row["name"]
         restarts = str(row["restarts"])
-        crash = " ".join((row.get("error") or NOTHING).split())
+        crash = row["error"] or NOTHING
         rows.append([name, row["type"], state, restarts, crash])
     columns = ["NAME", "TYPE", "STATE", "RESTARTS", "LAST CRASH"]
     if fits(columns, rows, result.style):
@@ -266,12 +287,16 @@ def _seen(row: Mapping[str, Any]) -> str:
     return f"{what}, reported by {row['told_by']}{suspected}"
 
 
-def _state(result: Result) -> str:
-    rows = [
-        [node, key, json.dumps(value, ensure_ascii=False)]
-        for node, keys in result.data.items()
+def _state_rows(data: Mapping[str, Mapping[str, Any]]) -> list[list[str]]:
+    return [
+        [node, key, _json(value)]
+        for node, keys in data.items()
         for key, value in keys.items()
     ]
+
+
+def _state(result: Result) -> str:
+    rows = result.data
     return table(["NODE", "KEY", "VALUE"], rows, result.style) if rows else "no keys"
 
 
@@ -301,10 +326,17 @@ def _time(seconds: float) -> str:
     return f"{hours} h {minutes % 60} min" if hours else f"{minutes} min"
 
 
+_PREPARED: Final[dict[View, Callable[[Any], Any]]] = {
+    View.VALUE: _json,
+    View.STATE: _state_rows,
+    View.TREE_OF_ACTORS: _with_errors_in_a_line,
+}
+"""What views do with the data before it is escaped, such as writing values as JSON."""
+
 _VIEWS: Final[dict[View, Callable[[Result], str]]] = {
     View.DONE: lambda _: "ok",
-    View.VALUE: _value,
-    View.WORD: lambda result: str(result.data),
+    View.VALUE: _word,
+    View.WORD: _word,
     View.TREE: _tree,
     View.NODES: _nodes,
     View.NODE: _node,

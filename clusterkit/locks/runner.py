@@ -281,8 +281,7 @@ class Runner:
                 raise
             if isinstance(error, LockLost):
                 lease.check()
-            extra = {"event": "job_failed", "fields": fields}
-            logger.exception("job_failed job=%r attempt=%d", name, attempt, extra=extra)
+            log(logger, logging.ERROR, "job_failed", error, **fields)
             if further is not None:
                 raise further from None
             text = "".join(format_exception_only(error)).strip()[:1000]

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.errors import ProtocolError
+from clusterkit.logs import log
 from clusterkit.net.parking import park, unpark
 from clusterkit.net.timer import new_timer
 from clusterkit.net.transport import StreamBroken
@@ -256,8 +257,8 @@ class Connection:
             count += len(records)
             try:
                 self._deliver(records, size)
-            except Exception:  # a bug in the actor layer must not end the node
-                logger.exception("not all records of a frame could be handled")
+            except Exception as error:  # noqa: BLE001 - a bug must not end the node
+                log(logger, logging.ERROR, "frame_not_handled", error)
                 self.detach("error")
             if self.ended is not None:  # handling a record has closed the link
                 return count

@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Final
 from opentelemetry.trace import Span, StatusCode
 
 from clusterkit import errors
-from clusterkit.actors.faults import MAX_TRACEBACK, describe, text_of, traceback_of
+from clusterkit.actors.faults import describe, text_of, traceback_of
 from clusterkit.actors.secrecy import is_secret
+from clusterkit.tracebacks import MAX_TRACEBACK
 
 if TYPE_CHECKING:
     from clusterkit.actors.middleware import Message

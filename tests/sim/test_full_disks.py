@@ -95,4 +95,4 @@ def test_a_bug_in_saving_fails_the_command_but_not_the_node(monkeypatch, caplog)
         assert members(b) == "abx"
 
     simulate(main)
-    assert "saving raised" in caplog.text
+    assert "state_saving_raised" in caplog.text

@@ -5,9 +5,10 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from clusterkit.cli.live.cells import cut, harmless
+from clusterkit.cli.live.cells import cut
 from clusterkit.cli.live.grid import grid
 from clusterkit.cli.live.page import ACTOR_COLUMNS, NODE_COLUMNS
+from clusterkit.text import escaped
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -97,7 +98,7 @@ class Board:
         """Return the whole page as plain text; a `width` of 0 is no limit."""
         width, page = width or sys.maxsize, self.page
         lines = [Line(page.title), *self._body(page, width, sys.maxsize)]
-        return "\n".join(cut(harmless(line.text), width) for line in lines)
+        return "\n".join(cut(escaped(line.text), width) for line in lines)
 
     def lines(self, width: int, height: int) -> list[Line]:
         """Return exactly the lines of a screen."""
@@ -108,7 +109,7 @@ class Board:
         room = max(0, height - len(head) - 1)
         body = [*self._body(page, width, room), *[Line("")] * room][:room]
         lines = [*head, *body, Line(self._keys(), "bold")][:height]
-        return [Line(cut(harmless(text), width), style) for text, style in lines]
+        return [Line(cut(escaped(text), width), style) for text, style in lines]
 
     def _keys(self) -> str:
         if self._is_typing:

@@ -1,4 +1,4 @@
-"""Texts and numbers as cells of a screen: harmless, short, and of a known width."""
+"""Texts and numbers as cells of a screen: short, and of a known width."""
 
 from __future__ import annotations
 
@@ -7,21 +7,14 @@ from prompt_toolkit.utils import get_cwidth
 from clusterkit.cli.tables import NOTHING
 
 
-def harmless(text: str) -> str:
-    """Return a text with escapes for all characters that could control a terminal."""
-    if text.isprintable():
-        return text
-    return "".join(c if c.isprintable() else ascii(c)[1:-1] for c in text)
-
-
 def width_of(text: str) -> int:
-    """Return the columns that a harmless text takes."""
+    """Return the columns that an escaped text takes."""
     # By character, since `get_cwidth` keeps each short text for ever.
     return len(text) if text.isascii() else sum(map(get_cwidth, text))
 
 
 def cut(text: str, width: int) -> str:
-    """Return as much of a harmless text as fits into `width` columns."""
+    """Return as much of an escaped text as fits into `width` columns."""
     if width_of(text) <= width:
         return text
     text = text[:width]

@@ -10,7 +10,6 @@ import trio
 
 from clusterkit.cli.live import screen
 from clusterkit.cli.live.board import Board
-from clusterkit.cli.live.cells import harmless
 from clusterkit.cli.live.feeds import RETRY_AFTER, ActorsFeed, ClusterFeed
 from clusterkit.cli.live.trace import trace
 from clusterkit.cli.output import OK, Failure
@@ -96,6 +95,6 @@ async def _print_each(
             output.text(f"{board.text(output.width)}\n")
         await _update(board, feed)
         if board.problem:
-            output.note(f"trying again: {harmless(board.problem)}")
+            output.note(f"trying again: {board.problem}")
         while board.problem:
             await _update(board, feed)

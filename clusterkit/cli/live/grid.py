@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from clusterkit.cli.live.cells import cut, harmless, width_of
+from clusterkit.cli.live.cells import cut, width_of
 from clusterkit.cli.tables import NOTHING
+from clusterkit.text import escaped
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -37,7 +38,7 @@ def grid(
         keep: The header of a column that is dropped last.
     """
     cells = {
-        c: [c.header, *(harmless(row.get(c.header) or NOTHING) for row in rows)]
+        c: [c.header, *(escaped(row.get(c.header) or NOTHING) for row in rows)]
         for c in columns
         if any(row.get(c.header) for row in rows)
     }

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, NoReturn
 
 import trio
 
-from clusterkit.cli.live.cells import duration, harmless
+from clusterkit.cli.live.cells import duration
 from clusterkit.cli.live.feeds import checked
 from clusterkit.cli.output import Failure
 from clusterkit.cluster.overview.plain import to_plain
@@ -32,8 +32,8 @@ async def trace(ask: Ask, target: str, output: Output) -> NoReturn:
         ClusterError: The trace could not begin.
     """
     batch, problem = checked(TraceBatch, await ask()), ""
-    name = harmless(target if "/" in target else target.partition("@")[0])
-    output.note(f"tracing {name} on {harmless(batch.node)}; Ctrl-C ends it")
+    name = target if "/" in target else target.partition("@")[0]
+    output.note(f"tracing {name} on {batch.node}; Ctrl-C ends it")
     if name.partition("/")[2] == "*":  # copied from a row of `top`
         output.note("* is a key here, not a pattern; write the key of one entity")
     while True:
@@ -43,11 +43,11 @@ async def trace(ask: Ask, target: str, output: Output) -> NoReturn:
             batch = checked(TraceBatch, await ask(run=run, after=last))
         except ClusterError as error:
             if not problem:
-                problem = harmless(Failure.of(error).message)
+                problem = Failure.of(error).message
                 output.note(f"trying again: {problem}")
             continue
         if problem or batch.run != run:
-            problem, node = "", harmless(batch.node)
+            problem, node = "", batch.node
             output.note(f"tracing {name} on {node} again; messages may be missing")
         if batch.run == run:
             _print(batch, last, output)
@@ -56,14 +56,14 @@ async def trace(ask: Ask, target: str, output: Output) -> NoReturn:
 def _print(batch: TraceBatch, last: int, output: Output) -> None:
     for message in batch.messages:
         _print_gap(message.number - last - 1, output)
-        output.text(json.dumps(to_plain(message)) if output.as_json else _line(message))
+        output.line(json.dumps(to_plain(message)) if output.as_json else _line(message))
         last = message.number
     _print_gap(batch.last - last, output)
 
 
 def _print_gap(n: int, output: Output) -> None:
     if n > 0:
-        output.text(
+        output.line(
             json.dumps({"left_out": n}) if output.as_json else f"… {n} left out"
         )
 
@@ -71,7 +71,7 @@ def _print_gap(n: int, output: Output) -> None:
 def _line(message: TracedMessage) -> str:
     began = dt.datetime.fromtimestamp(min(message.time, MAX_TIME), dt.UTC).astimezone()
     arguments = "<secret>" if message.arguments is None else message.arguments
-    return harmless(
+    return (
         f"{began.time().isoformat('milliseconds')}  {message.sender}  "
         f"{duration(message.duration):>6}  {message.kind} {message.event}({arguments})  "
         f"{message.outcome}{message.error and ': '}{message.error}"

@@ -69,7 +69,14 @@ class Dumper:
                     "correct dump or load; until then the entity's changes get lost"
                 )
                 fields = {"error": describe(error), "remedy": remedy, **due}
-                log(logger, logging.ERROR, "dump_failed", entity=process.name, **fields)
+                log(
+                    logger,
+                    logging.ERROR,
+                    "dump_failed",
+                    error,
+                    entity=process.name,
+                    **fields,
+                )
             return False, None
         self.is_checked |= data is not None
         return True, data

@@ -98,9 +98,9 @@ class EntityProcess(Process):
         """The instance that runs."""
         return typed("Entity", self.server)
 
-    def report_lost(self, reason: str) -> None:
+    def report_lost(self, reason: str, error: BaseException | None = None) -> None:
         """Publish and log that a value of this entity is dropped."""
-        self.host.report_lost(self.kind, self.name, reason)
+        self.host.report_lost(self.kind, self.name, reason, error)
 
     # Start.
 
@@ -124,7 +124,7 @@ class EntityProcess(Process):
                 raise NotSaved("init could not save")  # noqa: TRY301
         except BaseException as error:  # the crash barrier
             if not is_crash(error):
-                log_node_ended(self.name, "init", error)
+                log_node_ended(self, "init", error)
                 raise
             # After an outage the next start can succeed, so the casts wait for it.
             refuse = self.refuse_calls if _is_outage(error) else self._refuse_all
@@ -310,7 +310,8 @@ class EntityProcess(Process):
                 if stored is None
                 else "last changes are not saved"
             )
-            self.report_lost(f"its {what}: {describe(error)}")
+            raised = None if isinstance(error, (StoreError, NotSaved)) else error
+            self.report_lost(f"its {what}: {describe(error)}", raised)
 
     def _may_stay(self) -> bool:
         """Return whether neither another host nor a shutdown waits for the last save."""

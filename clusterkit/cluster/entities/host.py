@@ -204,12 +204,22 @@ class EntityHost:
         self.waiting.discard(activation)
         self.runtime.registry.remove_entity(activation)
 
-    def report_lost(self, kind: Kind, name: str, reason: str) -> None:
-        """Count, publish and log that a value is dropped."""
+    def report_lost(
+        self, kind: Kind, name: str, reason: str, error: BaseException | None = None
+    ) -> None:
+        """Count, publish and log that a value is dropped, perhaps for an `error`."""
         kind.lost += 1
         self.runtime.notify(EntityLost(kind.name, name.partition("/")[2], reason))
         if (due := self._seldom.due("lost", kind.name)) is not None:
-            log(logger, logging.ERROR, "entity_lost", entity=name, reason=reason, **due)
+            log(
+                logger,
+                logging.ERROR,
+                "entity_lost",
+                error,
+                entity=name,
+                reason=reason,
+                **due,
+            )
 
     def report_failure(self, kind: Kind, name: str, error: Exception) -> None:
         """Count and log that an entity could not load or save."""

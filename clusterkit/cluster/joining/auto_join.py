@@ -226,7 +226,7 @@ class AutoJoin:
                 if not is_crash(error):
                     raise
                 self.refused["source_failed"] += 1
-                logger.exception("source_failed source=%s", name)
+                log(logger, logging.ERROR, "source_failed", error, source=name)
             await trio.sleep(SOURCE_AGAIN)
 
     def _finder(self, source: str) -> Found:

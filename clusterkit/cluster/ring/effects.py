@@ -254,8 +254,8 @@ class RingEffects:
             await self.save()
         except StateError as error:
             return error
-        except Exception as error:  # a bug in saving must not stop the node
-            logger.exception("saving raised")
+        except Exception as error:  # noqa: BLE001 - a bug must not stop the node
+            log(logger, logging.ERROR, "state_saving_raised", error)
             return StateError(f"the state could not be saved: {error!r}")
         return None
 
@@ -303,11 +303,10 @@ class RingEffects:
         """Log and count an error in an effect, so that it does not stop the node."""
         try:
             yield
-        except Exception:  # logged below; no error may stop the node
+        except Exception as error:  # noqa: BLE001 - no error may stop the node
             self.dropped["failed"] += 1
             kind = type(effect).__name__
-            log(logger, logging.ERROR, "ring_effect_failed", effect=kind)
-            logger.exception("the effect raised")
+            log(logger, logging.ERROR, "ring_effect_failed", error, effect=kind)
 
     def _send(self, effect: effects.Send, job: Job) -> None:
         self._send_message(effect.to, effect.message)

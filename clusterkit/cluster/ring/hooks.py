@@ -89,7 +89,6 @@ class ProcessHooks:
         except BaseException as error:  # the application's code must not stop the ring
             if not is_crash(error):
                 raise
-            log(logger, logging.ERROR, "process_hook_failed", hook=hook)
-            logger.exception("the hook raised")
+            log(logger, logging.ERROR, "process_hook_failed", error, hook=hook)
         finally:
             self._current_run = None

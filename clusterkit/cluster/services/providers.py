@@ -179,8 +179,7 @@ class Provider:
             if not is_crash(error):
                 raise
             fields = {"peer": service.node, "service": service.name, "hook": hook}
-            log(logger, logging.ERROR, "service_failed", **fields)
-            logger.exception("the hook raised")
+            log(logger, logging.ERROR, "service_failed", error, **fields)
             text = f"{type(error).__name__}: {text_of(error)}"
             self._runtime.notify(ServiceFailed(service.name, service.node, text))
             return False

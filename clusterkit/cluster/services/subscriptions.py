@@ -168,8 +168,7 @@ class Subscription:
             if not is_crash(error):
                 raise
             fields = {"channel": message.channel, "peer": message.node}
-            log(logger, logging.ERROR, "channel_handler_failed", **fields)
-            logger.exception("the handler raised")
+            log(logger, logging.ERROR, "channel_handler_failed", error, **fields)
 
 
 class ClientSubscription(Subscription):

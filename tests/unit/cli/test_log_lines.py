@@ -44,8 +44,8 @@ def test_an_event_without_fields_has_no_trailing_blank(caplog):
 
 
 def test_a_record_without_an_event_keeps_its_text(caplog):
-    (line,) = lines(caplog, lambda logger: logger.error("Traceback\n  line"))
-    assert line.endswith("ERROR clusterkit.net Traceback\n  line")
+    (line,) = lines(caplog, lambda logger: logger.error("one\ntwo"))
+    assert line.endswith("ERROR clusterkit.net one\n    | two")
 
 
 def test_a_traceback_follows_its_line(caplog):
