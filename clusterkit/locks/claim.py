@@ -15,7 +15,7 @@ from clusterkit.locks.owner import Owner
 from clusterkit.logs import log
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from clusterkit.locks.terms import Terms
     from clusterkit.store.database import Database
@@ -24,7 +24,14 @@ logger = logging.getLogger("clusterkit.locks")
 
 FIRST_POLL: Final = 0.01
 LONGEST_POLL: Final = 0.25
-"""Seconds between two looks of a waiter; they double from the first to the longest."""
+"""Seconds between two looks of a waiter; they double while the queue stands still."""
+
+FRONT: Final = 4
+"""Places at the front of a queue whose waiters listen for releases. Listening takes a
+connection, and all nodes of a cluster may wait for one lock."""
+
+LISTEN: Final = 1.0
+"""Seconds for which a waiter at the front listens after each look."""
 
 LATE_GRANTS: Final = 5
 """Number of grants that may come too late for use before the caller gets an error."""
@@ -36,6 +43,12 @@ RELEASE_WAIT: Final = 1.0
 class Claim:
     """One caller's claim. The caller runs `acquire`, and the store runs `keep`.
 
+    Args:
+        database: The node's.
+        terms: What is asked for.
+        node: The node's name.
+        listen: Lets releases on other nodes call `wake` for so many seconds.
+
     Attributes:
         terms: What is asked for.
         owner: Identifies the row.
@@ -45,12 +58,19 @@ class Claim:
 
     lease: Lease
 
-    def __init__(self, database: Database, terms: Terms, node: str) -> None:
+    def __init__(
+        self,
+        database: Database,
+        terms: Terms,
+        node: str,
+        listen: Callable[[float], None],
+    ) -> None:
         self.terms = terms
         size = terms.size if terms.previous_size else 0
         self.owner = Owner(f"{database.rng.getrandbits(96):024x}", node, size)
         self.blocks = 0
         self._database = database
+        self._listen = listen
         self._interval = terms.ttl / 3
         self._ticket = 0
         self._asked = 0.0
@@ -149,6 +169,7 @@ class Claim:
         """Read the queue until the claim seems to fit, or has to be renewed."""
         terms, renewal = self.terms, self._asked + self.terms.waiter_ttl / 3
         pause = expiry = FIRST_POLL
+        places, looked = 0.0, trio.current_time()
         while True:
             with trio.move_on_at(
                 min(renewal, trio.current_time() + min(pause, expiry))
@@ -160,9 +181,18 @@ class Claim:
             [(ahead, expiry_us)] = await self._database.read(
                 claim_sql.LIVING_AHEAD, name=terms.key, ticket=self._ticket
             )
-            if ahead + terms.weight <= terms.size:
+            before, places = places, (ahead + terms.weight - terms.size) / terms.weight
+            if places <= 0:
                 return
-            pause, expiry = min(2 * pause, LONGEST_POLL), expiry_us / 1e6
+            now = trio.current_time()
+            if places < before:  # look again when half of the rest should have left
+                pause = (now - looked) * places / (before - places) / 2
+            else:
+                pause *= 2
+                if places <= FRONT:
+                    self._listen(LISTEN)
+            pause = min(max(pause, FIRST_POLL), LONGEST_POLL)
+            expiry, looked = expiry_us / 1e6, now
 
     async def _renew(self) -> None:
         """Renew until the row is gone.

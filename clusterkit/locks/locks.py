@@ -6,6 +6,7 @@ A caller is a task of trio or asyncio, or a thread. Only its caller releases a c
 from __future__ import annotations
 
 from contextlib import nullcontext
+from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Final
 from weakref import WeakValueDictionary
@@ -44,7 +45,7 @@ class Locks:
         self._waits: dict[trio.CancelScope, None] = {}
         self._turns: WeakValueDictionary[str, trio.StrictFIFOLock]
         self._turns = WeakValueDictionary()
-        self._is_listening = self._has_ended = False
+        self._has_ended = False
 
     def __repr__(self) -> str:
         return f"<Locks held={len(self._held)} waiting={len(self._waits)}>"
@@ -117,7 +118,7 @@ class Locks:
 
     async def _within_timeout(self, database: Database, terms: Terms) -> Claim:
         self._require_open(database)
-        turn = self._turn(database, terms) if terms.timeout else nullcontext()
+        turn = self._turn(terms) if terms.timeout else nullcontext()
         with trio.move_on_after(terms.timeout or inf) as scope:
             self._waits[scope] = None
             try:
@@ -132,15 +133,14 @@ class Locks:
             "timeout=math.inf waits without a limit"
         )
 
-    def _turn(self, database: Database, terms: Terms) -> trio.StrictFIFOLock:
+    def _turn(self, terms: Terms) -> trio.StrictFIFOLock:
         """Return the node's own queue for a name: only its first has a row, and polls."""
-        if not self._is_listening:
-            self._is_listening = True
-            database.listen(claim_sql.FREED, self._on_freed)
         return self._turns.setdefault(terms.key, trio.StrictFIFOLock())
 
     async def _claim(self, database: Database, terms: Terms) -> Claim:
-        claim = Claim(database, terms, self._node)
+        listen = partial(database.listen, claim_sql.FREED, self._on_freed)
+        listen(0.0)  # the notices of this node need no connection
+        claim = Claim(database, terms, self._node, listen)
         self._claims.setdefault(terms.key, {})[claim] = None
         database.spawn_awaited(self._keep, claim)
         try:

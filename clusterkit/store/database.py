@@ -92,6 +92,8 @@ class Database:
         self._awaited = 0
         self._drained = trio.lowlevel.ParkingLot()
         self._listeners: dict[str, list[Callable[[str], object]]] = {}
+        self._listen_until = -inf
+        self._listening: trio.CancelScope | None = None
         self._seldom = Seldom(trio.current_time)
         self._outage_logged = False
         self._is_probing = False
@@ -182,19 +184,29 @@ class Database:
             return False
         return True
 
-    def listen(self, topic: str, callback: Callable[[str], object]) -> None:
+    def listen(
+        self, topic: str, callback: Callable[[str], object], seconds: float = inf
+    ) -> None:
         """Call a function with the payload of each `Transaction.notify` of a topic.
 
-        Notices only shorten a wait. They may come twice or not at all, and on SQLite
-        only those of this node come. The first listener opens a connection.
+        Notices only shorten a wait. They may come twice or not at all. On SQLite and
+        behind a pooler only those of this node come.
 
         Args:
             topic: One word.
             callback: Runs in the node's thread; it must not wait or raise.
+            seconds: For how long the notices of other nodes are needed, which takes a
+                connection. Call again with the same callback to extend the time.
         """
-        if not self._listeners:
-            self.spawn(self._listen)
-        self._listeners.setdefault(topic, []).append(callback)
+        callbacks = self._listeners.setdefault(topic, [])
+        if callback not in callbacks:
+            callbacks.append(callback)
+        self._listen_until = max(self._listen_until, trio.current_time() + seconds)
+        if self._listening is not None:
+            self._listening.deadline = self._listen_until
+        elif seconds:
+            self._listening = trio.CancelScope()
+            self.spawn(self._listen_while_needed)
 
     def spawn(self, function: Callable[..., Awaitable[object]], *args: object) -> None:
         """Start a task that is cancelled when the store closes; none after that.
@@ -270,6 +282,13 @@ class Database:
             if self.is_down:
                 await self.probe(mode)
         self._is_probing = False
+
+    async def _listen_while_needed(self) -> None:
+        while trio.current_time() < self._listen_until:
+            with trio.CancelScope(deadline=self._listen_until) as self._listening:
+                await self._listen()
+                return  # the engine has no notices; `_listening` stays, so none asks again
+        self._listening = None
 
     async def _listen(self) -> None:
         while True:
