@@ -8,7 +8,6 @@ source overrides it.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from clusterkit.errors import ConfigError
@@ -113,14 +112,18 @@ def _of_file(file: TomlFile, wrong: list[str]) -> Iterator[tuple[Row, Any, str]]
             near = unknown_key(key, table)
             wrong.append(f"{place}: unknown {what} {shown(key)!r}{where}{near}")
             continue
-        yield row, _placed(row, value, file.folder), place
+        try:
+            placed = _placed(row, value, file.folder)
+        except ConfigError as error:
+            wrong.append(f"{place}: {error}")
+        else:
+            yield row, placed, place
 
 
 def _placed(row: Row, value: Any, folder: Path) -> Any:
     """Return the value of a key; a relative path starts at the folder of the file."""
     if row.kind is LOCATION:
-        with suppress(ConfigError):  # `_checked` reports it, with its place
-            return parse_location(value, folder)
+        return parse_location(value, folder)
     if row.kind is not PATH or not isinstance(value, str):
         return value
     path = typed_path(value, folder)

@@ -16,6 +16,7 @@ from urllib.parse import unquote
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
 from clusterkit.net.typed_path import full_path, typed_path
+from clusterkit.store.typo import never_a_file, unlikely_file
 from clusterkit.text import unquoted
 
 PREFIX: Final = "ck_"
@@ -28,11 +29,6 @@ _ESCAPES: Final = (
 )
 _URL: Final = re.compile(
     r"([a-z][a-z0-9]{0,20})(?:\+\w+)?://(.*)", re.IGNORECASE | re.DOTALL
-)
-_NO_PATH: Final = re.compile(
-    r"://|:.*@|^(postgres(ql)?|sqlite3?|file)(\+\w+)?(:|//)|(password|pwd)\s*="
-    r"|(^|[\s;])(host|dbname|user|service)\s*=",
-    re.IGNORECASE | re.DOTALL,
 )
 _HOST: Final = r"(?:\[[\w:.%]+\]|[\w.%-]*)(?::\d{0,5})?"
 _SERVER: Final = re.compile(
@@ -73,7 +69,8 @@ def parse_location(given: object, folder: str | Path = "") -> StoreLocation:
         folder: The folder that a relative path starts from.
 
     Raises:
-        ConfigError: It is neither a path nor a valid URL of SQLite or PostgreSQL.
+        ConfigError: It is neither a path nor a valid URL of SQLite or PostgreSQL, or
+            it looks like a mistake and there is no such file.
     """
     if isinstance(given, StoreLocation):
         return given
@@ -86,7 +83,7 @@ def parse_location(given: object, folder: str | Path = "") -> StoreLocation:
     # A variable may stand for a whole URL, but a `$` inside of a URL is no variable.
     url = _URL.fullmatch(text) or _URL.fullmatch(typed_path(text))
     if url is None:
-        return _file(typed, folder, PREFIX)
+        return _file(typed, folder, PREFIX, is_url=False)
     scheme = url[1].lower()
     if scheme in {"postgres", "postgresql"}:
         return _server(url[2])
@@ -95,7 +92,9 @@ def parse_location(given: object, folder: str | Path = "") -> StoreLocation:
     raise ConfigError(f"store cannot be a {scheme}:// URL; it must be {_FORMS}")
 
 
-def _file(typed: str, folder: str | Path, prefix: str) -> StoreLocation:
+def _file(
+    typed: str, folder: str | Path, prefix: str, *, is_url: bool
+) -> StoreLocation:
     meant = typed_path(typed, folder)
     if not meant.strip():
         raise ConfigError(f"store is empty; it must be {_FORMS}")
@@ -104,8 +103,8 @@ def _file(typed: str, folder: str | Path, prefix: str) -> StoreLocation:
             "store cannot be :memory:, because it would end with the process; use a "
             "temporary file, or in tests the simulator's store"
         )
-    if _NO_PATH.search(meant):
-        raise ConfigError(f"store is neither a path nor a URL; it must be {_FORMS}")
+    if cause := never_a_file(meant):
+        raise ConfigError(f"store {cause}; it must be {_FORMS}")
     if "?prefix=" in meant:
         raise ConfigError(
             "store takes a prefix only in a URL: sqlite:///app.db?prefix=…"
@@ -114,7 +113,13 @@ def _file(typed: str, folder: str | Path, prefix: str) -> StoreLocation:
         os.fsencode(meant)
     except UnicodeEncodeError:
         raise ConfigError("store has a character that no path can have") from None
-    path = full_path(meant if meant[0] == "~" else str(Path(folder, meant)))
+    placed = meant if meant[0] == "~" else str(Path(folder, meant))
+    if cause := unlikely_file(meant, Path(placed), is_url=is_url):
+        raise ConfigError(
+            f"store {cause}; it must be {_FORMS}. If you do mean a file of that name, "
+            "create it empty"
+        )
+    path = full_path(placed)
     shown = path if prefix == PREFIX else f"sqlite:///{path}?prefix={prefix}"
     return StoreLocation("sqlite", path, shown, prefix)
 
@@ -126,7 +131,7 @@ def _file_url(rest: str, folder: str | Path) -> StoreLocation:
     if options.keys() - {"prefix"}:
         raise ConfigError("store has an unknown parameter; SQLite takes only ?prefix=")
     prefix = _identifier(options, "prefix", PREFIX)
-    return _file(unquote(path.removeprefix("/")), folder, prefix)
+    return _file(unquote(path.removeprefix("/")), folder, prefix, is_url=True)
 
 
 def _server(rest: str) -> StoreLocation:
