@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from clusterkit.errors import SizeDiffers
 from clusterkit.locks.owner import Owner, parse_owner
+from clusterkit.store.lease_clock import adopt_clock
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -86,6 +87,7 @@ def join(
         transaction: Runs the statements.
     """
     execute, name = transaction.execute, terms.key
+    adopt_clock(transaction)
     # Nodes that know only the previous size refuse any other in the lock's row.
     shown = terms.previous_size or terms.size
     [(ticket, size)] = execute(_NEXT_TICKET, name=name, size=shown)

@@ -5,6 +5,7 @@ prefix and schema replace `ck_`. All times are microseconds. These words are rep
 
     {wall}        the engine's time since 1970
     {now}         the engine's clock for leases; it may start anew when a machine boots
+    {offset}      on SQLite, how far {now} is ahead of the machine; see `lease_clock`
     {dead}        whether the row of `ck_claim` has expired
     {most}        the function for the greatest of its arguments; {least} likewise
     {for_update}  locks selected rows; nothing on SQLite, which has one writer at a time
@@ -24,6 +25,10 @@ from typing import Final
 
 # Not now(), which is when the transaction began: it may have waited for long since.
 _CLOCK: Final = "(extract(epoch from clock_timestamp()) * 1000000)::bigint"
+_OFFSET: Final = (
+    "coalesce((select stamp from ck_state where kind = '_clock' and key = ''), 0)"
+)
+_LEASE_CLOCK: Final = f"(lease_clock() + {_OFFSET})"
 _WORDS: Final = {
     "postgresql": {
         "wall": _CLOCK,
@@ -40,9 +45,10 @@ _WORDS: Final = {
     },
     "sqlite": {
         "wall": "wall_clock()",
-        "now": "lease_clock()",
-        # The second half finds claims from before a reboot.
-        "dead": "(expires <= lease_clock() or expires > lease_clock() + ttl)",
+        "now": _LEASE_CLOCK,
+        "offset": _OFFSET,
+        # The upper bound finds claims from before a reboot.
+        "dead": f"(expires - {_LEASE_CLOCK} not between 1 and ttl)",
         "most": "max",
         "least": "min",
         "for_update": "",
@@ -90,8 +96,10 @@ class Dialect:
         """Return the text of a template for the engine's driver."""
         text = self._rendered.get(template)
         if text is None:
-            text = _NAME.sub(lambda found: self.qualified(found[1]), template)
-            text = text.format(schema=self.schema, **_WORDS[self.engine])
+            # The schema comes last, because its name may begin with ck_, too.
+            text = template.format(schema="{schema}", **_WORDS[self.engine])
+            text = _NAME.sub(lambda found: self.qualified(found[1]), text)
+            text = text.replace("{schema}", self.schema)
             if self.engine == "postgresql":
                 text = _PARAMETER.sub(r"%(\1)s", text.replace("%", "%%"))
                 text = _ARRAY.sub(")b", text)

@@ -25,6 +25,7 @@ from clusterkit.errors import ConfigError, StoreError, StoreFull, StoreReadOnly
 from clusterkit.net.inheritance import Descriptor, keep_from_children
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.engine import Transaction, Unavailable
+from clusterkit.store.lease_clock import MachineClock
 from clusterkit.store.pool import Pool
 
 if TYPE_CHECKING:
@@ -146,6 +147,7 @@ class _Connection:
     def __init__(self, file: _File, dialect: Dialect) -> None:
         self._file = file
         self._dialect = dialect
+        self._clock = MachineClock()
         self._open: sqlite3.Connection | None = None
         self._turn: Descriptor | None = None
         self.in_use = threading.Lock()
@@ -159,6 +161,7 @@ class _Connection:
                 self._file.check()
                 with self.in_use:
                     self._open = self._open or self._connect()
+                    self._clock.now()  # here, SQLite does not hide an error's cause
                     result = run_work(self._open, self._dialect, work, mode, attempt)
             if mode != "read":
                 self._file.check()  # a commit to a file that is gone does not count
@@ -205,7 +208,8 @@ class _Connection:
             made.execute("pragma synchronous = full")
             made.execute("pragma fullfsync = on")  # macOS's fsync stops at the cache
             made.create_function("wall_clock", 0, lambda: time.time_ns() // 1000)
-            made.create_function("lease_clock", 0, lambda: time.monotonic_ns() // 1000)
+            made.create_function("lease_clock", 0, self._clock.now)
+            made.create_function("clock_offset", 0, self._clock.offset)
         except BaseException:
             made.close()
             raise

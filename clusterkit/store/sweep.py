@@ -14,6 +14,7 @@ import trio
 
 from clusterkit.errors import StoreError
 from clusterkit.logs import log
+from clusterkit.store.lease_clock import adopt_clock
 
 if TYPE_CHECKING:
     from clusterkit.store.database import Database
@@ -77,4 +78,5 @@ async def sweep(database: Database) -> None:
 
 
 def _remove(statement: str, transaction: Transaction) -> int:
+    adopt_clock(transaction)
     return len(transaction.execute(statement, step=STEP, kept=KEPT_US))

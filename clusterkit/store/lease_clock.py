@@ -1,0 +1,77 @@
+"""The clock for leases on SQLite, which all processes of a machine read alike.
+
+It is a monotonic clock, so setting the time ends no lease. Linux adds an offset to that
+clock in each time namespace, as in a container that was restored or migrated. So a store
+has an offset of its own, and each process converts to it.
+
+While no claim lives, a process sets the store's offset to its own. Releases that do not
+convert thus keep working with the nodes of their namespace.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from clusterkit.store.engine import Transaction
+
+JUMP_NS: Final = 1_000_000
+"""A change between wall clock and monotonic clock after which the offset is read again."""
+
+_ADOPT: Final = """
+replace into ck_state (kind, key, version, stamp, value)
+select '_clock', '', {wall}, clock_offset(), x'c0'
+where {offset} <> clock_offset() and not exists (select 1 from ck_claim where not {dead})"""
+
+
+class MachineClock:
+    """The monotonic clock outside of all time namespaces, in microseconds."""
+
+    def __init__(self) -> None:
+        self._offset_ns = 0
+        self._lead_ns: int | None = None
+
+    def now(self) -> int:
+        """Return the time."""
+        return self._read() // 1000
+
+    def offset(self) -> int:
+        """Return how far the clock of this process is ahead."""
+        self._read()
+        return self._offset_ns // 1000
+
+    def _read(self) -> int:
+        # A fork or a restore can move a running process to another namespace. Its wall
+        # clock stays, so the lead of that clock shows the move without a system call.
+        while True:
+            own = time.monotonic_ns()
+            lead = time.time_ns() - own
+            if self._lead_ns is not None and abs(lead - self._lead_ns) < JUMP_NS:
+                return own - self._offset_ns
+            if (offset := _namespace_offset()) is not None:
+                self._offset_ns = offset
+            self._lead_ns = lead
+
+
+def adopt_clock(transaction: Transaction) -> None:
+    """Let leases count by this process's clock, unless a claim lives by another one.
+
+    Call it before claims are added or removed. PostgreSQL has only the server's clock.
+    """
+    if transaction.dialect.engine == "sqlite":
+        transaction.execute(_ADOPT)
+
+
+def _namespace_offset() -> int | None:
+    """Return this process's offset in nanoseconds; None if the system does not tell."""
+    with suppress(FileNotFoundError, PermissionError):
+        # The file describes the namespace of future children, which can be another one.
+        if os.path.samefile("/proc/self/ns/time", "/proc/self/ns/time_for_children"):  # noqa: PTH121
+            # The monotonic clock comes first; Linux 5.6 shows its number, not its name.
+            _, seconds, rest, *_ = Path("/proc/self/timens_offsets").read_text().split()
+            return int(seconds) * 1_000_000_000 + int(rest)
+    return None
