@@ -78,7 +78,8 @@ def _mistake(line: Line) -> str:
 async def lines(descriptor: int) -> AsyncGenerator[Line, None]:
     """Yield the lines from a file descriptor as they arrive.
 
-    The descriptor stays in blocking mode, because other processes share it.
+    The descriptor stays in blocking mode, because other processes share it. After a
+    cancellation, the next bytes that arrive may be lost.
     """
     reader = LineReader()
     while data := await _read(descriptor):
@@ -89,8 +90,12 @@ async def lines(descriptor: int) -> AsyncGenerator[Line, None]:
 
 
 async def _read(descriptor: int) -> bytes:
-    try:
-        await trio.lowlevel.wait_readable(descriptor)
-    except PermissionError:  # epoll refuses regular files; reading those never blocks
-        await trio.lowlevel.checkpoint()
-    return os.read(descriptor, _READ_BYTES)
+    # In a thread, as the event loop cannot wait for every kind of input: epoll refuses
+    # files, and the kqueue of macOS does not report their end.
+    while True:
+        try:
+            return await trio.to_thread.run_sync(
+                os.read, descriptor, _READ_BYTES, abandon_on_cancel=True
+            )
+        except BlockingIOError:  # another process has made it non-blocking
+            await trio.lowlevel.wait_readable(descriptor)

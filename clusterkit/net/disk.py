@@ -27,6 +27,9 @@ R = TypeVar("R")
 _UNSYNCABLE: Final = {errno.EBADF, errno.EINVAL, errno.ENOSYS, errno.ENOTSUP}
 """Errors of fsync for folders on file systems that cannot sync them."""
 
+_NO_FULL_SYNC: Final = {*_UNSYNCABLE, errno.ENOTTY, errno.ENODEV, errno.EOPNOTSUPP}
+"""Errors of `F_FULLFSYNC` on file systems that lack it, such as network shares."""
+
 MAX_FILE: Final = 64 * 1024 * 1024
 """Most bytes of a file that is read: several times the state of a full ring, and little
 enough to fit into memory."""
@@ -163,7 +166,7 @@ def _replace(path: Path, data: bytes) -> None:
     with os.fdopen(os.open(fresh, flags, 0o600), "wb") as out:
         out.write(data)
         out.flush()
-        os.fsync(out.fileno())
+        sync(out.fileno())
     fresh.replace(path)
     # The rename survives a crash only after the folder is synced, too.
     sync_folder(path.parent)
@@ -173,7 +176,26 @@ def _append(path: Path, data: bytes) -> None:
     with path.open("ab") as out:
         out.write(data)
         out.flush()
-        os.fsync(out.fileno())
+        sync(out.fileno())
+
+
+def sync(descriptor: int) -> None:
+    """Make what was written to a file survive a power failure.
+
+    On macOS fsync leaves the data in the cache of the drive; `F_FULLFSYNC` does not.
+
+    Raises:
+        OSError: The file could not be synced.
+    """
+    if hasattr(fcntl, "F_FULLFSYNC"):
+        try:
+            fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
+        except OSError as error:
+            if error.errno not in _NO_FULL_SYNC:
+                raise
+        else:
+            return
+    os.fsync(descriptor)
 
 
 def sync_folder(folder: Path) -> None:
@@ -186,7 +208,7 @@ def sync_folder(folder: Path) -> None:
     """
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        os.fsync(descriptor)
+        sync(descriptor)
     except OSError as error:
         if error.errno not in _UNSYNCABLE:
             raise

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import signal
+import stat
 import subprocess
 import sys
 from functools import partial
@@ -133,3 +135,39 @@ async def test_a_line_may_arrive_in_pieces():
         os.close(writer)
     os.close(reader)
     assert found == ["ping", "nodes", "last without an end"]
+
+
+@pytest.mark.parametrize("content", [b"", b"ping\nnodes", None], ids=str)
+async def test_a_file_ends_though_kqueue_does_not_say_so(
+    tmp_path, monkeypatch, content
+):
+    async def wait_as_on_macos(descriptor):
+        status = os.fstat(descriptor)
+        if stat.S_ISCHR(status.st_mode):
+            raise OSError(errno.EINVAL, "Invalid argument")
+        assert os.lseek(descriptor, 0, os.SEEK_CUR) < status.st_size, "waits for ever"
+
+    monkeypatch.setattr(trio.lowlevel, "wait_readable", wait_as_on_macos)
+    file = tmp_path / "commands"
+    if content is None:
+        file.symlink_to(os.devnull)
+    else:
+        file.write_bytes(content)
+    with file.open("rb") as opened:
+        found = [line.text async for line in lines(opened.fileno())]
+    assert found == (content or b"").decode().split()
+
+
+async def test_input_that_another_process_made_non_blocking_is_awaited(monkeypatch):
+    reader, writer = os.pipe()
+    os.set_blocking(reader, False)
+    wait_readable = trio.lowlevel.wait_readable
+
+    async def write_once_it_waits(descriptor):
+        os.write(writer, b"ping\n")
+        os.close(writer)
+        await wait_readable(descriptor)
+
+    monkeypatch.setattr(trio.lowlevel, "wait_readable", write_once_it_waits)
+    assert [line.text async for line in lines(reader)] == ["ping"]
+    os.close(reader)

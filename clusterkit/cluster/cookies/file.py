@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Final
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
 from clusterkit.logs import log
-from clusterkit.net.disk import read_regular, sync_folder
+from clusterkit.net.disk import read_regular, sync, sync_folder
 from clusterkit.text import lines_of
 from clusterkit.wire.seal import checked_cookie
 
@@ -241,7 +241,7 @@ def write_private(file: Path, content: bytes) -> Path:
         with os.fdopen(descriptor, "wb") as out:
             out.write(content)
             out.flush()
-            os.fsync(descriptor)
+            sync(descriptor)
     except OSError:
         fresh.unlink()
         raise

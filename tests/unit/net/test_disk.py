@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
 import stat
 
 import pytest
 import trio
 
+from clusterkit.cluster.cookies.file import write_private
 from clusterkit.cluster.ring.state_file import RingStateFile
 from clusterkit.errors import StateError
 from clusterkit.net.disk import FileDisk
@@ -95,3 +97,41 @@ async def test_a_failed_write_leaves_the_old_content(tmp_path, monkeypatch):
     monkeypatch.undo()
     await FileDisk().replace_atomically(path, b"three")
     assert await FileDisk().read(path) == b"three"
+
+
+def as_on_macos(monkeypatch, error=None):
+    """Offer `F_FULLFSYNC`; return the list of the syncs that succeed from now on."""
+    synced = []
+
+    def note(how, descriptor):
+        is_folder = stat.S_ISDIR(os.fstat(descriptor).st_mode)
+        synced.append((how, "folder" if is_folder else "file"))
+
+    def control(descriptor, command):
+        assert command == 51
+        if error:
+            raise OSError(error, os.strerror(error))
+        note("full", descriptor)
+
+    monkeypatch.setattr(fcntl, "F_FULLFSYNC", 51, raising=False)
+    monkeypatch.setattr(fcntl, "fcntl", control)
+    monkeypatch.setattr(os, "fsync", lambda descriptor: note("fsync", descriptor))
+    return synced
+
+
+@pytest.mark.parametrize("error", [None, errno.ENOTSUP, errno.ENOTTY, errno.EINVAL])
+async def test_macos_flushes_the_drive_if_the_file_system_can(
+    tmp_path, monkeypatch, error
+):
+    synced = as_on_macos(monkeypatch, error)
+    await FileDisk().replace_atomically(str(tmp_path / "state"), b"one")
+    await FileDisk().append_synced(str(tmp_path / "state"), b"two")
+    write_private(tmp_path / "cookie", b"monster")
+    how = "fsync" if error else "full"
+    assert synced == [(how, "file"), (how, "folder"), (how, "file"), (how, "file")]
+
+
+async def test_a_drive_that_fails_on_macos_is_an_error(tmp_path, monkeypatch):
+    as_on_macos(monkeypatch, errno.EIO)
+    with pytest.raises(OSError, match="Input/output error"):
+        await FileDisk().replace_atomically(str(tmp_path / "state"), b"one")
