@@ -8,7 +8,6 @@ from outside.
 
 from __future__ import annotations
 
-import inspect
 import sys
 from copy import copy
 from typing import (
@@ -33,8 +32,10 @@ from clusterkit.actors.unfit_functions import (
 )
 from clusterkit.actors.waiting import check_time_limit, within
 from clusterkit.errors import BadArguments, ConfigError
+from clusterkit.introspection import signature_of
 
 if TYPE_CHECKING:
+    import inspect
     from collections.abc import (
         Awaitable,
         Callable,
@@ -129,7 +130,7 @@ class Handler:
         self.cancellable = cancellable or concurrent
         self.bound = bound
         self.is_stream = is_stream
-        self._signature = inspect.signature(function)
+        self._signature = signature_of(function)
         counts = _NEVER if has_options or bound else _counts(self._signature)
         plain, awaited = (counts, _NEVER) if self.is_plain else (_NEVER, counts)
         self.calls: Container[int] = awaited if is_call else _NEVER
@@ -150,8 +151,8 @@ class Handler:
 
     @property
     def parameters(self) -> list[inspect.Parameter]:
-        """The parameters that callers give."""
-        return list(self._signature.parameters.values())[self._given :]
+        """The parameters that callers give, with the classes that are defined by now."""
+        return list(signature_of(self.function).parameters.values())[self._given :]
 
     @property
     def _given(self) -> int:

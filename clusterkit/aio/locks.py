@@ -142,7 +142,8 @@ class AioCoordination:
         async def guarded(run: JobRun) -> None:
             async with _guard(lease_of(run), mail):
                 if isawaitable(result := task(run)):
-                    locate(run, coroutine_probe(result))
+                    call_soon = asyncio.get_running_loop().call_soon_threadsafe
+                    locate(run, coroutine_probe(result, call_soon))
                     await result
 
         start = partial(

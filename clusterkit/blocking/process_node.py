@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import sys
 from functools import partial, wraps
-from inspect import signature
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 
 from clusterkit.blocking.client import BlockingClient
@@ -20,6 +19,7 @@ from clusterkit.cluster.creation import create_cluster
 from clusterkit.cluster.options import checked_seeds
 from clusterkit.cluster.placeholders import differs_by_process
 from clusterkit.errors import ConfigError
+from clusterkit.introspection import signature_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -142,7 +142,7 @@ def _once_a_process(
 
     @wraps(create)
     def made(*args: P.args, **options: P.kwargs) -> F:
-        bound = signature(create).bind(*args, **options)
+        bound = signature_of(create).bind(*args, **options)
         bound.apply_defaults()
         _, arguments = reusable((), bound.arguments)
         for former, theirs in list(_latest.items()):

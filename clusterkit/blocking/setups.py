@@ -11,9 +11,9 @@ import logging
 import os
 from collections.abc import Iterator
 from functools import partial, wraps
-from inspect import signature
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar, cast
 
+from clusterkit.introspection import signature_of
 from clusterkit.logs import log
 
 if TYPE_CHECKING:
@@ -188,7 +188,7 @@ def _first(
     method: Callable[..., object], n: int | None, part: object, args: Any, kwargs: Any
 ) -> tuple[Any, ...]:
     """Return the first arguments of a call, also if they were given by keyword."""
-    return signature(method).bind(part, *args, **kwargs).args[1:][:n]
+    return signature_of(method).bind(part, *args, **kwargs).args[1:][:n]
 
 
 def _key(kind: str, values: tuple[Any, ...]) -> Key:

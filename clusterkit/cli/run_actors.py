@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import importlib
-import inspect
 import sys
 from functools import partial, reduce
 from pathlib import Path
@@ -22,6 +21,7 @@ from clusterkit.actors.server import GenServer
 from clusterkit.cli.errors import HintedError, UsageError, did_you_mean
 from clusterkit.cluster.entities.kind import checked_entities
 from clusterkit.errors import ClusterError, ConfigError
+from clusterkit.introspection import signature_of
 from clusterkit.names import check_name
 from clusterkit.settings.middleware import made_middleware
 
@@ -185,7 +185,7 @@ def _check(factory: Any) -> None:
             "it is not a GenServer; let the class inherit from clusterkit.GenServer"
         )
     try:
-        signature = inspect.signature(factory)
+        signature = signature_of(factory)
     except ValueError:  # a class written in C may have no signature
         return
     try:

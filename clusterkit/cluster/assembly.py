@@ -117,7 +117,7 @@ class Assembly:
             middleware=plan.middleware,
         )
         self._runtime.router.is_starting = True
-        self._watchdog = Watchdog(plan.config.held_after)
+        self._watchdog = Watchdog(self._runtime.registry, plan.config.held_after)
         self._ending = plan.platform.ending or Shutdown()
         # Not only at the end of the block: a loop over events may be inside it.
         self._ending.at_end(self._event_bus.close)

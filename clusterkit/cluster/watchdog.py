@@ -2,14 +2,13 @@
 
 A handler that computes for a second stops all actors and links of its node. A task that
 sleeps for `BEAT` seconds at a time measures how late it wakes up. While it is late, a
-thread inspects the stack of the event loop's thread and finds the actor there. So
+thread finds the actor that runs, and the line at which the event loop's thread is. So
 handling a message costs no extra time.
 """
 
 from __future__ import annotations
 
 import logging
-import sys
 import threading
 import time
 from collections import deque
@@ -17,12 +16,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from clusterkit.actors.loop import Loop
+from clusterkit.introspection import stack_of
 from clusterkit.logs import log
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
-    from types import FrameType
+    from clusterkit.actors.process import Process
+    from clusterkit.actors.registry import Registry
 
 logger = logging.getLogger("clusterkit.cluster")
 
@@ -37,10 +37,12 @@ class Watchdog:
     """Measures how long one event loop is blocked.
 
     Args:
+        registry: The node's actors and entities.
         held_after: Seconds of blocking from which it is logged.
     """
 
-    def __init__(self, held_after: float) -> None:
+    def __init__(self, registry: Registry, held_after: float) -> None:
+        self._registry = registry
         self._held_after = held_after
         self._lags: deque[float] = deque([0.0], maxlen=LATELY)
         self._beat = time.monotonic()
@@ -80,33 +82,41 @@ class Watchdog:
         while not self._over.wait(min(self._held_after / 2, threading.TIMEOUT_MAX)):
             late = time.monotonic() - self._beat - BEAT
             if late > self._held_after / 2:
-                frame = sys._current_frames().get(self._thread)  # noqa: SLF001
-                found = culprit(frame)
+                found = culprit(self._registry, self._thread)
                 # The handler may have ended while this thread waited for its turn.
                 if "actor" in found or not self._culprit:
                     self._culprit = found
 
 
-def culprit(frame: FrameType | None) -> dict[str, Any]:
-    """Return the actor on a thread's stack, its current event, and the source line.
+def culprit(registry: Registry, thread: int) -> dict[str, Any]:
+    """Return the actor that runs in a thread, its current event, and the source line.
 
-    Args:
-        frame: The innermost frame of the thread.
+    The actor is not taken from the stack: without the GIL, reading the variables of
+    another thread can crash the interpreter.
 
     Returns:
         Log fields: `at`, and if there is an actor `actor` and `handling`.
     """
-    if frame is None:
-        return {}
-    where = f"{frame.f_code.co_filename}:{frame.f_lineno}"
-    while frame is not None:
-        loop: Any = frame.f_locals.get("self")
-        # Not `isinstance`: it may run code of the application, in this thread.
-        if issubclass(type(loop), Loop):
-            item = getattr(loop, "current", None)  # none while its class is called
-            if item is not None:
-                record = item[0]
-                event = record[m.EVENT] if len(record) > m.EVENT else "info"
-                return {"actor": loop.name, "handling": event, "at": where}
-        frame = frame.f_back
-    return {"at": where}
+    found = {}
+    if stack := stack_of(thread):
+        frame, line = stack[-1]
+        found["at"] = f"{frame.f_code.co_filename}:{line}"
+    running = [
+        (process, item[0])
+        for process in registry.table.copy().values()  # the node goes on changing it
+        if (item := process.current) is not None and _runs(process)
+    ]
+    if not running:
+        return found
+    # A plain handler may run in the task of the actor that has called it.
+    process, record = max(running, key=lambda each: each[0].awaits_message)
+    event = record[m.EVENT] if len(record) > m.EVENT else "info"
+    return {"actor": process.name, "handling": event, **found}
+
+
+def _runs(process: Process) -> bool:
+    """Return whether an actor that has a current message runs, and does not await."""
+    if process.awaits_message:  # then another task runs its plain handler
+        return True
+    task = process.task
+    return task is not None and getattr(task.coro, "cr_running", False)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from inspect import isasyncgenfunction, isgeneratorfunction, signature
+from inspect import isasyncgenfunction, isgeneratorfunction
 from math import inf
 from typing import TYPE_CHECKING, Final
 
@@ -11,6 +11,7 @@ import trio
 
 from clusterkit.actors.waiting import check_time_limit
 from clusterkit.errors import ConfigError, NodeDown
+from clusterkit.introspection import signature_of
 from clusterkit.locks.runner import JobOptions, Runner
 from clusterkit.locks.schedule import parse_schedule
 from clusterkit.locks.terms import job_terms
@@ -149,7 +150,7 @@ def check_task(task: Callable[..., object]) -> None:
         )
     try:
         with suppress(ValueError):  # some built-in functions have no signature
-            signature(task, follow_wrapped=False).bind(None)
+            signature_of(task, follow_wrapped=False).bind(None)
     except TypeError:
         raise ConfigError(
             f"the task of a job must be a function of one argument, the run, not "

@@ -7,11 +7,10 @@ from the node's thread, and only when the watch looks.
 from __future__ import annotations
 
 import logging
-import sys
 import threading
 import time
 from contextlib import contextmanager, suppress
-from traceback import walk_stack
+from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 import trio
@@ -25,6 +24,7 @@ from clusterkit.actors.waiting import (
     waiting_line,
     with_descendants,
 )
+from clusterkit.introspection import has_gil, stack_of
 from clusterkit.logs import log
 
 if TYPE_CHECKING:
@@ -37,6 +37,9 @@ logger = logging.getLogger("clusterkit.locks")
 
 LOOKS: Final = 4
 """Number of looks at a run within `stuck_after`."""
+
+ANSWER_WITHIN: Final = 0.01
+"""Seconds that a look without the GIL waits for asyncio; the node waits, too."""
 
 
 class Wait(NamedTuple):
@@ -69,8 +72,7 @@ def thread_probe() -> Probe:
     clock = None if clock_of is None else clock_of(thread)
 
     def probe() -> Wait:
-        frame = sys._current_frames().get(thread)  # noqa: SLF001 - documented
-        stack = [] if frame is None else list(walk_stack(frame))[::-1]
+        stack = stack_of(thread)
         marks: list[object] = [*stack]
         if clock is not None:
             with suppress(OSError):  # the thread has just ended
@@ -80,14 +82,32 @@ def thread_probe() -> Probe:
     return probe
 
 
-def coroutine_probe(coroutine: Any) -> Probe:
-    """Return a probe for a coroutine of the current thread's asyncio loop."""
+def coroutine_probe(
+    coroutine: Any, call_soon: Callable[[Callable[[], None]], object]
+) -> Probe:
+    """Return a probe for a coroutine of the current thread's asyncio loop.
+
+    Args:
+        coroutine: The run.
+        call_soon: The `call_soon_threadsafe` of the loop.
+    """
     while_running = thread_probe()
+
+    def while_suspended() -> Wait:
+        return Wait(coroutine_line(coroutine), list(chain(coroutine))[-1:])
 
     def probe() -> Wait:
         if getattr(coroutine, "cr_running", False):
             return while_running()
-        return Wait(coroutine_line(coroutine), list(chain(coroutine))[-1:])
+        if has_gil():
+            return while_suspended()
+        # It may resume at any moment, so only its own thread can read its frames.
+        answer: SimpleQueue[Wait] = SimpleQueue()
+        try:
+            call_soon(lambda: answer.put(while_suspended()))
+            return answer.get(timeout=ANSWER_WITHIN)
+        except (Empty, RuntimeError):  # the loop is busy, or closed
+            return Wait(None, [object()])
 
     return probe
 

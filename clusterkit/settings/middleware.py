@@ -9,6 +9,7 @@ from typing import Any
 from clusterkit.actors.middleware import Middleware
 from clusterkit.actors.middleware_chain import checked_middleware
 from clusterkit.errors import ConfigError
+from clusterkit.introspection import signature_of
 
 
 def named_middleware(place: str, origin: str) -> Middleware:
@@ -31,7 +32,7 @@ def made_middleware(found: Any) -> Middleware:
         raise ConfigError("the function must be a plain def")
     if callable(found) and not isinstance(found, Middleware):
         try:
-            inspect.signature(found).bind()
+            signature_of(found).bind()
         except (TypeError, ValueError) as error:
             raise ConfigError(
                 f"it cannot be called ({error}); name a function without arguments "

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias, overload
 
 import trio
 
+from clusterkit.introspection import signature_of
 from clusterkit.testing.failure import report
 from clusterkit.testing.recording import Recording
 from clusterkit.testing.runner import LIMIT, run
@@ -118,7 +119,7 @@ def _simulated(
     _expect_async(test, "simulated")
     if not seeds:
         raise ValueError("simulated needs at least one seed, or it would test nothing")
-    whole = inspect.signature(test)
+    whole = signature_of(test)
     if _SIM not in whole.parameters:
         raise TypeError(f"{test.__qualname__} needs a parameter `{_SIM}`")
     others = [p for name, p in whole.parameters.items() if name != _SIM]

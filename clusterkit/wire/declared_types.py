@@ -14,6 +14,8 @@ from enum import Enum
 from types import UnionType
 from typing import Annotated, Any, Final, Literal, get_args, get_origin
 
+from clusterkit.introspection import annotations_of
+
 _ALSO: Final[dict[type, type]] = {float: int, Decimal: int}
 """What Python lets stand for a type."""
 
@@ -25,7 +27,7 @@ def hints_of(cls: type) -> dict[str, Any]:
     """Return the annotations of a class; one that names something unknown stays text."""
     hints: dict[str, Any] = {}
     for base in reversed(cls.__mro__):
-        for name, annotation in getattr(base, "__annotations__", {}).items():
+        for name, annotation in annotations_of(base).items():
             body = {
                 "__annotations__": {name: annotation},
                 "__module__": base.__module__,
@@ -33,7 +35,7 @@ def hints_of(cls: type) -> dict[str, Any]:
             try:
                 hints |= typing.get_type_hints(type("", (), body), include_extras=True)
             except Exception:  # noqa: BLE001 - an annotation is any expression
-                hints[name] = annotation
+                hints[name] = annotations_of(base, as_written=True)[name]
     return hints
 
 

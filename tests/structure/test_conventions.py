@@ -292,3 +292,15 @@ def test_the_top_level_has_only_the_expected_files():
         "docs",
         "README.md",
     }
+
+
+@pytest.mark.parametrize(
+    ("pattern", "modules"),
+    [
+        (r"\bsignature\(|get_annotations\(|_current_frames", {"introspection.py"}),
+        (r"\.f_locals", {"actors/stuck.py"}),  # of a task of its own thread
+        (r"os\.f(data)?sync", {"net/disk.py"}),
+    ],
+)
+def test_what_differs_between_pythons_and_systems_is_in_one_place(pattern, modules):
+    assert {name_of(m) for m in MODULES if re.search(pattern, m.read_text())} == modules

@@ -13,6 +13,7 @@ from clusterkit.actors.server import GenServer
 from clusterkit.cluster.entities.dumper import Dumper
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
+from clusterkit.introspection import signature_of
 from clusterkit.names import check_name, to_seconds
 
 if TYPE_CHECKING:
@@ -147,7 +148,7 @@ def _check_factory(kind: str, factory: Any) -> None:
     if inspect.isabstract(cls):
         raise ConfigError(f"kind {kind!r} has an abstract class, {cls.__name__}")
     try:
-        inspect.signature(factory).bind()
+        signature_of(factory).bind()
     except (TypeError, ValueError) as error:
         raise ConfigError(
             f"{cls.__name__} cannot be created ({error}); give its arguments with "

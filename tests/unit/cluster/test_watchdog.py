@@ -1,14 +1,23 @@
 """The watchdog: which actor blocks the event loop, and for how long."""
 
 import logging
-import sys
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 import trio
 
-from clusterkit import GenServer, call, create_cluster
+from clusterkit import Entity, GenServer, call, create_cluster
 from clusterkit.cluster.watchdog import culprit
 from clusterkit.config import Config
+
+
+def look(node):
+    """Ask for the culprit from another thread, while this one is blocked."""
+    registry, thread = node._runtime.registry, threading.get_ident()
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(culprit, registry, thread).result()
 
 
 class Hog(GenServer):
@@ -20,20 +29,63 @@ class Hog(GenServer):
 
     @call
     async def look(self) -> dict[str, object]:
-        return culprit(sys._getframe())
+        return look(self.node)
+
+    @call
+    def plain(self) -> dict[str, object]:
+        return look(self.node)
+
+    @call
+    async def ask(self, other: str, event: str) -> dict[str, object]:
+        return await self.node.call(other, event)
 
 
-async def test_culprit_finds_the_actor_on_a_stack():
-    async with create_cluster("a", port=0, cookie="c", actors={"hog": Hog}) as node:
-        found = await node.call("hog", "look")
-    assert found["actor"] == "hog"
-    assert found["handling"] == "look"
-    assert __file__ in found["at"]
+class Piglet(Entity):
+    @call
+    async def look(self) -> dict[str, object]:
+        return look(self.node)
 
 
-async def test_culprit_without_an_actor_has_only_the_source_line():
-    assert culprit(sys._getframe()).keys() == {"at"}
-    assert culprit(None) == {}
+@pytest.mark.parametrize("event", ["look", "plain"])
+async def test_culprit_is_the_actor_that_runs_and_not_one_that_awaits(event):
+    actors = {"first": Hog, "hog": Hog, "last": Hog}
+    async with create_cluster("a", port=0, cookie="c", actors=actors) as node:
+        for found in (
+            await node.call("hog", event),
+            await node.call("first", "ask", "hog", event),
+            await node.call("last", "ask", "hog", event),
+        ):
+            assert (found["actor"], found["handling"]) == ("hog", event)
+        assert look(node).keys() == {"at"}
+
+
+async def test_culprit_may_be_an_entity():
+    async with create_cluster(
+        "a", port=0, cookie="c", entities={"pig": Piglet}
+    ) as node:
+        found = await node.ref(Piglet, "pig", key="babe").call(Piglet.look)
+    assert "babe" in found["actor"]
+
+
+async def test_culprit_has_the_line_at_which_the_thread_is():
+    async with create_cluster("a", port=0, cookie="c") as node:
+        waiting = threading.Lock()
+        waiting.acquire()
+
+        def blocked():
+            waiting.acquire()
+
+        thread = threading.Thread(target=blocked)
+        thread.start()
+        line = {"at": f"{__file__}:{blocked.__code__.co_firstlineno + 1}"}
+        try:
+            with trio.fail_after(60):
+                while culprit(node._runtime.registry, thread.ident) != line:
+                    await trio.sleep(0.01)
+        finally:
+            waiting.release()
+            thread.join()
+        assert culprit(node._runtime.registry, thread.ident) == {}
 
 
 async def test_a_blocked_loop_is_measured_and_logged_with_the_actor(caplog):
@@ -52,32 +104,13 @@ async def test_a_blocked_loop_is_measured_and_logged_with_the_actor(caplog):
     assert "handling=spin" in line
 
 
-class SlowToBuild(GenServer):
-    def __init__(self) -> None:
-        self.found = culprit(sys._getframe())
-
-    @call
-    async def read(self) -> dict[str, object]:
-        return self.found
-
-
 async def test_an_actor_that_is_being_created_is_no_error():
+    found = []
+
+    class SlowToBuild(GenServer):
+        def __init__(self) -> None:
+            found.append(look(node).keys())
+
     async with create_cluster("a", port=0, cookie="c") as node:
         await node.start("slow", SlowToBuild)
-        found = await node.call("slow", "read")
-    assert found.keys() == {"at"}
-
-
-class Unready:
-    """A proxy whose class is not known yet."""
-
-    @property
-    def __class__(self):
-        raise RuntimeError("no object yet")
-
-    def look(self):
-        return culprit(sys._getframe())
-
-
-def test_the_objects_on_the_stack_are_not_asked_for_their_class():
-    assert Unready().look().keys() == {"at"}
+    assert found == [{"at"}]

@@ -1,0 +1,62 @@
+"""Reads the signatures, annotations and stacks of an application on every Python.
+
+From 3.14 on, an annotation is evaluated when it is read, and may name a class that is
+defined later or imported for type checkers only. Such a name is no error here: it becomes
+a `ForwardRef`. No other module reads the application's annotations or other threads' stacks.
+"""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from traceback import walk_stack
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from types import FrameType
+
+_LENIENT: dict[str, Any] = {}
+if sys.version_info >= (3, 14):
+    from annotationlib import Format
+
+    _LENIENT["annotation_format"] = Format.FORWARDREF
+
+
+def signature_of(
+    function: Callable[..., object], *, follow_wrapped: bool = True
+) -> inspect.Signature:
+    """Return what `inspect.signature` does, and raise the same except `NameError`."""
+    return inspect.signature(function, follow_wrapped=follow_wrapped, **_LENIENT)
+
+
+def annotations_of(cls: type, *, as_written: bool = False) -> dict[str, Any]:
+    """Return the annotations of a class, without those of its bases.
+
+    Args:
+        cls: The class.
+        as_written: Whether to return text where Python defers the evaluation.
+    """
+    options: dict[str, Any] = {}
+    if sys.version_info >= (3, 14):
+        options["format"] = Format.STRING if as_written else Format.FORWARDREF
+    return inspect.get_annotations(cls, **options)
+
+
+def has_gil() -> bool:
+    """Return whether other threads stand still while this one reads their frames."""
+    return bool(getattr(sys, "_is_gil_enabled", lambda: True)())
+
+
+def stack_of(thread: int) -> list[tuple[FrameType, int]]:
+    """Return the frames of a running thread with their lines, the innermost last.
+
+    Without the GIL, following `f_back` can crash the interpreter, so there is only the
+    innermost frame; 3.13 does not lock even that. Never read the `f_locals` of a frame.
+    """
+    if not has_gil() and sys.version_info < (3, 14):
+        return []
+    frame = sys._current_frames().get(thread)  # noqa: SLF001 - documented
+    if frame is None:
+        return []
+    return list(walk_stack(frame))[::-1] if has_gil() else [(frame, frame.f_lineno)]
