@@ -96,14 +96,15 @@ def carry_out_cookie(request: Request, output: Output) -> int:
     path = values.get("path") or options["cookie_file"] or COOKIE_FILE
     if values["action"] == "new":
         file = str(new_cookie(path, force=values.get("force", False)))
-        output.text(result_line(file) if output.as_json else f"wrote {file}")
+        output.line(result_line(file) if output.as_json else f"wrote {file}")
         return OK
     if options["key"] is not None:
         raise UsageError("rotate changes a cookie file: give its path instead of -a")
     before = read_cookie_file(path)
     to = destination({**options, "cookie_file": path}, output.note)
     result = trio.run(_rotate, path, before, to, values, Commands.like(request))
-    output.text(result_line(result) if output.as_json else _as_text(result))
+    for line in [result_line(result)] if output.as_json else _as_lines(result):
+        output.line(line)
     return OK
 
 
@@ -202,9 +203,9 @@ def _next(path: str, step: int, waiting: dict[str, str], commands: Commands) -> 
     )
 
 
-def _as_text(result: dict[str, Any]) -> str:
+def _as_lines(result: dict[str, Any]) -> list[str]:
     step = result["step"]
     done = ", ".join(result["done"]) or "no node yet"
     lines = [f"step {step} of {STEPS}: {_DONE[step]} {done}"]
     lines += [f"{node} {why}" for node, why in result["waiting"].items()]
-    return "\n".join([*lines, f"next: {result['next']}"])
+    return [*lines, f"next: {result['next']}"]

@@ -159,9 +159,9 @@ class Output:
         failure = Failure.of(error)
         if self.as_json:
             self.text(failure.line())
-        message = f"{self._prefix}{failure.message}"
         is_list = isinstance(error, ConfigError)  # it has a line for each mistake
-        tell(message if is_list else continued(message))
+        for message in failure.message.split("\n") if is_list else [failure.message]:
+            self.note(f"{self._prefix}{message}")
         if isinstance(error, HintedError) and error.hint:
             tell(error.hint)
         return failure.status

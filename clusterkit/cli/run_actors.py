@@ -24,6 +24,7 @@ from clusterkit.errors import ClusterError, ConfigError
 from clusterkit.introspection import signature_of
 from clusterkit.names import check_name
 from clusterkit.settings.middleware import made_middleware
+from clusterkit.text import continued
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -218,5 +219,5 @@ def _lines(error: BaseException) -> Iterator[str]:
         None if error.__suppress_context__ else error.__context__
     )
     if reason is not None:
-        yield f"because of {_headline(reason)}"
+        yield continued(f"because of {_headline(reason)}")
         yield from _lines(reason)
