@@ -145,11 +145,14 @@ class Load:
 
 async def owners(client, names):
     """Wait until a client knows these hosts and no others; return a key of each."""
+    last = None
     async with asyncio.timeout(TIMEOUT):
         while True:
-            found = {(await client.owner(key, kind="cart")).id: key for key in KEYS}
-            if found.keys() == set(names):
-                return found
+            ids = [(await client.owner(key, kind="cart")).id for key in KEYS]
+            # The client's view may change within one pass, so two have to agree.
+            if ids == last and set(ids) == set(names):
+                return dict(zip(ids, KEYS, strict=True))
+            last = ids
             await asyncio.sleep(0.05)
 
 
