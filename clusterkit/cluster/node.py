@@ -135,14 +135,20 @@ class ClusterNode(Messaging, Coordination):
 
         It is ready from the moment that its ring is loaded, its actors run and it
         accepts connections, until its shutdown begins. In between it is not ready while
-        it is offline, see `set_online`, and if an actor that `create_cluster` has
-        started was given up.
+        it is offline, see `set_online`, if an actor that `create_cluster` has started
+        was given up, and while it leaves its entities to others because it cannot reach
+        the store.
         """
         return (
             self._readiness.is_ready
             and not self._ending.over
             and not self.missing_actors
+            and not self._is_cut_off()
         )
+
+    def _is_cut_off(self) -> bool:
+        host = self._features.entities
+        return host is not None and bool(host.store_watch.given_up)
 
     @property
     def missing_actors(self) -> list[str]:

@@ -90,7 +90,11 @@ class NodeMeter:
 
     def _entities(self) -> Iterator[Sample]:
         host = self._node._features.entities
-        for row in () if host is None else host.statistics():
+        if host is None:
+            return
+        for kind in host.store_watch.kinds:
+            yield "entity_keys_given_up", (kind,), kind in host.store_watch.given_up
+        for row in host.statistics():
             yield "entities", (row.kind,), row.active
             yield "entity_mailbox_messages", (row.kind,), row.mailbox
             yield "entity_starts_total", (row.kind,), row.started

@@ -53,6 +53,7 @@ GAUGES: Final = {
     "clients": ("", "Connected clients and tools."),
     "entities": ("kind", "Active entities."),
     "entity_mailbox_messages": ("kind", "Messages that wait for entities."),
+    "entity_keys_given_up": ("kind", "1 while the host is cut off from the store."),
     "links": ("peer state", "Links in a state."),
     "link_queued_bytes": ("peer", "Bytes that wait to be sent."),
     "link_unacknowledged_bytes": ("peer", "Bytes sent and not acknowledged."),

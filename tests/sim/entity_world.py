@@ -24,6 +24,7 @@ CALM = ("join", "join", "drain", "weight", "offline", "slow", "cut", "leave")
 CRASHES = (*CALM, "crash", "crash", "restart")
 PARTITIONS = ("join", "weight", "slow", "cut", "partition")
 ALL = (*CRASHES, "partition", "pause", "store_fault")
+STORE_LOSSES = ("store_loss", "store_loss", "join", "weight", "offline", "cut")
 
 
 class Bag(Entity):
@@ -55,7 +56,7 @@ class Bag(Entity):
         self.world.ran[item] += 1
         self.items.add(item)
         await trio.sleep(seconds)
-        if self.world.store:
+        if self.world.saves:
             with suppress(Exception):  # the caller must hear of it all the same
                 await self.save()
         return len(self.items)
@@ -71,8 +72,9 @@ class Bag(Entity):
 
 
 class EntityWorld:
-    def __init__(self, sim, faults, *, store=None, casts=False, keys=60):
+    def __init__(self, sim, faults, *, store=None, casts=False, keys=60, saves=True):
         self.sim, self.faults, self.store, self.casts = sim, faults, store, casts
+        self.saves = saves and store is not None
         self.rng = sim.generator("entities")
         self.keys = [f"k{n}" for n in range(keys)]
         self.numbers, self.names = count(), (f"h{n}" for n in count())
@@ -241,6 +243,17 @@ class EntityWorld:
             self.sim.partition(side, [n for n in self.sim.nodes if n not in side])
             await trio.sleep(self.rng.uniform(1, 12))
             self.sim.heal()
+            self.is_split = False
+
+    async def store_loss(self):
+        """Take the store from one host or from all, for long enough that keys move."""
+        if not self.is_split:
+            self.is_split, store = True, self.sim.store(STORE)
+            store.lose_answers(0.3)
+            for host in self.rng.sample(self.hosts, self.rng.choice([1, 1, 2, 3])):
+                store.down(host, silent=self.rng.random() < 0.5)
+            await trio.sleep(self.rng.uniform(10, 20))
+            store.heal()
             self.is_split = False
 
     async def store_fault(self):

@@ -6,7 +6,15 @@ import pytest
 
 from clusterkit.testing import simulate
 
-from .entity_world import ALL, CALM, CRASHES, PARTITIONS, STORE, EntityWorld
+from .entity_world import (
+    ALL,
+    CALM,
+    CRASHES,
+    PARTITIONS,
+    STORE,
+    STORE_LOSSES,
+    EntityWorld,
+)
 
 
 def played(seed, faults, seconds=15, **options):
@@ -33,6 +41,16 @@ def test_a_store_keeps_what_was_acknowledged_through_all_faults(sim_seed):
     world = played(sim_seed, ALL, store=STORE)
     assert world.lost == {}
     assert max(world.sizes.values()) == 1  # no version is acknowledged twice
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("saves", [False, True])
+def test_hosts_that_lose_the_store_lose_nothing_and_double_nothing(sim_seed, saves):
+    world = played(
+        sim_seed, STORE_LOSSES, 25, store=STORE, saves=saves, casts=not saves
+    )
+    assert world.doubles == []
+    assert world.lost == {}
 
 
 def test_partitions_lose_nothing_if_values_merge(sim_seed):

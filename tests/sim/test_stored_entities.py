@@ -9,11 +9,9 @@ import trio
 
 from clusterkit import call
 from clusterkit.errors import ConfigError, NotSaved, RemoteFault
-from clusterkit.events import EntityLost
 from clusterkit.testing import simulated
 
 from .carts import Cart, cart, counts, each, hosts, key_at
-from .rings import listening, until
 
 once = simulated(seeds=[0])
 STORE = "app.db"
@@ -151,17 +149,6 @@ async def test_entities_outlast_a_store_that_is_away_for_a_minute(sim):
 
 
 @once
-async def test_changes_that_a_move_cannot_save_are_reported(sim):
-    web, a, _ = await hosts(sim, "ab", store=STORE)
-    await cart(web, key_at(web, "a")).call(Cart.add, 1)
-    sim.store(STORE).fill()
-    async with listening(a, EntityLost) as lost:
-        a.set_online(False)
-        await until(lambda: lost)
-    assert "StoreFull" in lost[0].reason
-
-
-@once
 async def test_a_host_with_a_store_takes_over_from_one_without(sim):
     web, a = await hosts(sim, "a")
     await cart(web).call(Cart.add, 1)
@@ -212,13 +199,15 @@ async def test_an_idle_entity_keeps_its_changes_until_the_store_is_back(sim, fau
 
 @once
 async def test_an_idle_entity_that_cannot_save_lets_its_key_move(sim):
-    web, a, _ = await hosts(sim, "ab", Brief, store=STORE)
-    await cart(web, key_at(web, "a")).call(Cart.add, 1)
+    web, a, b = await hosts(sim, "ab", Brief, store=STORE)
+    await cart(web, key := key_at(web, "a")).call(Cart.add, 1)
     sim.store(STORE).down()
     await trio.sleep(20)
     await a.gossip.leave()
     await trio.sleep(25)
-    assert (counts(a).active, counts(a).lost) == (0, 1)
+    assert (counts(a).active, counts(a).lost) == (0, 0)
+    sim.store(STORE).up()
+    assert await cart(b, key).call(Cart.get) == [1]
 
 
 @once

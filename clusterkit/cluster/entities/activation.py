@@ -2,12 +2,13 @@
 
     asking ──► starting ──► running ──► closing ──► moving ──► gone
                   ▲                        │
-                  └─────── resting ◄───────┘
+                  └─── resting, saving ◄───┘
 
 Messages wait in its mailbox in every state. Between two runs it decides anew where the
 key belongs. A message at the wrong host makes an activation that is moving at once. A
 resting one keeps a value for the next message, after a failed start or during a shutdown.
-On a full host an activation is *waiting* before it asks; see `waiting_list`.
+On a full host an activation is *waiting* before it asks; see `waiting_list`. It is *saving*
+until the store has the value of its last run; see `last_save`.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from clusterkit.actors.loop import INFO
 from clusterkit.actors.router import LOCATE
 from clusterkit.cluster.entities.entity_process import EntityProcess
 from clusterkit.cluster.entities.handover import hand_over
+from clusterkit.cluster.entities.last_save import repeat_last_save
 from clusterkit.cluster.entities.reminders.scheduler import REMIND
 from clusterkit.cluster.entities.search import Search
 from clusterkit.errors import Moved
@@ -31,6 +33,7 @@ if TYPE_CHECKING:
     from clusterkit.actors.handlers import Handler
     from clusterkit.cluster.entities.host import EntityHost
     from clusterkit.cluster.entities.kind import Kind
+    from clusterkit.cluster.entities.last_save import LastSave
 
 _MERGE: Final = object()
 """The internal message that gives `merge` its turn."""
@@ -128,6 +131,12 @@ class Activation(EntityProcess):
             self._resumes = True
             self.mailbox.wake()
 
+    def receive_last_save(self, save: LastSave) -> None:
+        """Take over the save that another host could not make."""
+        self.last_save, self.has_key = save, True
+        self.host.waiting.discard(self)
+        self.close("stale")  # if it runs, it has loaded an older value
+
     async def wait(self, deadline: float) -> None:
         """Wait for a message or `mailbox.wake`, while the entity does not run."""
         with nullcontext() if deadline == inf else trio.move_on_at(deadline):
@@ -146,6 +155,7 @@ class Activation(EntityProcess):
 
     async def _settle(self) -> bool:
         """Fetch the key or pass it on; return whether the entity shall run here."""
+        await repeat_last_save(self)
         while not self.host.has_ended:
             node, mailbox = self.destination(), self.mailbox
             if node is not None and node != self.runtime.name:
@@ -168,6 +178,7 @@ class Activation(EntityProcess):
                     return False
                 self.state = "resting"
                 await self.wait(inf)
+            await repeat_last_save(self)
         if self.mailbox.queue:
             self._refuse_all(Moved())
         return False
@@ -193,9 +204,6 @@ class Activation(EntityProcess):
         elif left:  # each of these messages may crash the entity again
             await trio.lowlevel.checkpoint()
         return True
-
-    def _may_stay(self) -> bool:
-        return super()._may_stay() and self.destination() == self.runtime.name
 
     async def _handle_other(self, record: list[Any], origin: Any) -> None:
         if record[m.KIND] == INFO:

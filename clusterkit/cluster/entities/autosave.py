@@ -7,17 +7,14 @@ goes on while another task writes that value. The next sweep repeats a save that
 
 from __future__ import annotations
 
-import logging
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import trio
 
-from clusterkit.actors.faults import describe
 from clusterkit.actors.loop import BETWEEN, TURN_SECONDS
 from clusterkit.cluster.entities.rebalancer import YIELD_EVERY
 from clusterkit.errors import Stale, StoreError
-from clusterkit.logs import Seldom, log
 from clusterkit.store.batch import BATCH, BATCH_BYTES
 
 if TYPE_CHECKING:
@@ -26,8 +23,6 @@ if TYPE_CHECKING:
     from clusterkit.cluster.entities.activation import Activation
     from clusterkit.cluster.entities.host import EntityHost
     from clusterkit.cluster.entities.stored_value import StoredValue
-
-logger = logging.getLogger("clusterkit.entities")
 
 INTERVAL: Final = 3.0
 """Seconds between two sweeps. A crash loses the changes of about this time, and each
@@ -49,7 +44,6 @@ class Autosave:
         self._host = host
         self._saves = self._bytes = 0  # under way
         self._progress = trio.lowlevel.ParkingLot()
-        self._seldom = Seldom(host.runtime.now)
 
     def __repr__(self) -> str:
         return f"<Autosave saving={self._saves}>"
@@ -94,6 +88,10 @@ class Autosave:
         is_valid, data = activation.kind.dumper.try_dump(activation)
         if not is_valid or stored.is_fenced or not stored.differs_from(data):
             return
+        if outage := self._host.outage():  # a try would delay a move of the key
+            _look_again(stored)
+            self._host.report_postponed(activation.kind, activation.name, outage)
+            return
         save = stored.begin_save(self._host.store, activation.name, data)
         if save is None:
             _look_again(stored)
@@ -116,9 +114,7 @@ class Autosave:
             activation.close("stale")  # its last save reports what is lost
         except StoreError as error:
             _look_again(stored)
-            if (due := self._seldom.due(activation.kind.name)) is not None:
-                fields = {"entity": activation.name, "error": describe(error), **due}
-                log(logger, logging.WARNING, "entity_save_postponed", **fields)
+            self._host.report_postponed(activation.kind, activation.name, error)
         finally:
             self._saves -= 1
             self._bytes -= size

@@ -6,6 +6,9 @@ anything, so a cluster without entities pays nothing.
 A *holder* is a live member that hosts a kind. It takes no keys while it is offline or on
 its way out, but it may still have some. A holder is *settled* when it has no keys left
 that belong to others. It announces that with the digest of its placement.
+
+A host that is *cut off* from the store announces fewer kinds, which earlier releases
+understand, too. It counts as a holder of every kind meanwhile.
 """
 
 from __future__ import annotations
@@ -45,6 +48,9 @@ LEAVING: Final = "_leaving"
 
 SAVES: Final = "_saves"
 """Announces that a host has a store."""
+
+CUT_OFF: Final = "_cut_off"
+"""Announces whether a host with a store has given up kinds. Earlier releases lack it."""
 
 UNSETTLED: Final = bytes(DIGEST_BYTES)
 """As long as a digest, so that there is room for that in a full `node.state`."""
@@ -87,7 +93,7 @@ class Directory:
         self._gossip = gossip
         self._runtime = runtime
         self._said: dict[str, dict[str, Any]] = {
-            key: {} for key in (STATUS, LEAVING, SETTLED, SAVES)
+            key: {} for key in (STATUS, LEAVING, SETTLED, SAVES, CUT_OFF)
         }
         self._former: dict[str, None] = {}
         self._last_of: set[str] | None = None
@@ -105,9 +111,24 @@ class Directory:
         """Make this node a host."""
         if has_store:
             self._announcements.announce(SAVES, has_store)
+            self._announce_cut_off(is_cut_off=False)
         self.announce_leaving(leaving=False)
         self.announce_settled(settled=False)
         self._announcements.announce(HOSTS, sorted(kinds))
+
+    def announce_kept(self, kinds: Iterable[str], *, is_cut_off: bool) -> None:
+        """Say which kinds this host takes now, and whether it has given up others.
+
+        Raises:
+            MessageTooLarge: `node.state` has no room for more kinds than before.
+        """
+        if is_cut_off:  # first, so that the next owners ask this host for their keys
+            self._announce_cut_off(is_cut_off=True)
+        self._announcements.announce(HOSTS, sorted(kinds), use_reserve=True)
+        self._announce_cut_off(is_cut_off=is_cut_off)
+
+    def _announce_cut_off(self, *, is_cut_off: bool) -> None:
+        self._announcements.announce(CUT_OFF, is_cut_off, use_reserve=True)
 
     def announce_settled(self, *, settled: bool) -> None:
         """Say whether this node is settled in its present placement."""
@@ -126,7 +147,7 @@ class Directory:
             found = self._unsettled[kind, is_fresh] = tuple(
                 node
                 for node, kinds in self.holders.items()
-                if kind in kinds
+                if (kind in kinds or self._said[CUT_OFF].get(node))
                 and node != self._runtime.name
                 and (is_fresh or self._said[SETTLED].get(node) != self._digest)
             )
@@ -135,6 +156,10 @@ class Directory:
     def holders_with_store(self, kind: str) -> list[str]:
         """Return the holders of a kind that have a store."""
         return [n for n in self._said[SAVES] if kind in self.holders.get(n, ())]
+
+    def can_stand_in(self, node: str | None) -> bool:
+        """Return whether a host can probe the store for another, and take its saves."""
+        return node in self._said[CUT_OFF]
 
     def is_gone(self, node: str) -> bool:
         """Return whether a node is dead or has left; False if it is not known yet."""

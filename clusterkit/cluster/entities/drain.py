@@ -87,6 +87,8 @@ class Drain:
         host.has_ended = True
         for kind in host.kinds.values():
             self._log_left(kind)
+        for activation in host.activations():
+            activation.drop_last_save()
         with trio.move_on_at(deadline):  # cancelling many tasks at once takes longer
             await self._close([a for a in host.activations() if a.is_waiting()])
 
@@ -110,6 +112,7 @@ class Drain:
         staying = await self._select(lambda a: a.is_running and not a.is_foreign())
         await self._close(staying)
         await _wait_while(staying, _is_closing)
+        await _wait_while(await self._select(_has_last_save), _has_last_save)
 
     async def _close(self, activations: list[Activation]) -> None:
         """Stop entities in batches, so that the store and the event loop keep up."""
@@ -131,7 +134,10 @@ class Drain:
 
     def _log_left(self, kind: Kind) -> None:
         left = kind.activations.values()
-        n = sum(bool(a.values) or (a.is_running and kind.has_value) for a in left)
+        n = sum(
+            bool(a.values or a.last_save) or (a.is_running and kind.has_value)
+            for a in left
+        )
         if kind.is_stored:
             level, why = (
                 logging.ERROR,
@@ -158,8 +164,13 @@ async def _wait_while(
 
 
 def _is_busy(activation: Activation) -> bool:
-    return not activation.is_waiting() and not activation.is_foreign()
+    is_done = activation.state == "saving" and not activation.mailbox.queue
+    return not (is_done or activation.is_waiting() or activation.is_foreign())
+
+
+def _has_last_save(activation: Activation) -> bool:
+    return activation.last_save is not None
 
 
 def _is_closing(activation: Activation) -> bool:
-    return activation.state == "closing"
+    return activation.state in ("closing", "saving")

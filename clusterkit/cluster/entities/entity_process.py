@@ -22,6 +22,7 @@ from clusterkit.actors.loop import BETWEEN
 from clusterkit.actors.mailbox import abandoned
 from clusterkit.actors.plain_functions import result_of
 from clusterkit.actors.process import Process
+from clusterkit.cluster.entities.last_save import LastSave
 from clusterkit.cluster.entities.stored_value import StoredValue
 from clusterkit.errors import (
     ActorDown,
@@ -69,9 +70,19 @@ class EntityProcess(Process):
         values: Encoded values that the entity has not taken in yet. It loads the first
             when it starts, and merges the others.
         stored: Its row in the store, while it runs; None without one.
+        last_save: The value of an earlier run that the store has not taken yet.
     """
 
-    __slots__ = ("_open", "_prunes_at", "host", "kind", "stored", "values")
+    __slots__ = (
+        "_inherited",
+        "_open",
+        "_prunes_at",
+        "host",
+        "kind",
+        "last_save",
+        "stored",
+        "values",
+    )
 
     def __init__(self, host: EntityHost, kind: Kind, name: str) -> None:
         self.host = host
@@ -80,6 +91,8 @@ class EntityProcess(Process):
         self.name = name
         self.values: tuple[bytes, ...] = ()
         self.stored: StoredValue | None = None
+        self.last_save: LastSave | None = None
+        self._inherited: LastSave | None = None  # what this run has begun with
         self._open: list[tuple[list[Any], Any]] | None = None
         self._prunes_at = MIN_PRUNED
 
@@ -101,6 +114,12 @@ class EntityProcess(Process):
     def report_lost(self, reason: str, error: BaseException | None = None) -> None:
         """Publish and log that a value of this entity is dropped."""
         self.host.report_lost(self.kind, self.name, reason, error)
+
+    def drop_last_save(self) -> None:
+        """Give up the last save, if there is one, and report its value as lost."""
+        save, self.last_save = self.last_save, None
+        if save is not None:
+            self.report_lost(save.why_lost())
 
     # Start.
 
@@ -146,6 +165,12 @@ class EntityProcess(Process):
     async def _load_stored(self) -> bool:
         """Load the value in the store; return whether there is one."""
         version, data = await self.host.store.load_encoded(self.kind.name, self.key)
+        if (save := self.last_save) is not None:
+            if (row := save.row.continued(version, data)) is not None:
+                row.remember(data)
+                return self._inherit(LastSave(row, save.data))
+            save.error = Stale("another node has saved this key")
+            self.drop_last_save()
         self.stored = StoredValue(version)
         if data is not None:
             self.entity.load(self.decode(data))
@@ -154,6 +179,13 @@ class EntityProcess(Process):
         with suppress(Exception):  # `dump` may need `init`; a save reports other errors
             self.stored.remember(self._dumped())
         return data is not None
+
+    def _inherit(self, save: LastSave) -> bool:
+        """Load the value of a last save, which this run makes; as `_load_stored`."""
+        self.stored, self._inherited, self.last_save = save.row, save, None
+        if save.data is not None:
+            self.entity.load(self.decode(save.data))
+        return save.data is not None
 
     def _refuse_all(self, error: CallError) -> None:
         """Fail the calls that wait, and drop the casts."""
@@ -288,7 +320,7 @@ class EntityProcess(Process):
         return self.crash is None and not self.drain_aborted and self.has_open_calls()
 
     async def _terminate(self, reason: str) -> None:
-        """Run `terminate`, then save the value or keep it for the next run."""
+        """Run `terminate`, then keep the value for a last save or for the next run."""
         await super()._terminate(reason)
         stored = self.stored
         if stored is not None:
@@ -300,8 +332,10 @@ class EntityProcess(Process):
             if stored is None:
                 data = self._dumped() if reason in KEEPS_VALUE else None
                 self.values = self.values if data is None else (data, *self.values)
-            elif stored.differs_from(data := self._dumped()):
-                await stored.save_last(self.host.store, self.name, data, self._may_stay)
+            else:
+                data, self._inherited = self._dumped(), None
+                if stored.differs_from(data):
+                    self._keep(LastSave(stored, data))
         except BaseException as error:  # the crash barrier
             if not is_crash(error):
                 raise
@@ -310,18 +344,23 @@ class EntityProcess(Process):
                 if stored is None
                 else "last changes are not saved"
             )
-            raised = None if isinstance(error, (StoreError, NotSaved)) else error
-            self.report_lost(f"its {what}: {describe(error)}", raised)
+            self.report_lost(f"its {what}: {describe(error)}", error)
 
-    def _may_stay(self) -> bool:
-        """Return whether neither another host nor a shutdown waits for the last save."""
-        return self.runtime.ending is None
+    def _keep(self, save: LastSave) -> None:
+        """Keep a last save. If another host has brought one meanwhile, one is lost."""
+        if (other := self.last_save) is not None:
+            self.report_lost("two hosts had changes of it that were not saved")
+            save = max(save, other, key=lambda s: s.row.version)
+        self.last_save = save
 
     def _lose(self, lost: tuple[int, int], reason: str) -> None:
         if self._open:
             error = ActorDown(f"the entity stopped ({reason}) before it answered")
             self._fail_open_calls(error)
         self.release_senders()
+        inherited, self._inherited = self._inherited, None
+        if inherited is not None and not inherited.row.saves:  # this run has failed
+            self._keep(inherited)
         self.server, self.stored = self.kind.placeholder, None
         self.crash = self.window = None
 

@@ -1,6 +1,6 @@
 """The actor `_entities`: answers the `take` and `give` of other hosts.
 
-No handler waits. What cannot be done at once is answered with `wait`.
+Neither of them waits. What cannot be done at once is answered with `wait`.
 """
 
 from __future__ import annotations
@@ -11,7 +11,9 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 from clusterkit.actors.handlers import call
 from clusterkit.actors.local_peer import LocalPeer
 from clusterkit.actors.server import GenServer
+from clusterkit.cluster.entities.last_save import LastSave
 from clusterkit.cluster.entities.protocol import MAX_KEYS, OK, WAIT, read_transfer
+from clusterkit.cluster.entities.stored_value import StoredValue
 from clusterkit.cluster.gossip.member_actor import NotHeard
 from clusterkit.wire import messages as m
 from clusterkit.wire.stream_values import decode_value
@@ -68,6 +70,15 @@ class Exchange(GenServer):
         last, answers = self._receipts.get(self.caller.node, (None, None))
         return answers if last == number else None
 
+    @call(concurrent=True)
+    async def reaches(self, store_id: Any) -> bool:
+        """Return whether the store with this id answers this host now."""
+        self._sender_of([])
+        store = self._host.store
+        if not store.is_configured or store.database().id != store_id:
+            return False
+        return not store.database().is_down and await store.database().probe()
+
     def _sender_of(self, parcel: Any) -> str:
         """Return the node that has sent a parcel. It need not be known as a member yet.
 
@@ -107,19 +118,28 @@ class Exchange(GenServer):
         if kind is None or not is_owner or host.has_ended:
             return False
         activation = kind.activations.get(name)
+        has_value = bool(transfer.values or transfer.last_save)
+        if transfer.last_save and (
+            not kind.is_stored or (activation and activation.last_save)
+        ):
+            return False
         if activation is None:
-            if host.make_room() or transfer.values:  # a value has no other place
+            if host.make_room() or has_value:  # a value has no other place
                 activation = host.add(kind, name)
             elif self._giver_stays():
                 return False
             else:
                 activation = host.waiting.add(kind, name, sum(map(len, transfer.casts)))
         elif activation.state in ("closing", "moving") or (
-            activation.mailbox.full and not transfer.values and self._giver_stays()
+            activation.mailbox.full and not has_value and self._giver_stays()
         ):
             return False
         if transfer.values:
             activation.receive(transfer.values)
+        if transfer.last_save:
+            version, value, doubts = transfer.last_save
+            row = StoredValue(version, tuple(doubts))
+            activation.receive_last_save(LastSave(row, value))
         for data in transfer.casts:
             self._deliver(activation, data)
         return True

@@ -30,14 +30,16 @@ async def hand_over(activation: Activation, node: str) -> bool:
     Returns:
         Whether nothing is left here.
     """
-    if not activation.values:
+    save, has_value = activation.last_save, _has_value(activation)
+    if not has_value:
         _release(activation)
-    size = sum(map(len, activation.values))
+    size = sum(map(len, activation.values)) + len((save and save.data) or b"")
     items, casts = _take_casts(activation, activation.host.parcels.room(node) - size)
-    if not (activation.values or casts):
+    if not (has_value or casts):
         activation.refuse_calls(Moved(node))
         return True
-    transfer = Transfer(activation.name, [*activation.values], casts)
+    unsaved = None if save is None else save.for_transfer()
+    transfer = Transfer(activation.name, [*activation.values], casts, unsaved)
     request = Request([*transfer], activation.mailbox.wake, size + sum(map(len, casts)))
     activation.host.parcels.send(node, "give", request)
     try:
@@ -50,13 +52,17 @@ async def hand_over(activation: Activation, node: str) -> bool:
         if activation.mailbox.choked:  # their held casts follow the Unchoke
             activation.host.last_stray = activation.runtime.now()
         activation.host.trail.add(activation.name, node)
-        activation.values = ()
+        activation.values, activation.last_save = (), None
         _release(activation)
         activation.release_senders()
     else:
         _recover(activation, node, request.answer, items)
         await trio.sleep(RETRY)
     return False
+
+
+def _has_value(activation: Activation) -> bool:
+    return bool(activation.values) or activation.last_save is not None
 
 
 def _release(activation: Activation) -> None:
@@ -78,7 +84,7 @@ def _take_casts(activation: Activation, room: int) -> tuple[list[Item], list[byt
             activation.drop_cast(record[m.EVENT], origin.name, error)
             continue
         room -= len(data)
-        if room < 0 and (items or activation.values):
+        if room < 0 and (items or _has_value(activation)):
             activation.mailbox.put_back([item])
             break
         items.append(item)
@@ -91,7 +97,9 @@ def _recover(activation: Activation, node: str, answer: Any, casts: list[Item]) 
     activation.heir = None
     if isinstance(answer, NoAnswer):
         activation.refuse_calls(Moved())
-    if answer is NoAnswer.TOO_LARGE and activation.values:
+    if answer is NoAnswer.TOO_LARGE and activation.last_save is not None:
+        activation.last_save.fits = False
+    elif answer is NoAnswer.TOO_LARGE and activation.values:
         activation.values = activation.values[:-1]
         activation.report_lost(f"its value exceeds the max_message of {node}")
     if answer in (NoAnswer.UNKNOWN, NoAnswer.TOO_LARGE):

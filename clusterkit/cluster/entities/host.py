@@ -6,7 +6,7 @@ import logging
 from contextvars import copy_context
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -22,10 +22,11 @@ from clusterkit.cluster.entities.passivation import Passivation
 from clusterkit.cluster.entities.rebalancer import rebalance
 from clusterkit.cluster.entities.reminders.reminders import Reminders
 from clusterkit.cluster.entities.revalidation import revalidate
+from clusterkit.cluster.entities.store_watch import StoreWatch
 from clusterkit.cluster.entities.trail import KEPT_FOR, Trail
 from clusterkit.cluster.entities.waiting_list import WaitingList
 from clusterkit.cluster.reserved_names import ENTITIES
-from clusterkit.errors import MailboxFull
+from clusterkit.errors import MailboxFull, StoreDown
 from clusterkit.events import EntityLost
 from clusterkit.logs import Seldom, log
 from clusterkit.names import is_key
@@ -40,6 +41,10 @@ if TYPE_CHECKING:
     from clusterkit.store.store import Store
 
 logger = logging.getLogger("clusterkit.entities")
+
+MAX_POSTPONED: Final = 1000
+"""Entities that wait for their last save, from which on a full host ends no further one;
+`max_entities` if that is less. They stay in memory, so ending them makes no room."""
 
 
 class EntityHost:
@@ -59,6 +64,8 @@ class EntityHost:
         trail: Where keys have gone lately.
         waiting: The entities that have no room to start.
         reminders: Those of its entities.
+        store_watch: Gives up kinds while this host alone cannot reach the store.
+        postponed: The entities that wait to repeat their last save.
         drain: Empties this host when the node leaves or shuts down.
         last_stray: When the last message for a key of another host has arrived, or was
             passed on.
@@ -85,11 +92,19 @@ class EntityHost:
         self.trail = Trail()
         self.waiting = WaitingList(self)
         self.reminders = Reminders(self)
+        needy = [
+            name
+            for name, kind in self.kinds.items()
+            if kind.is_stored or self.reminders.are_kept_for(name)
+        ]
+        self.store_watch = StoreWatch(self, needy)
+        self.postponed: set[str] = set()
         self.has_ended = False
         self._passivation = Passivation(self.kinds.values())
         self._count = 0
         self.last_stray = -inf
         self._seldom = Seldom(runtime.now, silence=10.0)
+        self._seldom_postponed = Seldom(runtime.now)
         # Entities get these context variables, not those of their first caller.
         self._context = copy_context()
         runtime.activate = self.activate
@@ -113,6 +128,8 @@ class EntityHost:
             runtime.spawn(self._passivation.sweep, kind)
         if any(kind.is_stored for kind in self.kinds.values()):
             runtime.spawn(Autosave(self).run)
+        if self.store_watch.kinds:
+            runtime.spawn(self.store_watch.run)
         for kind in self.kinds.values():
             if kind.is_stored:
                 runtime.spawn(revalidate, self, kind)
@@ -177,16 +194,22 @@ class EntityHost:
     def no_room(self, name: str) -> MailboxFull:
         """Return the error for a message to an entity that has no room to start."""
         runtime = self.runtime
+        remedy = "add hosts, give their classes an idle time, or raise max_entities"
+        if self.postponed:
+            remedy = "the store does not take their last saves"
         return MailboxFull(
             f"{runtime.name} has {runtime.config.max_entities} entities, and none of them "
-            "can end; add hosts, give their classes an idle time, or raise max_entities",
+            f"can end; {remedy}",
             to=name,
         )
 
     def make_room(self) -> bool:
         """End an idle entity if this node is full; return whether another one fits."""
-        count = self._count - len(self.waiting)
-        return count < self.runtime.config.max_entities or self._passivation.evict()
+        most = self.runtime.config.max_entities
+        if self._count - len(self.waiting) < most:
+            return True
+        may_end = len(self.postponed) < min(most, MAX_POSTPONED)
+        return may_end and self._passivation.evict()
 
     def add(self, kind: Kind, name: str) -> Activation:
         """Create an activation, and start its task."""
@@ -203,6 +226,19 @@ class EntityHost:
         self._count -= 1
         self.waiting.discard(activation)
         self.runtime.registry.remove_entity(activation)
+
+    def outage(self) -> StoreDown | None:
+        """Return an error while the store is known to be down; the node probes it then."""
+        database = self.store.database()
+        if not database.is_down:
+            return None
+        return StoreDown(f"the store {database.location} does not answer", "not done")
+
+    def report_postponed(self, kind: Kind, name: str, error: Exception) -> None:
+        """Log that a save has failed, and is repeated."""
+        if (due := self._seldom_postponed.due(kind.name)) is not None:
+            fields = {"entity": name, "error": describe(error), **due}
+            log(logger, logging.WARNING, "entity_save_postponed", **fields)
 
     def report_lost(
         self, kind: Kind, name: str, reason: str, error: BaseException | None = None

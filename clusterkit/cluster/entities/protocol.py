@@ -27,20 +27,35 @@ class Transfer(NamedTuple):
         values: Its encoded value, then those that it has still to merge.
         casts: Casts that wait for it, each an encoded list of event, args, kwargs,
             metadata, and the name and role of its sender.
+        last_save: A value that the store has not taken: the version that it builds on,
+            its bytes or None, and the digests of saves whose outcome is unknown.
     """
 
     name: str
     values: list[bytes]
     casts: list[bytes]
+    last_save: list[Any] | None = None
 
 
 def read_transfer(item: Any) -> Transfer | None:
     """Return an item of a `give`; None if it is not valid."""
     match item:
-        case [str(name), list(values), list(casts), *_]:
-            if all(type(data) is bytes for data in (*values, *casts)):
-                return Transfer(name, values, casts)
+        case [str(name), list(values), list(casts), *rest]:
+            save = rest[0] if rest else None
+            if _are_bytes([*values, *casts]) and _is_last_save(save):
+                return Transfer(name, values, casts, save)
     return None
+
+
+def _is_last_save(save: Any) -> bool:
+    match save:
+        case [int(version), bytes() | None, list(doubts)]:
+            return type(version) is int and 0 <= version < 2**63 and _are_bytes(doubts)
+    return save is None
+
+
+def _are_bytes(items: list[Any]) -> bool:
+    return all(type(item) is bytes for item in items)
 
 
 def read_leads(answer: Any) -> dict[str, int] | None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -14,15 +14,13 @@ if TYPE_CHECKING:
 
     from clusterkit.store.store import Store
 
-RETRY: Final = 1.0
-"""Seconds between two tries of a last save."""
-
 
 class StoredValue:
     """What one run of an entity knows of its row.
 
     Args:
         version: The version that it has loaded.
+        doubts: Digests of earlier saves on this version whose outcome is unknown.
 
     Attributes:
         version: The version that it has loaded or saved last.
@@ -35,13 +33,13 @@ class StoredValue:
 
     __slots__ = ("_digest", "_doubts", "_lock", "is_fenced", "saves", "seen", "version")
 
-    def __init__(self, version: int) -> None:
+    def __init__(self, version: int, doubts: tuple[bytes, ...] = ()) -> None:
         self.version = version
         self.saves = 0
         self.is_fenced = False
         self.seen = -1
         self._digest = b""
-        self._doubts: tuple[bytes, ...] = ()  # digests of saves with an unknown outcome
+        self._doubts = doubts
         # Only while it saves, for memory. Unlike a `Lock`, any task may release it.
         self._lock: trio.Semaphore | None = None
 
@@ -79,7 +77,7 @@ class StoredValue:
         try:
             if self.is_fenced:
                 raise NotSaved("an earlier save has failed")  # noqa: TRY301
-            await self._write(store, name, dump())
+            await self.write(store, name, dump())
         except BaseException:
             self.is_fenced = True
             raise
@@ -100,7 +98,7 @@ class StoredValue:
 
         async def save() -> None:
             try:
-                await self._write(store, name, data)
+                await self.write(store, name, data)
             finally:
                 self._release(lock)
 
@@ -110,30 +108,18 @@ class StoredValue:
         """Wait until the saves that are under way have ended."""
         self._release(await self._acquire())
 
-    async def save_last(
-        self, store: Store, name: str, data: bytes | None, may_stay: Callable[[], bool]
-    ) -> None:
-        """Save the value of an entity that has ended, and outlast an outage to do so.
+    def doubts_after(self, data: bytes | None) -> list[bytes]:
+        """Return the doubts for another host, which saves a value that may be saved."""
+        return [*dict.fromkeys((*self._doubts, _digest(data)))]
 
-        Args:
-            store: The node's store.
-            name: The entity, as `kind/key`.
-            data: The encoded value.
-            may_stay: Returns whether there is time for another try.
-        """
-        lock = await self._acquire()
-        try:
-            while True:
-                try:
-                    return await self._write(store, name, data)
-                except StoreDown:
-                    if not may_stay():
-                        raise
-                await trio.sleep(RETRY)
-        finally:
-            self._release(lock)
+    def continued(self, version: int, data: bytes | None) -> StoredValue | None:
+        """Return the row as loaded for the next run; None if another entity has saved."""
+        if version == self.version:
+            return StoredValue(version, self._doubts)
+        return StoredValue(version) if _digest(data) in self._doubts else None
 
-    async def _write(self, store: Store, name: str, data: bytes | None) -> None:
+    async def write(self, store: Store, name: str, data: bytes | None) -> None:
+        """Save an encoded value, while no other save is under way."""
         kind, _, key = name.partition("/")
         digest = _digest(data)
         try:

@@ -53,11 +53,15 @@ class Reminders:
     def __repr__(self) -> str:
         return f"<Reminders of {list(self._tables)}>"
 
+    def are_kept_for(self, kind: str) -> bool:
+        """Return whether a kind can have reminders on this host."""
+        return self._host.store.is_configured and _has_hook(self._host.kinds[kind].cls)
+
     def start(self) -> None:
         """Start a scheduler for each kind that can have reminders."""
         host = self._host
         for kind in host.kinds.values():
-            if host.store.is_configured and _has_hook(kind.cls):
+            if self.are_kept_for(kind.name):
                 scheduler = Scheduler(host, kind.name)
                 self._tables[kind.name] = scheduler.table
                 host.runtime.spawn(scheduler.run)
