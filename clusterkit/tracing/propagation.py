@@ -1,17 +1,29 @@
-"""W3C trace context and baggage in the metadata of a message."""
+"""The context of a trace in the metadata of a message.
+
+The program's global propagator writes and reads it; `OTEL_PROPAGATORS` sets that. Any
+other format of trace context gets the W3C's beside it, which nodes of every release read.
+"""
 
 from __future__ import annotations
 
 import logging
+import os
 import time
-from typing import Final
+from functools import cache
+from typing import TYPE_CHECKING, Final
 
 from opentelemetry.baggage.propagation import W3CBaggagePropagator
 from opentelemetry.context import Context
+from opentelemetry.propagators.composite import CompositePropagator
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 from clusterkit.actors.metadata import MAX_CHARACTERS, MAX_ENTRIES
 from clusterkit.logs import Seldom, log
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from opentelemetry.propagators.textmap import TextMapPropagator
 
 logger = logging.getLogger("clusterkit.tracing")
 
@@ -23,14 +35,38 @@ _BAGGAGE: Final = W3CBaggagePropagator()
 _seldom = Seldom(time.monotonic)
 
 
+@cache
+def load() -> Callable[[], TextMapPropagator]:
+    """Return the function that returns the global propagator.
+
+    OpenTelemetry cannot be imported if it does not know a name in `OTEL_PROPAGATORS`,
+    and its older releases do not know `none`. The W3C's formats then stand in.
+    """
+    try:
+        from opentelemetry.propagate import get_global_textmap  # noqa: PLC0415
+    except ValueError as error:
+        text = os.environ.get("OTEL_PROPAGATORS", "").strip() or "tracecontext,baggage"
+        names = {name.strip().lower() for name in text.split(",")}
+        if names - {"none", "tracecontext", "baggage"}:
+            log(logger, logging.WARNING, "propagator_unknown", error=error)
+        chosen: list[TextMapPropagator] = []
+        if "none" not in names:
+            chosen += [_TRACE] if names - {"baggage"} else []
+            chosen += [_BAGGAGE] if "baggage" in names else []
+        substitute = CompositePropagator(chosen)
+        return lambda: substitute
+    return get_global_textmap
+
+
 def inject(context: Context, metadata: dict[str, str]) -> None:
     """Add a context to metadata. Leave out what does not fit, so the message is sent."""
     headers: dict[str, str] = {}
-    _TRACE.inject(headers, context)
-    _BAGGAGE.inject(headers, context)
+    for propagator in _propagators():
+        propagator.inject(headers, context)
     used = sum(len(key) + len(str(value)) for key, value in metadata.items())
     room = min(MAX_SHARE, MAX_CHARACTERS - used)
-    for key, value in headers.items():
+    # Baggage last, in whatever order they were named: it must not crowd out the trace.
+    for key, value in sorted(headers.items(), key=lambda item: "baggage" in item[0]):
         kept = _cut(value, room - len(key) if len(metadata) < MAX_ENTRIES else 0)
         if kept:
             metadata[key] = kept
@@ -42,7 +78,16 @@ def inject(context: Context, metadata: dict[str, str]) -> None:
 
 def extract(metadata: dict[str, str]) -> Context:
     """Return the sender's context; an empty one if it has sent no valid one."""
-    return _BAGGAGE.extract(metadata, _TRACE.extract(metadata, Context()))
+    context = Context()
+    for propagator in _propagators():
+        context = propagator.extract(metadata, context)
+    return context
+
+
+def _propagators() -> tuple[TextMapPropagator, ...]:
+    chosen = load()()
+    fields = set(chosen.fields) - _BAGGAGE.fields
+    return (_TRACE, chosen) if fields and "traceparent" not in fields else (chosen,)
 
 
 def _cut(value: str, room: int) -> str:

@@ -1,21 +1,25 @@
-"""`Tracing`: the spans of a message at its sender, in the mailbox and in its handler."""
+"""`Tracing`: the spans of a message at its sender, in the mailbox and in its handler.
+
+The attributes follow OpenTelemetry's stable conventions for RPC. Their names are spelled
+out, because the package that has them is not needed otherwise.
+"""
 
 from __future__ import annotations
 
 import time
 from typing import TYPE_CHECKING, Final
+from weakref import WeakValueDictionary
 
 from opentelemetry import context, trace
 from opentelemetry.trace import SpanKind
 
-from clusterkit.actors.faults import text_of
+from clusterkit.actors.faults import text_of, to_fault
 from clusterkit.actors.middleware import Middleware
 from clusterkit.actors.outcome import UNKNOWN, handler_of, outcome_of
 from clusterkit.config import VERSION
-from clusterkit.errors import Moved, NoSuchActor, NoSuchHandler
-from clusterkit.tracing import log_records, task_roots
+from clusterkit.errors import ClusterError, Moved, NoSuchActor, NoSuchHandler, Rejected
+from clusterkit.tracing import log_records, propagation, task_roots
 from clusterkit.tracing.failures import add_traceback, set_error
-from clusterkit.tracing.propagation import extract, inject
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -23,6 +27,7 @@ if TYPE_CHECKING:
     from clusterkit.actors.middleware import Message
     from clusterkit.client.client import ClusterClient
     from clusterkit.cluster.node import ClusterNode
+    from clusterkit.net.kernel import Kernel
 
 MAX_NAMES: Final = 512
 """Different names of spans for sending, and as many for handling."""
@@ -31,6 +36,7 @@ MAX_TEXT: Final = 256
 """Characters of an actor's name or an event in a span."""
 
 _OUTCOME: Final = "clusterkit.outcome"
+_OTHER: Final = "_other"
 
 
 class Tracing(Middleware):
@@ -50,21 +56,26 @@ class Tracing(Middleware):
         self._tracer = trace.get_tracer("clusterkit", VERSION, provider)
         self._events: set[str] = set()
         self._handlers: set[str] = set()
+        self._kernels: WeakValueDictionary[str, Kernel] = WeakValueDictionary()
+        propagation.load()  # not in the event loop, at the first message
         log_records.install()
 
     def attach(self, node: ClusterNode | ClusterClient) -> None:
         """Keep the lasting tasks of the `node` out of the traces that start them."""
+        self._kernels[node.name] = node.kernel
         task_roots.install()
 
     def outgoing(self, message: Message) -> Iterator[None]:
         """Make the sender's span; see `Middleware.outgoing`."""
+        event = _bounded(message.event, self._events)
+        attributes = _attributes(message, is_known=event != _OTHER)
         span = self._tracer.start_span(
-            f"{message.kind} {_bounded(message.event, self._events)}",
+            f"{message.kind} {event}",
             kind=SpanKind.PRODUCER if message.kind == "cast" else SpanKind.CLIENT,
-            attributes=_attributes(message),
+            attributes=attributes | self._server(message),
         )
         try:
-            inject(trace.set_span_in_context(span), message.metadata)
+            propagation.inject(trace.set_span_in_context(span), message.metadata)
             yield
         except BaseException as error:
             outcome = outcome_of(message, error)
@@ -74,16 +85,35 @@ class Tracing(Middleware):
                 set_error(span, message, error)
             if isinstance(error, NoSuchHandler):
                 span.update_name(f"{message.kind} {UNKNOWN}")
+                span.set_attributes(_method(message, is_known=False))
                 self._events.discard(message.event)
             span.set_attribute(_OUTCOME, outcome)
+            _set_status_code(span, message, error)
             raise
+        else:
+            _set_status_code(span, message, None)
         finally:
             span.end()
 
+    def _server(self, message: Message) -> dict[str, str | int]:
+        """Return the address of the node that an outgoing message is for, if known."""
+        kernel = self._kernels.get(message.node)
+        if kernel is None:
+            return {}
+        is_local = message.peer == message.node
+        address = kernel.address if is_local else kernel.address_of(message.peer)
+        if address is None:
+            return {}
+        return {"server.address": address.host, "server.port": address.port}
+
     def incoming(self, message: Message) -> Iterator[None]:
         """Make the spans of the mailbox and the handler; see `Middleware.incoming`."""
-        parent, attributes = extract(message.metadata), _attributes(message)
-        name = _bounded(".".join(handler_of(message)), self._handlers)
+        parent, (cls, event) = (
+            propagation.extract(message.metadata),
+            handler_of(message),
+        )
+        attributes = _attributes(message, is_known=event != UNKNOWN)
+        name = _bounded(f"{cls}.{event}", self._handlers)
         now, start = time.time_ns(), self._tracer.start_span
         has_parent = trace.get_current_span(parent).get_span_context().is_valid
         if has_parent and message.waited is not None:
@@ -97,20 +127,24 @@ class Tracing(Middleware):
         except BaseException as error:
             outcome = outcome_of(message, error)
             span.set_attribute(_OUTCOME, outcome)
+            _set_status_code(span, message, error)
             if outcome == "error":
                 log_records.mark(error, span)
                 set_error(span, message, error)
                 add_traceback(span, message, error)
             raise
+        else:
+            _set_status_code(span, message, None)
         finally:
             context.detach(token)
             span.end()
 
 
-def _attributes(message: Message) -> dict[str, str]:
+def _attributes(message: Message, *, is_known: bool) -> dict[str, str]:
     return {
-        "rpc.system": "clusterkit",
-        "rpc.method": text_of(message.event, MAX_TEXT),
+        "rpc.system.name": "clusterkit",
+        "rpc.system": "clusterkit",  # its name before the conventions were stable
+        **_method(message, is_known=is_known),
         "clusterkit.kind": message.kind,
         "clusterkit.actor": text_of(message.actor, MAX_TEXT),
         "clusterkit.node": message.node,
@@ -118,10 +152,37 @@ def _attributes(message: Message) -> dict[str, str]:
     }
 
 
+def _method(message: Message, *, is_known: bool) -> dict[str, str]:
+    """Return the method. It is the event alone: a sender does not know the class."""
+    event = text_of(message.event, MAX_TEXT)
+    if is_known:
+        return {"rpc.method": event}
+    return {"rpc.method": "_OTHER", "rpc.method_original": event}
+
+
+def _set_status_code(
+    span: trace.Span, message: Message, error: BaseException | None
+) -> None:
+    """Set the code of the answer; a cast has none."""
+    if message.kind == "cast":
+        return
+    if error is None:
+        code = "ok"
+    elif outcome_of(message, error) == "cancelled":
+        code = "cancelled"
+    elif isinstance(error, Rejected):  # its own code may be any text of a handler
+        code = Rejected.code
+    elif message.type is not None:  # the handler's end
+        code = to_fault(error)[0]
+    else:
+        code = error.code if isinstance(error, ClusterError) else ClusterError.code
+    span.set_attribute("rpc.status_code", code)
+
+
 def _bounded(name: str, used: set[str]) -> str:
     if name not in used:
         if len(used) >= MAX_NAMES or len(name) > MAX_TEXT:
-            return "_other"
+            return _OTHER
         used.add(name)
     return name
 

@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import asyncio  # noqa: TID251
 import logging
+import os
+import subprocess
 import sys
 from importlib import import_module
 
 import pytest
 import trio
-from opentelemetry import baggage, context, trace
+from opentelemetry import baggage, context, propagate, trace
+from opentelemetry.propagators.textmap import TextMapPropagator
+from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 from clusterkit import GenServer, Middleware, Rejected, aio, blocking, call
 from clusterkit.actors.metadata import MAX_CHARACTERS, MAX_ENTRIES, checked
@@ -86,6 +90,39 @@ async def test_each_failure_has_its_outcome_and_status(traces):
     }
     (event,) = traces["Worker.crash"].events
     assert "in crash" in event.attributes["exception.stacktrace"]
+
+
+@virtual
+async def test_spans_have_the_stable_attributes_of_rpc_and_the_former(traces):
+    async with pair(**traces.options) as (a, b):
+        await a.cast("worker@b", "note")
+        await b.call("worker", "noted")
+        async with a.stream("worker@b", "count", 1) as numbers:
+            await numbers.collect()
+        with trio.move_on_after(1):
+            await a.call("worker@b", "sleep", 3)
+        for message in (["echo", "no"], ["made_up"], ["crash"]):
+            with pytest.raises((Rejected, NoSuchHandler, RemoteFault)):
+                await a.call("worker@b", *message)
+    for sent, handled, *expected in [
+        ("cast note", "note", "note", None, None),
+        ("call noted", "noted", "noted", None, "ok"),
+        ("stream count", "count", "count", None, "ok"),
+        ("call sleep", "sleep", "sleep", None, "cancelled"),
+        ("call echo", "echo", "echo", None, "rejected"),
+        ("call _unknown", "_unknown", "_OTHER", "made_up", "badcall"),
+        ("call crash", "crash", "crash", None, "fault"),
+    ]:
+        sender, handler = (
+            traces[sent].attributes,
+            traces[f"Worker.{handled}"].attributes,
+        )
+        for found in (sender, handler):
+            keys = ("rpc.method", "rpc.method_original", "rpc.status_code")
+            assert [found.get(key) for key in keys] == expected
+            assert found["rpc.system.name"] == found["rpc.system"] == "clusterkit"
+        assert (sender["server.address"], sender["server.port"]) == b.info.address
+        assert "server.address" not in handler
 
 
 @once
@@ -175,6 +212,60 @@ async def test_state_and_baggage_travel_as_far_as_they_fit(traces):
         assert await a.call("r@b", "context") == [{}, ""]
 
 
+class OtherFormat(TextMapPropagator):
+    fields = frozenset({"other"})
+
+    def inject(self, carrier, context=None, setter=None):
+        TraceContextTextMapPropagator().inject(w3c := {}, context)
+        carrier["other"] = w3c["traceparent"]
+
+    def extract(self, carrier, context=None, getter=None):
+        w3c = {"traceparent": carrier.get("other", "")}
+        return TraceContextTextMapPropagator().extract(w3c, context)
+
+
+def test_another_format_travels_with_the_one_that_every_release_reads(monkeypatch):
+    monkeypatch.setattr(propagate, "_HTTP_TEXT_FORMAT", propagate.get_global_textmap())
+    propagate.set_global_textmap(OtherFormat())
+    for key in ("traceparent", "other"):
+        received = propagation.extract({key: PARENT, "baggage": "user=alice"})
+        assert baggage.get_all(received) == {}
+        propagation.inject(received, sent := {})
+        assert sent == {"traceparent": PARENT, "other": PARENT}
+
+
+RELAY = f"""
+import logging
+from clusterkit.tracing.propagation import extract, inject
+logging.basicConfig()
+inject(extract(dict(traceparent="{PARENT}", baggage="user=alice")), sent := dict())
+print(*sent)
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("names", "keys"),
+    [
+        ("", "traceparent baggage"),
+        ("tracecontext", "traceparent"),
+        ("baggage, tracecontext", "traceparent baggage"),
+        ("baggage", "baggage"),
+        ("none", ""),
+        ("missing", "traceparent"),
+        ("missing,baggage", "traceparent baggage"),
+    ],
+)
+def test_the_environment_chooses_what_travels(names, keys):
+    environment = os.environ | {"OTEL_PROPAGATORS": names}
+    command = [sys.executable, "-c", RELAY]
+    ran = subprocess.run(
+        command, env=environment, capture_output=True, text=True, check=True
+    )
+    assert ran.stdout.strip() == keys
+    assert ("propagator_unknown" in ran.stderr) == ("missing" in names)
+
+
 def test_full_metadata_stays_valid():
     many = {str(n): "" for n in range(MAX_ENTRIES)}
     for metadata in (many, {"k": "x" * (MAX_CHARACTERS - 20)}):
@@ -203,7 +294,7 @@ async def test_the_lines_of_a_handler_and_its_crash_have_its_ids(traces, caplog)
         logging.getLogger("shop").warning("outside", extra={"trace_id": "mine"})
     first, second = (traces[f"Worker.{e}"].context for e in ("crash", "crash_beside"))
     found = [(int(r.otelTraceID, 16), int(r.otelSpanID, 16)) for r in caplog.records]
-    assert found == [*[first[:2]] * 3, *[second[:2]] * 3, (0, 0)]
+    assert found == [*[first[:2]] * 2, *[second[:2]] * 2, (0, 0)]
 
 
 class Visitor(Worker):
