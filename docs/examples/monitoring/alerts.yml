@@ -50,8 +50,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.class }} keeps restarting on {{ $labels.node }}."
+      # `increase` misses what happened before the first scrape. So the second line takes a new
+      # series for 0, and the third a new process, which may count as far as the one before.
       - alert: ClusterkitActorGivenUp
-        expr: increase(clusterkit_actors_given_up_total[10m]) > 0
+        expr: |
+          increase(clusterkit_actors_given_up_total[10m]) > 0
+          or clusterkit_actors_given_up_total > (last_over_time(clusterkit_actors_given_up_total[10m] offset 10m) or 0 * clusterkit_actors_given_up_total)
+          or clusterkit_actors_given_up_total > 0 and on (job, instance) time() - process_start_time_seconds < 600
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.node }} has given up a {{ $labels.class }}."
@@ -79,8 +84,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Entities of {{ $labels.kind }} keep crashing on {{ $labels.node }}."
+      # The same three lines as for ClusterkitActorGivenUp.
       - alert: ClusterkitEntityLost
-        expr: increase(clusterkit_entity_values_lost_total[10m]) > 0
+        expr: |
+          increase(clusterkit_entity_values_lost_total[10m]) > 0
+          or clusterkit_entity_values_lost_total > (last_over_time(clusterkit_entity_values_lost_total[10m] offset 10m) or 0 * clusterkit_entity_values_lost_total)
+          or clusterkit_entity_values_lost_total > 0 and on (job, instance) time() - process_start_time_seconds < 600
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.node }} has lost a value of {{ $labels.kind }}."
