@@ -6,12 +6,13 @@
 from __future__ import annotations
 
 import logging
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.errors import StateError
 from clusterkit.httpcluster.cluster import HttpCluster
 from clusterkit.logs import log
-from clusterkit.web.bearer_auth import BearerAuth
+from clusterkit.web.bearer_auth import BearerAuth, offers_secret
 from clusterkit.web.gossip import gossip_page
 from clusterkit.web.health import members_by_status, phase, why_not_ready
 from clusterkit.web.metrics import metrics_page
@@ -49,6 +50,7 @@ def app(
 
     For an `HttpCluster` there is also `POST /gossip`, for the other nodes. For a
     `ClusterNode` there is `GET /ui`, a dashboard of the whole cluster for browsers.
+    `GET /` leads there, unless you add a route for it.
 
     The application can be served by `web.serve`. It can also be mounted, under any
     path, in a Starlette or FastAPI application that runs on trio. It has no start-up
@@ -56,9 +58,10 @@ def app(
 
     Args:
         node: A `ClusterNode` or an `HttpCluster`.
-        operator_secret: The secret that operators send as `Authorization: Bearer …`, of
-            at least 16 bytes. Without it nobody can use `/control`, or see offline
-            members in `/list`, or see errors and act in `/ui`.
+        operator_secret: The secret that operators send as `Authorization: Bearer …` or
+            `Clusterkit-Operator-Secret: …`, of at least 16 bytes. Without it nobody can
+            use `/control`, or see offline members in `/list`, or see errors and act in
+            `/ui`.
         ui: Whether to serve `/ui`. It shows the names and figures of nodes and actors
             to everybody who reaches the application.
 
@@ -89,10 +92,12 @@ def app(
     # that the request named.
     application.router.redirect_slashes = False
     if ui and not isinstance(node, HttpCluster):
-        from clusterkit.web.dashboard.routes import Dashboard  # noqa: PLC0415
+        from clusterkit.web.dashboard.routes import Dashboard, lead_to_ui  # noqa: PLC0415
 
         application.state.dashboard = dashboard = Dashboard(node, pages.gate)
         application.routes.extend(dashboard.routes())
+        # Not a route, which would hide one that the program adds later.
+        application.router.default = partial(lead_to_ui, application.router.default)
     application.state.gate = pages.gate
     return application
 
@@ -137,9 +142,9 @@ class Pages:
 
     async def members(self, request: Request) -> Response:
         """Return the members with their addresses; offline ones only to operators."""
-        for_operator = "authorization" in request.headers
+        for_operator = offers_secret(request)
         if for_operator and not self.gate.admits_request(request, "/list"):
-            return refused()
+            return refused(request)
         if self._node.phase == "ended":
             return unable(phase(self._node))
         parts = members_by_status(self._node)
@@ -148,7 +153,7 @@ class Pages:
     async def control(self, request: Request) -> Response:
         """Take the node offline or online, or begin its shutdown."""
         if not self.gate.admits_request(request, "/control"):
-            return refused()
+            return refused(request)
         order = await self._order(request)
         if order is None:
             expected = '{"online": true}, {"online": false} or {"drain": true}'

@@ -1,4 +1,7 @@
-"""Authenticates operators by a secret in the header `Authorization: Bearer …`.
+"""Authenticates operators by a secret in a header.
+
+The header is `Authorization: Bearer …`, or `HEADER`, which a login proxy leaves alone.
+If a request has both, `Authorization` belongs to the proxy.
 
 The secret is the same wherever it comes from: quotes and white space around it do not
 count. Operators may already send it as it was given, so that is accepted, too.
@@ -22,6 +25,8 @@ MIN_SECRET: Final = 16
 """Shortest secret, in bytes. Anybody who reaches the server can try to guess it."""
 
 SCHEME: Final = "bearer "
+
+HEADER: Final = "clusterkit-operator-secret"
 
 _NO_HEADER: Final = re.compile(rb"[\x00-\x1f\x7f]")
 
@@ -63,7 +68,8 @@ class BearerAuth:
 
     def admits_request(self, request: Request, route: str) -> bool:
         """Return whether a request has the secret; count it if it has not."""
-        given = request.headers.getlist("authorization")
+        own = [SCHEME + secret for secret in request.headers.getlist(HEADER)]
+        given = own or request.headers.getlist("authorization")
         admitted = len(given) == 1 and self.admits(given[0])
         if not admitted:
             # By route, not by path: where the application is mounted, a path can have
@@ -78,6 +84,13 @@ class BearerAuth:
             route: The route, one of a few; not the path, which may be anything.
         """
         self.refused[route] += 1
+
+
+def offers_secret(request: Request) -> bool:
+    """Return whether a request may have a secret. `Basic` is a password for a proxy."""
+    given = request.headers.getlist("authorization")
+    is_for_proxy = all(value.lower().startswith("basic ") for value in given)
+    return HEADER in request.headers or not is_for_proxy
 
 
 def _accepted(secret: object) -> set[bytes]:

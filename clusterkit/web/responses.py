@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from clusterkit.web.bearer_auth import HEADER
+
 if TYPE_CHECKING:
+    from starlette.requests import Request
     from starlette.responses import Response
 
 
@@ -20,8 +23,14 @@ def unable(why: str) -> Response:
     return answer({"status": "error", "error": why}, 503)
 
 
-def refused() -> Response:
-    """Return the response 401, which does not reveal the reason."""
-    response = answer({"error": "unauthorized"}, 401)
-    response.headers["www-authenticate"] = "Bearer"
+def refused(request: Request) -> Response:
+    """Return the response 401 or 403, which does not reveal the reason.
+
+    401 is about `Authorization`. At that status a browser forgets its password for a
+    proxy, so a wrong secret in the other header gets 403.
+    """
+    response = answer({"error": "unauthorized"}, 403)
+    if HEADER not in request.headers:
+        response.status_code = 401
+        response.headers["www-authenticate"] = "Bearer"
     return response

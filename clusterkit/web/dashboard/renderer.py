@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import trio
 
+from clusterkit.text import escaped
 from clusterkit.web.dashboard.choices import MAX_TEXT
 from clusterkit.web.dashboard.link_matrix import LinkMatrix
 from clusterkit.web.dashboard.notation import FILTERS
@@ -162,6 +163,12 @@ def _totals(snapshot: Snapshot) -> Totals:
     )
 
 
+def _shown(value: object) -> object:
+    """Escape what could reorder the page. Markup, as the filter `e` makes it, stays."""
+    is_text = isinstance(value, str) and not hasattr(value, "__html__")
+    return escaped(str(value), keep="\n\t") if is_text else value
+
+
 @cache
 def compiled_templates() -> Environment:
     """Return the templates. The first call takes too long for the event loop."""
@@ -170,6 +177,7 @@ def compiled_templates() -> Environment:
     templates = jinja2.Environment(
         loader=jinja2.PackageLoader("clusterkit.web.dashboard"),
         autoescape=True,
+        finalize=_shown,
         undefined=jinja2.StrictUndefined,
         auto_reload=False,
         trim_blocks=True,

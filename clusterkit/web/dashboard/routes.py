@@ -11,6 +11,7 @@ from functools import partial
 from importlib.resources import files
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Final
+from urllib.parse import quote
 
 import trio
 from starlette.responses import RedirectResponse, Response
@@ -19,6 +20,7 @@ from starlette.routing import Route
 from clusterkit.cluster.overview.actions import ACTIONS
 from clusterkit.cluster.overview.overview import overview_of
 from clusterkit.errors import ClusterError
+from clusterkit.web.bearer_auth import HEADER, offers_secret
 from clusterkit.web.dashboard.choices import Choices
 from clusterkit.web.dashboard.renderer import Renderer, View
 from clusterkit.web.dashboard.stream import Streams
@@ -29,6 +31,7 @@ from clusterkit.web.responses import answer, refused, unable
 
 if TYPE_CHECKING:
     from starlette.requests import Request
+    from starlette.types import ASGIApp, Receive, Scope, Send
 
     from clusterkit.cluster.node import ClusterNode
     from clusterkit.web.bearer_auth import BearerAuth
@@ -85,9 +88,13 @@ class Dashboard:
         ]
 
     async def _html(self, route: str, template: str, request: Request) -> Response:
-        is_operator = "authorization" in request.headers and not _is_for_proxy(request)
-        if is_operator and not self._gate.admits_request(request, route):
-            return refused()
+        # Another bearer token may be a proxy's, so it gets the public page. It may also
+        # be a guess, so the gate counts it.
+        is_operator = offers_secret(request) and self._gate.admits_request(
+            request, route
+        )
+        if HEADER in request.headers and not is_operator:
+            return refused(request)
         try:
             view = View(template, Choices.of(request.query_params), is_operator)
         except ValueError as error:
@@ -104,11 +111,11 @@ class Dashboard:
 
     async def _check_secret(self, request: Request) -> Response:
         is_operator = self._gate.admits_request(request, "/ui/operator")
-        return answer({"ok": True}) if is_operator else refused()
+        return answer({"ok": True}) if is_operator else refused(request)
 
     async def _act(self, request: Request) -> Response:
         if not self._gate.admits_request(request, "/ui/action"):
-            return refused()
+            return refused(request)
         order = await read_object(request, MAX_ACTION) or {}
         action, node, actor = (order.pop(k, "") for k in ("action", "node", "actor"))
         are_texts = all(
@@ -125,9 +132,20 @@ class Dashboard:
         return answer({"ok": True})
 
 
-def _is_for_proxy(request: Request) -> bool:
-    """Return whether `Authorization` has the password of a proxy in front."""
-    return request.headers["authorization"].lower().startswith("basic ")
+async def lead_to_ui(
+    otherwise: ASGIApp, scope: Scope, receive: Receive, send: Send
+) -> None:
+    """Redirect a request for the application's root; pass on all others."""
+    path = scope["path"]
+    is_root = path.removeprefix(scope.get("root_path", "")) in {"", "/"}
+    if is_root and scope.get("method") in {"GET", "HEAD"}:
+        last = quote(path.rpartition("/")[2])  # of a prefix without a final slash
+        target = f"./{last}/ui" if last else "ui"
+        query = scope["query_string"].decode("latin-1")
+        redirect = RedirectResponse(f"{target}?{query}" if query else target)
+        await redirect(scope, receive, send)
+    else:
+        await otherwise(scope, receive, send)
 
 
 async def _file(content: bytes, media_type: str, _: Request) -> Response:

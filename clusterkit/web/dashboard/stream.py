@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from clusterkit.web.dashboard.timeline import Timeline
 
 MAX_PAGES: Final = 100
-"""Streams that may be open on one node."""
+"""Streams that may be open on one node. The pages of one browser share a stream."""
 
 MAX_EVENTS: Final = 240
 """Events of one stream, 8 kB in all. The page then opens the next stream."""

@@ -3,6 +3,7 @@
 import os
 from contextlib import asynccontextmanager, closing
 from dataclasses import replace
+from urllib.parse import urlencode
 
 import pytest
 from playwright.sync_api import expect
@@ -10,6 +11,7 @@ from starlette.applications import Starlette
 from starlette.routing import Mount
 
 from clusterkit import web
+from clusterkit.cluster.overview.snapshot import Crash
 from clusterkit.web.dashboard import stream
 from tests.cluster.nodes import running
 from tests.waiting import until
@@ -24,6 +26,7 @@ from tests.web.dashboard.clusters import (
     serving,
     simulated_scene,
 )
+from tests.web.dashboard.login_proxy import LOGIN, LoginProxy
 
 
 @pytest.fixture(scope="module")  # not longer: its asyncio loop would meet other tests
@@ -38,7 +41,8 @@ def browser():
 def page(browser):
     """A page on which no script fails and nothing violates the security policy."""
     errors, lines = [], []
-    with closing(browser.new_page()) as page:
+    with closing(browser.new_context()) as context:
+        page = context.new_page()
         page.on("pageerror", lambda error: errors.append(error))
         page.on("console", lambda message: lines.append(message.text))
         yield page
@@ -85,6 +89,41 @@ def test_three_nodes_under_a_prefix_with_markup_as_text(page, replay):
         assert page.locator(".injected").count() == 0
         assert fits(page, 400)
         assert page.context.storage_state() == {"cookies": [], "origins": []}
+
+
+# Where the characters of a line stand, except those that are read from the right.
+PLACES = """element => {
+  element.style.whiteSpace = "nowrap";
+  const places = [], range = new Range();
+  const walker = document.createTreeWalker(element, NodeFilter.SHOW_TEXT);
+  while (walker.nextNode()) {
+    if (walker.currentNode.data.endsWith(" ago")) continue; // it floats
+    for (const letter of walker.currentNode.data.matchAll(/[!-~\\xd7]/g)) {
+      range.setStart(walker.currentNode, letter.index);
+      range.setEnd(walker.currentNode, letter.index + 1);
+      places.push(range.getBoundingClientRect().left);
+    }
+  }
+  return places;
+}"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", ["\u2069\u202eabc\u2067", "\u05d0\u05d1"])
+def test_no_name_reorders_the_text_around_it(page, replay, name):
+    first, *others = replay.current.members
+    crash = Crash(actor=name, event=name, error=name, traceback="", age=0)
+    actor = replace(first.report.actors[0], type=name, entities=5, crash=crash)
+    report = replace(first.report, actors=(actor,))
+    replay.advance(members=(replace(first, report=report), *others))
+    with in_thread(serving(replay.app)) as (url, _):
+        page.goto(f"{url}/ui?{urlencode({'key': name, 'node': first.name})}")
+        unlock(page)
+        expect(page.locator("#crashes")).to_contain_text("():")
+        for line in ("#owner", "#actors tbody th", "#crashes summary"):
+            places = page.locator(line).evaluate(PLACES)
+            assert places == sorted(places), line
+        expect(page.locator("#key")).to_have_value(name)
 
 
 @pytest.mark.long
@@ -178,6 +217,73 @@ def test_an_operator_acts_on_another_node_after_a_confirmation(page):
         call(until, lambda: "c" not in a.ring)
         page.click("#unlock")
         expect(page.locator("[data-action]")).to_have_count(0)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("way", ["basic", "sets", "strips"])
+def test_an_operator_acts_behind_a_login_proxy(page, way):
+    @asynccontextmanager
+    async def site():
+        async with running("a", **APPLICATION) as a:
+            proxy = LoginProxy(web.app(a, operator_secret=SECRET), way)
+            async with serving(proxy) as url:
+                yield url, proxy
+
+    with in_thread(site()) as ((url, proxy), _):
+        page.goto(url.replace("//", f"//{LOGIN}@") + "/behind/")
+        expect(page.locator("#status")).to_have_text("Live")
+        page.fill("#key", "alice")
+        expect(page.locator("#owner")).to_contain_text("alice belongs to a")
+        unlock(page, "wrong")
+        expect(page.locator("#sign-in")).to_contain_text("not the operators' secret")
+        page.fill("#secret", SECRET)
+        page.keyboard.press("Enter")
+        page.get_by_role("button", name="Pause worker on a").press("Enter")
+        page.locator("#yes").press("Enter")
+        expect(page.locator("#actors")).to_contain_text("paused")
+        assert page.url.endswith("/behind/ui?key=alice")
+        proxy.has_session = False
+        expect(page.locator("#notice")).to_contain_text("log in again")
+
+
+def open_tabs(page, urls):
+    tabs = [page, *(page.context.new_page() for _ in urls[1:])]
+    for tab, url in zip(tabs, urls, strict=True):
+        tab.goto(url)
+    return tabs
+
+
+def advance_all(tabs, call, replay):
+    call(replay.advance)
+    number = str(replay.current.number)
+    for tab in tabs:
+        expect(tab.locator("#summary")).to_have_attribute("data-number", number)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_eight_tabs_share_one_stream_and_outlive_the_tab_that_has_it(page, replay):
+    with in_thread(serving(replay.app)) as (url, call):
+        tabs = open_tabs(page, [f"{url}/ui"] * 8)
+        for leave in (lambda tab: tab.close(), lambda tab: tab.click("#freeze")):
+            advance_all(tabs, call, replay)
+            leave(tabs.pop())
+        unlock(page)
+        expect(page.locator("#crashes")).to_contain_text("private error")
+        advance_all(tabs, call, replay)
+        for tab in tabs:
+            expect(tab.locator("#status")).to_have_text("Live")
+        call(until, lambda: replay.dashboard.streams.open == 1)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_tabs_of_different_nodes_behind_one_host_have_one_stream(page, replay):
+    outer = Starlette(routes=[Mount("/{node}", replay.app)])
+    with in_thread(serving(outer)) as (url, call):
+        tabs = open_tabs(page, [f"{url}/n{n}/ui" for n in range(3)])
+        advance_all(tabs, call, replay)
+        call(until, lambda: replay.dashboard.streams.open == 1)
 
 
 @pytest.mark.long

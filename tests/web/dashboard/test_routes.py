@@ -7,6 +7,9 @@ from functools import partial
 import httpx
 import pytest
 import trio
+from starlette.applications import Starlette
+from starlette.responses import PlainTextResponse
+from starlette.routing import Mount
 
 from clusterkit import load_settings, web
 from clusterkit.cli.run_http import served
@@ -45,8 +48,62 @@ async def test_only_operators_see_private_texts(replay, path):
     assert "default-src 'none'" in public.headers["content-security-policy"]
     assert (await get(auth=("of a", "proxy"))).text == public.text
     assert (await get(headers={"accept-encoding": "identity"})).text == public.text
-    assert (await get(headers={"authorization": "Bearer no"})).status_code == 401
-    assert replay.app.state.gate.refused == {path: 1}
+    assert replay.app.state.gate.refused == {}
+    assert (await get(headers={"authorization": "Bearer no"})).text == public.text
+    assert replay.app.state.gate.refused == {path: 1}  # it may have been a guess
+
+
+@pytest.mark.parametrize("of_proxy", ["Basic YTpi", "Bearer id-token", None])
+async def test_the_secret_has_a_header_that_a_login_proxy_leaves_alone(of_proxy):
+    def headers(*secrets):
+        own = [("Clusterkit-Operator-Secret", secret.encode()) for secret in secrets]
+        return own + [("Authorization", of_proxy)] * bool(of_proxy)
+
+    async with running("a") as a:
+        client = client_of(application := web.app(a, operator_secret=SECRET))
+        routes = {
+            **dict.fromkeys(("/ui", "/ui/picture", "/ui/operator", "/list")),
+            "/control": {"online": True},
+            "/ui/action": {"action": "drain", "node": "a"},
+        }
+        for path, body in routes.items():
+            ask = partial(client.request, "POST" if body else "GET", path, json=body)
+            for wrong in (["no"], [""], [f"Bearer {SECRET}"], [SECRET, SECRET]):
+                answer = await ask(headers=headers(*wrong))
+                assert answer.status_code == 403
+                assert "www-authenticate" not in answer.headers
+            assert (await ask(headers=headers(SECRET))).status_code == 200
+        assert application.state.gate.refused == dict.fromkeys(routes, 4)
+        closed = await client_of(web.app(a)).get("/ui/operator", headers=headers(""))
+        assert closed.status_code == 403
+
+
+async def test_the_password_for_a_proxy_gets_the_public_list():
+    async with running("a") as a:
+        get = client_of(web.app(a, operator_secret=SECRET)).get
+        assert [*(await get("/list", auth=("of a", "proxy"))).json()] == ["online"]
+
+
+async def test_the_root_leads_to_the_page_under_any_prefix(replay):
+    async def end_of(application, path, root_path=""):
+        transport = httpx.ASGITransport(application, root_path=root_path)
+        client = httpx.AsyncClient(transport=transport, follow_redirects=True)
+        answer = await client.get(f"http://127.0.0.1{path}")
+        assert "Members alive" in answer.text
+        return answer.url.raw_path.decode()
+
+    outer = Starlette(routes=[Mount("/a/b", replay.app), Mount("/", replay.app)])
+    assert await end_of(replay.app, "/?key=a%20b") == "/ui?key=a%20b"
+    assert await end_of(outer, "/") == "/ui"
+    assert await end_of(outer, "/a/b/") == "/a/b/ui"
+    assert await end_of(replay.app, "/x:y", root_path="/x:y") == "/x%3Ay/ui"
+    assert (await client_of(replay.app).post("/")).status_code == 404
+    assert (await client_of(replay.app).get("/other")).status_code == 404
+
+
+async def test_a_route_of_the_program_at_the_root_wins(replay):
+    replay.app.add_route("/", lambda _: PlainTextResponse("mine"))
+    assert (await client_of(replay.app).get("/")).text == "mine"
 
 
 async def test_the_filter_does_not_search_private_texts(replay):
@@ -155,7 +212,7 @@ async def test_a_setting_turns_the_dashboard_off():
     ui = load_settings(environ={"CLUSTERKIT_UI": "false"}, name="a")["ui"]
     async with running("a") as a, served(a, "127.0.0.1:0", None, ui=ui) as url:
         async with httpx.AsyncClient(base_url=url, timeout=60) as client:
-            for path in ("/ui", "/ui/picture", "/ui/events", "/ui/action"):
+            for path in ("/", "/ui", "/ui/picture", "/ui/events", "/ui/action"):
                 assert (await client.get(path)).status_code == 404
 
 

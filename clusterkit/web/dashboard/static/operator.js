@@ -1,15 +1,12 @@
-// The operators' secret, and the actions that need it. The secret is only in this module:
+// The operators' secret, and the actions that need it. The secret is only in memory:
 // no cookie and no storage has it, so no other page can use it.
 
-const $ = (id) => document.getElementById(id);
-let secret = null;
-let order = null;
+import { NoAnswer, request } from "./request.js";
 
-export function credentials(given = secret) {
-  if (given === null) return {};
-  // A header has bytes, not characters.
-  return { Authorization: `Bearer ${String.fromCharCode(...new TextEncoder().encode(given))}` };
-}
+const $ = (id) => document.getElementById(id);
+const TIMEOUT_MS = 30000;
+export let secret = null;
+let order = null;
 
 // Loading the page again forgets the secret and all that it has shown.
 export const lock = () => location.reload();
@@ -18,14 +15,16 @@ export function offerActions(onChange) {
   $("unlock")?.addEventListener("click", () => (secret === null ? show($("sign-in")) : lock()));
   onSubmit($("sign-in"), async () => {
     const given = $("secret").value.trim();
-    await send("ui/operator", { headers: credentials(given) });
+    await request("ui/operator", { secret: given, timeoutMs: TIMEOUT_MS });
     secret = given;
     $("unlock").textContent = "Lock";
     onChange();
   });
   onSubmit($("confirm"), async () => {
     const { title, ...body } = order;
-    await send("ui/action", { method: "POST", headers: credentials(), body: JSON.stringify(body) });
+    await request("ui/action", { secret, timeoutMs: TIMEOUT_MS, body: JSON.stringify(body) }).catch((error) => {
+      throw error instanceof NoAnswer ? new Error(`${error.message}; it may have acted all the same`) : error;
+    });
     $("done").replaceChildren(Object.assign(document.createElement("p"), { textContent: `${title}: done` }));
     onChange();
   });
@@ -57,20 +56,9 @@ function onSubmit(dialog, act) {
       await act();
       dialog.close();
     } catch (error) {
-      dialog.querySelector("[role=alert]").textContent = error.message;
+      dialog.querySelector("[role=alert]").textContent = `Failed: ${error.message}.`;
     } finally {
       button.disabled = false;
     }
   });
-}
-
-async function send(url, options) {
-  const signal = AbortSignal.timeout(30000);
-  const response = await fetch(url, { ...options, signal, redirect: "error" }).catch(() => {
-    throw new Error(`The node did not answer.${options.body ? " It may have acted all the same." : ""}`);
-  });
-  if (response.status === 401) throw new Error("That is not the operators' secret.");
-  if (response.ok) return;
-  const { error } = await response.json().catch(() => ({}));
-  throw new Error(error ?? `The answer has status ${response.status}.`);
 }

@@ -3,7 +3,8 @@
 
 import { Feed } from "./feed.js";
 import { morph } from "./morph.js";
-import { credentials, lock, offerActions } from "./operator.js";
+import { lock, offerActions, secret } from "./operator.js";
+import { WrongSecret, request } from "./request.js";
 
 const $ = (id) => document.getElementById(id);
 const feed = new Feed(() => (feed.mode === "full" ? showStatus() : refresh()));
@@ -21,24 +22,25 @@ async function refresh() {
   isFetching = true;
   while (isWanted) {
     isWanted = false;
-    failure = await fetchPicture().catch(() => "the node does not answer");
+    try {
+      await fetchPicture();
+      failure = "";
+    } catch (error) {
+      if (error instanceof WrongSecret) lock();
+      failure = error.message;
+    }
     showStatus();
   }
   isFetching = false;
 }
 
-// Returns why there is no new picture; "" if there is one.
 async function fetchPicture() {
-  const headers = credentials();
-  const signal = AbortSignal.timeout(15000);
-  const response = await fetch(`ui/picture${location.search}`, { headers, signal, redirect: "error" });
-  if (response.status === 401 && headers.Authorization) lock();
-  if (!response.ok) return (await response.json()).error;
-  const picture = new DOMParser().parseFromString(await response.text(), "text/html");
+  const html = await request(`ui/picture${location.search}`, { secret, timeoutMs: 15000 });
+  const picture = new DOMParser().parseFromString(html, "text/html");
+  if (!picture.getElementById("summary")) throw new Error("the answer is another page; reload this one to log in again");
   feed.setInterval(1000 * picture.getElementById("summary").dataset.interval);
   for (const part of [...picture.body.children]) morph($(part.id), part);
   updated = Date.now();
-  return "";
 }
 
 function status() {
@@ -53,7 +55,7 @@ function status() {
   if (feed.mode === "buffered") {
     return ["Polling", "Server-sent events do not arrive, so this page polls. A proxy probably buffers them."];
   }
-  return [{ live: "Live", lost: "Polling", connecting: "Connecting" }[feed.mode], ""];
+  return [{ live: "Live", lost: "Polling", taken: "Polling", connecting: "Connecting" }[feed.mode], ""];
 }
 
 function showStatus() {
@@ -75,7 +77,7 @@ function choose(choices) {
     if (value) url.searchParams.set(name, value);
     else url.searchParams.delete(name);
   }
-  history.replaceState(null, "", url);
+  history.replaceState(null, "", url.pathname + url.search + url.hash); // a login may be in the rest
   refresh();
 }
 
