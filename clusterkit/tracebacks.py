@@ -39,7 +39,10 @@ def _parts(error: BaseException) -> list[str]:
     """Return each heading, frame, message and line of a note."""
     whole = TracebackException.from_exception(error, compact=True)
     for each in _linked(whole):
-        if (notes := each.__notes__) is not None:
+        notes: object = getattr(
+            each, "__notes__", None
+        )  # an error may have set anything
+        if notes is not None:
             listed = notes if isinstance(notes, (list, tuple)) else [notes]
             each.__notes__ = [MARGIN + continued(str(note)) for note in listed]
     return list(whole.format())

@@ -6,6 +6,7 @@ import logging
 from typing import TYPE_CHECKING, Any
 
 from clusterkit.actors.faults import describe, text_of
+from clusterkit.actors.reminder import REMIND
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.logs import Confidential, log
 from clusterkit.wire import messages as m
@@ -39,7 +40,9 @@ def handler_of(record: list[Any] | None) -> str:
     """Return the name of the method that handles a message; `init` without one."""
     if record is None:
         return "init"
-    return str(record[m.EVENT]) if len(record) > m.EVENT else "handle_info"
+    if len(record) <= m.EVENT:
+        return "handle_info"
+    return "handle_reminder" if record[m.EVENT] == REMIND else str(record[m.EVENT])
 
 
 def log_crash(
@@ -56,7 +59,7 @@ def log_crash(
         event: The event that it was handling; None outside of calls and casts.
         error: The exception.
         hint: What may have caused it.
-        handler: The method that raised, if there is no event.
+        handler: The method that raised; None if that is the event.
     """
     fields = {
         "actor": loop.name,
@@ -65,7 +68,8 @@ def log_crash(
         "hint": hint,
     }
     raised = as_logged(error, type(loop.server), event)
-    fields |= {"_handler": event} if event else {"handler": handler}
+    handler = handler or event
+    fields["_handler" if handler == event else "handler"] = handler
     log(logger, logging.ERROR, "actor_crashed", raised, **fields)
 
 

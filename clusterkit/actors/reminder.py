@@ -6,10 +6,15 @@
 from __future__ import annotations
 
 from datetime import datetime, timedelta  # noqa: TC003 - for `get_type_hints`
+from typing import Final
 
 from clusterkit.frozen import frozen
 from clusterkit.wire.conversions import Conversion
 from clusterkit.wire.registration import register_conversion
+
+REMIND: Final = "_remind"
+"""The call that lets an entity handle a reminder, if that is due. It has the name. The
+answer is True; that of a release without cron reminders is None."""
 
 
 @frozen

@@ -20,11 +20,11 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.actors.loop import INFO
+from clusterkit.actors.reminder import REMIND
 from clusterkit.actors.router import LOCATE
 from clusterkit.cluster.entities.entity_process import EntityProcess
 from clusterkit.cluster.entities.handover import hand_over
 from clusterkit.cluster.entities.last_save import repeat_last_save
-from clusterkit.cluster.entities.reminders.scheduler import REMIND
 from clusterkit.cluster.entities.search import Search
 from clusterkit.errors import Moved
 from clusterkit.wire import messages as m

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 import trio
 
 from clusterkit.actors.faults import describe
+from clusterkit.actors.reminder import REMIND
 from clusterkit.cluster.entities.reminders.gate import Gate
 from clusterkit.cluster.entities.reminders.schedule import (
     LEASE,
@@ -41,10 +42,6 @@ logger = logging.getLogger("clusterkit.entities")
 
 Lane: TypeAlias = "tuple[str, bool]"
 """A key, and whether these of its reminders have failed before."""
-
-REMIND: Final = "_remind"
-"""The call that lets an entity handle a reminder, if that is due. It has the name. The
-answer is True; that of a release without cron reminders is None."""
 
 POLL: Final = 1.0
 """Most seconds between two looks at the store."""
