@@ -24,9 +24,9 @@ import trio
 
 from clusterkit.core.backoff import Backoff
 from clusterkit.core.histogram import Histogram
-from clusterkit.errors import StoreDown, StoreError
+from clusterkit.errors import StoreDown, StoreError, StoreReadOnly
 from clusterkit.logs import Seldom, log
-from clusterkit.store.engine import Attempt, Mode, Unavailable
+from clusterkit.store.engine import Attempt, Mode, ReadOnly, Unavailable
 from clusterkit.store.schema import prepare
 
 if TYPE_CHECKING:
@@ -148,7 +148,7 @@ class Database:
             raise self.closed_error(in_doubt=False)
         seconds = self.timeout if timeout is None else max(0.0, timeout)
         backoff = Backoff(0.01, 0.25, inf, 0.25)
-        attempt, in_doubt, reason = Attempt(), False, "no answer"
+        attempt, in_doubt, failure = Attempt(), False, Unavailable("no answer")
         began = trio.current_time()
         with trio.move_on_after(seconds) as scope:
             self._requests[scope] = None
@@ -157,12 +157,13 @@ class Database:
                     try:
                         result = await self._engine.run(work, mode, attempt)
                     except Unavailable as error:
-                        reason = str(error)
+                        failure = error
                     else:
                         self._note_answer()
                         return result, in_doubt
                     self.retries += 1
-                    attempt, in_doubt = Attempt(), in_doubt or attempt.in_doubt
+                    in_doubt = in_doubt or attempt.in_doubt
+                    attempt = Attempt(follows_doubt=in_doubt)
                     await trio.sleep(backoff.next_pause(0.0, self.rng))
             except StoreError as error:
                 if in_doubt or attempt.in_doubt:
@@ -174,7 +175,7 @@ class Database:
         if self.id and not self._is_probing:
             self._is_probing = True
             self.spawn(self._probe_while_down, mode)
-        raise self._given_up(seconds, reason, in_doubt=in_doubt or attempt.in_doubt)
+        raise self._given_up(seconds, failure, in_doubt=in_doubt or attempt.in_doubt)
 
     async def probe(self, mode: Mode = "read") -> bool:
         """Return whether the store answers a trivial request in time."""
@@ -312,10 +313,12 @@ class Database:
         self.is_down = self._outage_logged = False
         self.answered_at = trio.current_time()
 
-    def _given_up(self, seconds: float, reason: str, *, in_doubt: bool) -> StoreDown:
+    def _given_up(
+        self, seconds: float, failure: Unavailable, *, in_doubt: bool
+    ) -> StoreError:
         if self.is_closed:
             return self.closed_error(in_doubt=in_doubt)
-        self.is_down, store = True, str(self.location)
+        self.is_down, store, reason = True, str(self.location), str(failure)
         if self.id and (more := self._seldom.due("down")) is not None:
             self._outage_logged = True
             log(
@@ -324,4 +327,9 @@ class Database:
         text = f"the store {store} was not available for {seconds:g} s: {reason}"
         if in_doubt:
             return StoreDown(f"{text}; the write may have been done")
+        if isinstance(failure, ReadOnly):
+            return StoreReadOnly(
+                f"the store {store} was read-only for {seconds:g} s: {reason}; connect "
+                "to a server that takes writes"
+            )
         return StoreDown(text, "not done")

@@ -24,13 +24,17 @@ Mode: TypeAlias = Literal["read", "save", "transaction"]
 """How work runs. Each mode has its own connections, so that none holds up another.
 
 `read` only reads, and each statement sees the latest commit. `transaction` is one
-transaction. `save` is one too, but on PostgreSQL it must be a single statement: that
-takes one round trip, and holds no lock while the server waits for this node.
+transaction. `save` is one too, but on PostgreSQL it must be a single statement: without
+a pooler that takes one round trip, and holds no lock while the server waits for this node.
 """
 
 
 class Unavailable(Exception):
     """An attempt has failed, and another one may succeed."""
+
+
+class ReadOnly(Unavailable):
+    """The server is set to take no writes, as it may be during a switchover."""
 
 
 class Attempt:
@@ -39,11 +43,13 @@ class Attempt:
     Attributes:
         given_up: Whether the task no longer waits.
         in_doubt: Whether the work may have been committed.
+        follows_doubt: Whether an earlier attempt may have been committed.
     """
 
-    __slots__ = ("given_up", "in_doubt")
+    __slots__ = ("follows_doubt", "given_up", "in_doubt")
 
-    def __init__(self) -> None:
+    def __init__(self, *, follows_doubt: bool = False) -> None:
+        self.follows_doubt = follows_doubt
         self.given_up = False
         self.in_doubt = False
 

@@ -119,6 +119,30 @@ class Postgres:
         self.stop(how)
         self.start()
 
+    def set(self, name, value):
+        """Change a setting, and wait until new connections have it."""
+        self.execute(f"alter system set {name} = '{value}'")
+        self.execute("select pg_reload_conf()")
+        self.wait_for(f"select where current_setting('{name}') = '{value}'")
+
+    def wait_for(self, query):
+        """Repeat a query until it has rows."""
+        deadline = time.monotonic() + 60
+        with self.connect() as connection:
+            while not connection.execute(query).rowcount:
+                assert time.monotonic() < deadline, query
+                threading.Event().wait(0.02)
+
+    def promote(self):
+        assert self.execute("select pg_promote()") == [(True,)]
+
+    def follow(self, primary):
+        """Start a stopped server as a standby."""
+        (self.data / "standby.signal").touch()
+        with (self.data / "postgresql.auto.conf").open("a") as file:
+            file.write(f"primary_conninfo = '{primary.url()}'\n")
+        self.start()
+
     def backends(self):
         """Return the numbers of the server's processes that serve nodes."""
         sql = "select pid from pg_stat_activity where application_name = 'clusterkit'"
@@ -130,14 +154,23 @@ class Postgres:
         self.start()
 
     @contextmanager
-    def frozen(self):
-        """Let the server answer no node during the block."""
-        processes = [self._process.pid, *self.backends()]
+    def frozen(self, *, accepts=False):
+        """Let the server answer no node during the block, or only on new connections."""
+        processes = [*([] if accepts else [self._process.pid]), *self.backends()]
         _signal(processes, signal.SIGSTOP)
         try:
             yield
         finally:
             _signal(processes, signal.SIGCONT)
+
+
+@contextmanager
+def replicated(programs):
+    """Yield a new primary and its synchronous standby."""
+    with Postgres(programs) as primary, Postgres(programs, primary=primary) as standby:
+        primary.set("synchronous_standby_names", "*")
+        primary.wait_for("select from pg_stat_replication where sync_state = 'sync'")
+        yield primary, standby
 
 
 def _signal(processes, number):

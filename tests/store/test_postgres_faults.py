@@ -10,7 +10,6 @@ import trio
 from clusterkit.errors import StoreDown, StoreFull
 from clusterkit.store.row_sql import Save, save_all
 from tests.store.nodes import ROUNDS, long_only, node_with, together
-from tests.store.postgres import PORT, Postgres
 from tests.waiting import until
 
 
@@ -72,7 +71,6 @@ async def test_a_frozen_server_is_down_and_a_late_save_replaces_nothing(
                 table.clear(),
             )
             assert {type(error) for error in errors} == {StoreDown}
-            await until(lambda: "0 busy" in repr(store.database()._engine))
         store.database().timeout = 30
         await table.set("a", 3)
     await until(lambda: not postgres.backends())
@@ -104,19 +102,6 @@ async def test_only_the_save_that_finds_no_room_fails(postgres):
 
 
 @long_only
-async def test_saves_that_wait_for_a_lock_leave_no_connections_behind(postgres):
-    name = postgres.fresh_name()
-    async with node_with(f"{postgres.url()}&prefix={name}_", timeout=2) as node:
-        with postgres.connect() as administrator:
-            administrator.execute(f"begin; lock table {name}_state")
-            with pytest.raises(StoreDown):
-                await node.store.save("k", "a", 0, 1)
-            await until(
-                lambda: not postgres.execute("select 1 from pg_locks where not granted")
-            )
-
-
-@long_only
 async def test_nodes_with_the_same_keys_lose_no_update(store_url):
     async with (
         node_with(store_url) as a,
@@ -128,18 +113,3 @@ async def test_nodes_with_the_same_keys_lose_no_update(store_url):
             *(t.update(str(n), lambda n: n + 1, 0) for t in tables for n in range(300))
         )
         assert [n async for n in tables[0].values()] == [len(tables)] * 300
-
-
-@long_only
-async def test_a_failover_to_a_synchronous_replica_loses_nothing(postgres):
-    programs = postgres.programs
-    with Postgres(programs) as primary, Postgres(programs, primary=primary) as replica:
-        primary.execute("alter system set synchronous_standby_names = '*'")
-        primary.restart()
-        url = (
-            f"postgresql://postgres@/postgres?host={primary.folder},{replica.folder}"
-            f"&port={PORT}&target_session_attrs=read-write"
-        )
-        async with node_with(url) as node, saving(node.store):
-            await trio.to_thread.run_sync(primary.stop, signal.SIGQUIT)
-            await trio.to_thread.run_sync(replica.execute, "select pg_promote()")

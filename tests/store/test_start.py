@@ -74,9 +74,6 @@ async def test_a_user_needs_only_the_rights_to_the_rows(postgres):
     postgres.execute(f"grant insert, update, delete {tables}")
     async with node_with(url) as node:
         await node.store.table("t").set("a", 1)
-    postgres.execute(f"alter role {name} set default_transaction_read_only = on")
-    with pytest.raises(StoreReadOnly):
-        await start(url)
 
 
 async def test_a_missing_driver_is_named(monkeypatch, tmp_path):

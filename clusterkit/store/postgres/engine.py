@@ -1,0 +1,211 @@
+"""`PostgresEngine`: runs attempts on the primary, and translates their errors."""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+import psycopg
+import trio
+
+from clusterkit.errors import StoreError, StoreFull, StoreReadOnly
+from clusterkit.store.dialect import Dialect
+from clusterkit.store.engine import Attempt, ReadOnly, Transaction, Unavailable
+from clusterkit.store.pool import Pool
+from clusterkit.store.postgres.primary import Primary
+from clusterkit.store.postgres.session import reason_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.store.engine import Mode, Row
+    from clusterkit.store.location import StoreLocation
+    from clusterkit.store.postgres.session import Session
+
+R = TypeVar("R")
+
+TRANSACTIONS: Final = 3
+"""Connections for transactions. Reads, saves, notices and probes have one more each."""
+
+MOST_CONNECTIONS: Final = TRANSACTIONS + 4
+"""Most connections of a node."""
+
+LINGER: Final = 60.0
+"""Seconds after which a node's last idle connection closes."""
+
+POOLED_LINGER: Final = 2.0
+"""The same behind a pooler, where connecting is cheap. It outlasts the pause between two
+looks for reminders."""
+
+_LONGEST: Final = 86_400.0  # seconds; the server takes no infinite limits
+_DISK_FULL: Final = "53100"
+_READ_ONLY: Final = "25006"
+_NO_PRIVILEGE: Final = "42501"
+_OVER_LIMIT: Final = "54"
+
+# Only a commit that has written something waits for the standby. No lock has such a name.
+_WRITE_NOTHING: Final = (
+    "insert into ck_lock (name, size, last) values (:name, 0, 0)",
+    "delete from ck_lock where name = :name",
+)
+
+
+class PostgresEngine(Pool):
+    """One node's connections to PostgreSQL; see `Engine`."""
+
+    def __init__(self, location: StoreLocation, timeout: float) -> None:
+        self._timeout = timeout = min(timeout, _LONGEST)
+        self._primary = Primary(location, timeout)
+        self._connection = partial(_Connection, location, self._primary)
+        super().__init__(self._connection, TRANSACTIONS, self._idle_limit)
+
+    @property
+    def is_pooled(self) -> bool:
+        """Whether the latest connection goes through a pooler."""
+        return self._primary.is_pooled
+
+    async def listen(self, deliver: Callable[[str], None]) -> None:
+        """Pass on the notices of all nodes, without a thread; see `Engine.listen`."""
+        if self.is_pooled:
+            return
+        connection = self._connection()
+        own = Pool(lambda: connection, transactions=0)
+        try:
+            with trio.move_on_after(self._timeout) as scope:
+                is_listening = await own.run(connection.subscribe, "read", Attempt())
+            if scope.cancelled_caught:
+                raise Unavailable("no answer")
+            if is_listening:
+                await connection.receive(deliver)
+        finally:
+            with trio.move_on_after(0.1, shield=True):  # then it closes by itself
+                await own.aclose()
+
+    async def aclose(self) -> None:
+        """Close all connections; see `Engine.aclose`."""
+        if self._process == os.getpid():
+            self._primary.close()
+        await super().aclose()
+
+    def _idle_limit(self) -> float:
+        return POOLED_LINGER if self.is_pooled else LINGER
+
+
+class _Connection:
+    """A connection to the server; see `pool.Connection`."""
+
+    def __init__(self, location: StoreLocation, primary: Primary) -> None:
+        self._location = location
+        self._primary = primary
+        self._dialect = Dialect("postgresql", location.prefix, location.schema)
+        self._open: Session | None = None
+
+    def run(self, work: Callable[[Transaction], R], mode: Mode, attempt: Attempt) -> R:
+        session = self._connected()
+        session.attempt = attempt
+        transaction = Transaction(self._dialect, partial(_execute, session))
+        try:
+            # Only a transaction has its limits and its checked server behind a pooler.
+            if mode == "transaction" or session.is_pooled:
+                result = _transact(session, transaction, work, mode)
+            else:
+                if mode == "save":
+                    attempt.before_commit()
+                result = work(transaction)
+            session.check_answer()
+        except psycopg.Error as error:
+            failure = self._translated(error, session)
+        except Unavailable as error:
+            failure = error
+        else:
+            return result
+        if session.closed or isinstance(failure, ReadOnly):
+            self.close()  # the address may lead to a new primary
+        raise failure
+
+    def subscribe(self, transaction: Transaction) -> bool:
+        """Listen unless the backend is shared; return whether notices will come."""
+        if self._open is None or self._open.is_pooled:
+            return False
+        transaction.execute("listen ck_notice")
+        return True
+
+    async def receive(self, deliver: Callable[[str], None]) -> None:
+        """Pass on notices until the connection ends; then raise `Unavailable`."""
+        while self._open is not None:
+            await self._open.wait_readable()
+            try:
+                self._open.pgconn.consume_input()
+            except psycopg.Error:
+                break
+            while (notice := self._open.pgconn.notifies()) is not None:
+                deliver(notice.extra.decode(errors="replace"))
+        raise Unavailable("the connection for notices has ended")
+
+    def sever(self) -> None:
+        """Do nothing: the backend might stay. `Primary` decides when a session ends."""
+
+    def close(self) -> None:
+        if self._open is not None:
+            self._open.close()
+        self._open = None
+
+    def _connected(self) -> Session:
+        if self._open is None or not self._open.is_idle:
+            self.close()
+            self._open = self._primary.connect()
+        return self._open
+
+    def _translated(self, error: psycopg.Error, session: Session) -> Exception:
+        state, reason = error.sqlstate or "", reason_of(error)
+        store = f"the store {self._location}"
+        if session.closed:
+            return Unavailable(reason)
+        # Class 08 and 40003 report that a server behind this one did not answer.
+        is_refusal = error.diag.severity_nonlocalized == "ERROR"
+        if is_refusal and not state.startswith(("08", "40003")):
+            session.attempt.in_doubt = False
+        if state == _DISK_FULL:
+            return StoreFull(f"{store} is full: {reason}; make room on its disk")
+        if state == _READ_ONLY:
+            return ReadOnly(reason)
+        if state == _NO_PRIVILEGE:
+            return StoreReadOnly(
+                f"{store} is read-only: {reason}; connect as a user who may write to "
+                "the tables that `cluster-cli store sql` prints"
+            )
+        if isinstance(error, psycopg.OperationalError) and state[:2] != _OVER_LIMIT:
+            return Unavailable(reason)
+        return StoreError(f"{store}: {reason}")
+
+
+def _transact(
+    session: Session,
+    transaction: Transaction,
+    work: Callable[[Transaction], R],
+    mode: Mode,
+) -> R:
+    try:
+        session.begin()
+        result = work(transaction)
+        for notice in transaction.notices:
+            transaction.execute("select pg_notify('ck_notice', :text)", text=notice)
+        # The work may have found the commit of an earlier attempt, which the standby lacks.
+        if mode == "transaction" and session.attempt.follows_doubt:
+            for statement in _WRITE_NOTHING:
+                transaction.execute(statement, name=f"\n{session.mark}")
+        if mode != "read":
+            session.attempt.before_commit()
+    except BaseException:
+        with suppress(psycopg.Error):  # a broken connection rolls back, too
+            session.rollback()
+        raise
+    session.commit()
+    return result
+
+
+def _execute(session: Session, text: str, parameters: dict[str, Any]) -> list[Row]:
+    session.attempt.check()
+    return session.rows(text, parameters)

@@ -1,0 +1,250 @@
+"""`Primary`: finds the server that takes writes, and ends sessions that lead elsewhere.
+
+Silence alone ends no session. The server may be slow, or wait for a lock or for its
+synchronous standby. Such a backend does not notice that its client has left, so each
+retry would take one more of the server's connections. And to cancel the wait for a
+standby would commit without it.
+
+Instead a probe connects to the primary, and asks whether it works for the silent
+sessions. If it does not, they are lost, and their attempts are repeated.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+import time
+from contextlib import closing, suppress
+from functools import partial
+from queue import Empty, SimpleQueue
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from weakref import WeakSet
+
+import psycopg
+from psycopg.conninfo import conninfo_attempts, conninfo_to_dict
+
+from clusterkit.errors import ConfigError
+from clusterkit.store.engine import ReadOnly, Unavailable
+from clusterkit.store.postgres.session import Session, connect_limit, reason_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.store.location import StoreLocation
+
+PATIENCE: Final = 0.5
+"""Seconds of silence before a probe, and between probes; less for a short time limit."""
+
+_Address: TypeAlias = "tuple[object, ...]"
+
+
+class Primary:
+    """One node's sessions with its server. All methods block, and any thread calls them.
+
+    Attributes:
+        is_pooled: Whether the latest session goes through a pooler.
+    """
+
+    def __init__(self, location: StoreLocation, timeout: float) -> None:
+        self.is_pooled = False
+        self._parameters = _parameters(location, timeout)
+        self._timeout = timeout
+        self._patience = min(PATIENCE, max(0.1, timeout / 8))
+        self._last_good: _Address = ()
+        self._sessions: WeakSet[Session] = WeakSet()
+        self._lock = threading.Lock()
+        self._probing = threading.Lock()
+        self._closed = threading.Event()
+
+    def __repr__(self) -> str:
+        return f"<Primary at {self._last_good}>"
+
+    def connect(self) -> Session:
+        """Return a new session with the primary, or raise `Unavailable`."""
+        session = self._find()
+        session.on_silence = self._note_silence
+        return session
+
+    def close(self) -> None:
+        """Sever all sessions, also those that are still connecting."""
+        self._closed.set()
+        for session in self._all():
+            session.sever()
+
+    def _all(self) -> list[Session]:
+        with self._lock:
+            return list(self._sessions)
+
+    def _find(self) -> Session:
+        with closing(_Search(self._timeout, self._patience / 2)) as search:
+            self._last_good, found = search.run(self._addresses)
+        self.is_pooled = found.is_pooled
+        with self._lock:
+            self._sessions.add(found)
+        for session in self._all():
+            if session.server != found.server or self._closed.is_set():
+                session.sever()
+        return found
+
+    def _addresses(self) -> dict[_Address, dict[str, Any]]:
+        """Return the parameters for each address of each host, the last good one first."""
+        try:
+            each = [] if self._closed.is_set() else conninfo_attempts(self._parameters)
+        except psycopg.Error as error:
+            reason = reason_of(error)
+        except UnicodeError as error:
+            reason = f"a host has no valid name: {error}"
+        else:
+            found = {(p.get("host"), p.get("hostaddr"), p.get("port")): p for p in each}
+            return dict(sorted(found.items(), key=lambda i: i[0] != self._last_good))
+        raise Unavailable(reason)
+
+    def _note_silence(self, seconds: float) -> None:
+        if seconds >= self._patience and self._probing.acquire(blocking=False):
+            try:
+                _start(self._probe)
+            except Unavailable:
+                self._probing.release()
+
+    def _probe(self) -> None:
+        try:
+            # Without another way to a primary, the silent sessions are the best hope.
+            with suppress(Unavailable, psycopg.Error):
+                self._sever_lost()
+            self._closed.wait(self._patience)
+        finally:
+            self._probing.release()
+
+    def _sever_lost(self) -> None:
+        before = time.monotonic() - self._patience
+        silent = {
+            session: since
+            for session in self._all()
+            if (since := session.silent_since) is not None and since <= before
+        }
+        with closing(self._find()) as probe:
+            waits = probe.backends_at_work()
+        self._closed.wait(self._patience / 4)  # an answer may be on its way
+        for session, since in silent.items():
+            if session.is_readable or session.silent_since != since:
+                continue
+            if session.mark not in waits:
+                # What has cut off one session has probably cut off the idle ones, too.
+                for other in self._all():
+                    if other.mark not in waits:
+                        other.sever()
+                return
+            if _is_useless(session, waits[session.mark]):
+                session.sever()
+
+
+def _is_useless(session: Session, wait: str) -> bool:
+    """Whether nobody needs a backend's answer, and it would end without its client."""
+    attempt = session.attempt
+    may_stay = wait == "Lock" or (attempt.in_doubt and wait != "Client")
+    return attempt.given_up and not may_stay
+
+
+class _Search:
+    """Tries addresses in turn, without waiting for the end of a slow one (RFC 8305).
+
+    While one is silent, the others are tried again: a standby may have been promoted.
+    """
+
+    def __init__(self, timeout: float, delay: float) -> None:
+        self._timeout = timeout
+        self._delay = delay
+        self._results: SimpleQueue[tuple[_Address, Session | Exception]] = SimpleQueue()
+        self._pending: set[_Address] = set()
+        self._failures: dict[_Address, Exception] = {}
+        self._lock = threading.Lock()
+        self._is_over = False
+
+    def run(
+        self, addresses: Callable[[], dict[_Address, dict[str, Any]]]
+    ) -> tuple[_Address, Session]:
+        """Return the first session; raise `Unavailable` once each address has failed."""
+        while not (current := addresses()).keys() <= self._failures.keys():
+            for address, parameters in current.items():
+                if address not in self._pending:
+                    _start(partial(self._try, address, parameters))
+                    self._pending.add(address)
+                    if found := self._next():
+                        return found
+            if self._pending and (found := self._next()):
+                return found
+        raise _summary(list(self._failures.values()))
+
+    def close(self) -> None:
+        """Close the sessions that have come too late, or will."""
+        with self._lock:
+            self._is_over = True
+        while not self._results.empty():
+            _, result = self._results.get()
+            if isinstance(result, Session):
+                result.close()
+
+    def _next(self) -> tuple[_Address, Session] | None:
+        with suppress(Empty):
+            address, result = self._results.get(timeout=self._delay)
+            self._pending.remove(address)
+            if isinstance(result, Session):
+                return address, result
+            self._failures[address] = result
+        return None
+
+    def _try(self, address: _Address, parameters: dict[str, Any]) -> None:
+        result: Session | Exception
+        try:
+            result = Session.open(parameters, self._timeout)
+        except Exception as error:  # noqa: BLE001 - `run` raises it
+            result = error
+        with self._lock:
+            if not self._is_over:
+                self._results.put((address, result))
+            elif isinstance(result, Session):
+                result.close()
+
+
+def _summary(failures: list[Exception]) -> Exception:
+    for failure in failures:
+        if not isinstance(failure, Unavailable):
+            return failure
+    is_read_only = any(isinstance(failure, ReadOnly) for failure in failures)
+    text = "; ".join(map(str, failures)) or "the store is closed"
+    return ReadOnly(text) if is_read_only else Unavailable(text)
+
+
+def _start(function: Callable[[], None]) -> None:
+    try:
+        threading.Thread(target=function, name="clusterkit store", daemon=True).start()
+    except RuntimeError as error:  # no thread is left
+        raise Unavailable(str(error)) from error
+
+
+def _parameters(location: StoreLocation, timeout: float) -> dict[str, Any]:
+    try:
+        given = conninfo_to_dict(location.target)
+    except (psycopg.Error, UnicodeError):
+        given = None  # libpq's message may quote the password
+    if given is None:
+        raise ConfigError(
+            f"libpq refuses the URL of the store {location}; check the names of its "
+            "parameters"
+        )
+    defaults = {
+        "fallback_application_name": "clusterkit",
+        "connect_timeout": connect_limit(timeout),
+        "keepalives_idle": 30,  # firewalls forget silent connections
+        "keepalives_interval": 5,
+        "keepalives_count": 3,
+        "tcp_user_timeout": 45_000,  # the same limit while bytes are on their way
+        "target_session_attrs": "read-write",
+    }
+    found: dict[str, Any] = defaults | given | {"client_encoding": "UTF8"}
+    # A session asks the server itself. libpq would believe PgBouncer, which repeats what
+    # its first backend has said. But only libpq knows the hosts of a service.
+    has_service = "service" in found or "PGSERVICE" in os.environ
+    if found["target_session_attrs"] == "read-write" and not has_service:
+        found["target_session_attrs"] = "any"
+    return found

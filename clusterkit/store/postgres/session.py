@@ -1,0 +1,250 @@
+"""`Session`: an open connection that knows for how long its server has been silent.
+
+A session marks its backend with a shared advisory lock, so that another connection can
+ask what the backend does. Behind a pooler each transaction takes that lock anew.
+"""
+
+from __future__ import annotations
+
+import os
+import secrets
+import select
+import socket
+import threading
+import time
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+import psycopg
+import trio
+from psycopg.pq import TransactionStatus
+from psycopg.types.numeric import Int8BinaryDumper, Int8Dumper, IntLoader
+
+from clusterkit.net.inheritance import Descriptor, keep_from_children
+from clusterkit.store.engine import Attempt, ReadOnly, Unavailable
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from psycopg.abc import PQGen
+
+    from clusterkit.store.engine import Row
+
+R = TypeVar("R")
+
+_MARKS: Final = int.from_bytes(b"ckit")  # the first key of the advisory locks
+_STATE: Final = "pg_is_in_recovery(), current_setting('transaction_read_only') = 'on'"
+
+# A pooler reports another process number than its backend has.
+_GREET: Final = f"""
+select {_STATE}, pg_backend_pid() <> %(pid)s,
+  extract(epoch from pg_postmaster_start_time())::text,
+  case when pg_backend_pid() = %(pid)s then set_config('lock_timeout', %(ms)s, false) end,
+  case when pg_backend_pid() = %(pid)s
+    then pg_advisory_lock_shared({_MARKS}, %(mark)s::int) end"""  # noqa: S608
+
+_AT_WORK: Final = f"""
+select objid::bigint, coalesce(wait_event_type, '')
+from pg_locks join pg_stat_activity using (pid)
+where locktype = 'advisory' and classid = {_MARKS} and state not like 'idle%'"""  # noqa: S608
+
+
+def reason_of(error: psycopg.Error) -> str:
+    """Return the message of an error in one line."""
+    return " ".join((error.diag.message_primary or str(error)).split())
+
+
+class Session(psycopg.Connection["Row"]):
+    """One thread uses a session at a time; any thread may watch and sever it.
+
+    Attributes:
+        mark: The second key of its advisory lock.
+        server: Identifies the server and its start.
+        is_pooled: Whether its transactions may run in different backends.
+        attempt: The latest attempt that it has served.
+        silent_since: Since when it waits without a byte moving; None if it does not.
+        on_silence: Gets the seconds of silence, ten times a second, in the waiting thread.
+    """
+
+    on_silence: Callable[[float], object]
+
+    @classmethod
+    def open(cls, parameters: dict[str, Any], timeout: float) -> Session:
+        """Connect to one address, for a store with this time limit.
+
+        Raises:
+            Unavailable: The server does not answer, or takes no writes.
+        """
+        try:
+            session = cls.connect(autocommit=True, prepare_threshold=None, **parameters)
+            try:
+                cls._greet(session, timeout)
+            except BaseException:
+                session.close()
+                raise
+        except psycopg.Error as error:
+            reason = reason_of(error)
+        except OSError as error:  # no descriptor is left
+            reason = str(error)
+        else:
+            return session
+        raise Unavailable(reason)
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self.mark = secrets.randbits(31)
+        self.server = ""
+        self.is_pooled = False
+        self.attempt = Attempt()
+        self.silent_since: float | None = None
+        self._socket: socket.socket | None = None
+        self._socket_lock = threading.Lock()
+        self._is_unreplicated = False
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether it can be used: a server that has closed it makes it readable.
+
+        A save that is sent over a closed connection would be in doubt for no reason.
+        """
+        status = self.pgconn.transaction_status
+        return status == TransactionStatus.IDLE and not self.is_readable
+
+    @property
+    def is_readable(self) -> bool:
+        """Whether bytes or the end of the connection have arrived."""
+        with self._socket_lock:
+            if self._socket is None:
+                return True
+            poll = select.poll()
+            poll.register(self._socket, select.POLLIN)
+            return bool(poll.poll(0))
+
+    async def wait_readable(self) -> None:
+        """Wait in the node's thread until `is_readable`."""
+        if self._socket is not None:
+            await trio.lowlevel.wait_readable(self._socket)
+
+    def rows(self, text: str, parameters: dict[str, Any] | None = None) -> list[Row]:
+        """Run statements, and return the rows of the first."""
+        cursor = self.execute(text, parameters)
+        return [] if cursor.rownumber is None else cursor.fetchall()
+
+    def begin(self) -> None:
+        """Begin a transaction; raise `Unavailable` if a pooler leads it to a standby."""
+        # If this process freezes, the server frees its rows before others give up.
+        text = (
+            "begin isolation level read committed; "
+            f"set local idle_in_transaction_session_timeout = {self._idle_ms}"
+        )
+        if not self.is_pooled:
+            self.execute(text)
+            return
+        cursor = self.execute(
+            f"{text}; set local lock_timeout = {self._lock_ms}; "
+            f"select {_STATE}, pg_advisory_xact_lock_shared({_MARKS}, {self.mark})"
+        )
+        while cursor.nextset():
+            pass
+        [(is_standby, is_read_only, _)] = cursor.fetchall()
+        try:
+            self._check_state(is_standby=is_standby, is_read_only=is_read_only)
+        except Unavailable:
+            # The pooler drops a backend whose client leaves during a transaction. Its own
+            # address for the server may lead to the primary by now.
+            self.close()
+            raise
+
+    def check_answer(self) -> None:
+        """Raise `Unavailable` if what the server has answered cannot be relied on."""
+        if self._is_unreplicated:
+            self._is_unreplicated = False
+            raise Unavailable("the wait for the synchronous standby was cancelled")
+        if not self.is_pooled:  # a server reports this setting from version 14 on
+            setting = self.pgconn.parameter_status(b"default_transaction_read_only")
+            self._check_state(is_standby=False, is_read_only=setting == b"on")
+
+    def backends_at_work(self) -> dict[int, str]:
+        """Return the kind of wait of each backend that runs a statement, by its mark."""
+        return dict(self.rows(_AT_WORK))
+
+    def wait(self, gen: PQGen[R], *args: Any, **kwargs: Any) -> R:
+        """Run an exchange with the server; psycopg does all its waiting here."""
+        return super().wait(self._timed(gen), *args, **kwargs)
+
+    def sever(self) -> None:
+        """End the connection, and any wait for it."""
+        with self._socket_lock, suppress(OSError):  # the server has closed it already
+            if self._socket is not None:
+                self._socket.shutdown(socket.SHUT_RDWR)
+
+    def close(self) -> None:
+        """Close the connection."""
+        super().close()
+        with self._socket_lock:
+            if self._socket is not None:
+                self._socket.close()
+            self._socket = None
+
+    def _greet(self, timeout: float) -> None:
+        # A duplicate, because libpq may close its descriptor at any time.
+        self._socket = socket.socket(fileno=os.dup(self.fileno()))
+        self._descriptor = Descriptor(self.fileno())
+        keep_from_children(self._socket)
+        keep_from_children(self._descriptor)
+        # Integers as in SQLite: parameters have 64 bits, and a sum is an `int`.
+        self.adapters.register_dumper(int, Int8Dumper)
+        self.adapters.register_dumper(int, Int8BinaryDumper)
+        self.adapters.register_loader("numeric", IntLoader)
+        self.add_notice_handler(self._note_warning)
+        self.pgconn.notify_handler = None  # psycopg would keep those of shared backends
+        self._idle_ms = max(1, int(timeout * 1000 / 2))
+        # An attempt that was given up keeps its connection until its lock wait ends.
+        self._lock_ms = max(1, int(timeout * 1000 / 3))
+        # A pooler accepts a connection even if its server is silent.
+        self.on_silence = partial(self._sever_after, connect_limit(timeout))
+        given = {"pid": self.info.backend_pid, "ms": str(self._lock_ms)}
+        [row] = self.rows(_GREET, given | {"mark": self.mark})
+        is_standby, is_read_only, self.is_pooled, self.server, *_ = row
+        if self.is_pooled and (is_standby or is_read_only):
+            self.execute("begin")  # so that the pooler drops the backend; see `begin`
+        self._check_state(is_standby=is_standby, is_read_only=is_read_only)
+
+    def _sever_after(self, limit: float, seconds: float) -> None:
+        if seconds > limit:
+            self.sever()
+
+    def _check_state(self, *, is_standby: bool, is_read_only: bool) -> None:
+        if is_standby:
+            raise Unavailable(f"{self._address()} is a standby")
+        if is_read_only:
+            raise ReadOnly(f"{self._address()} has default_transaction_read_only on")
+
+    def _address(self) -> str:
+        return f"the server at {self.info.host}, port {self.info.port}"
+
+    def _note_warning(self, warning: psycopg.errors.Diagnostic) -> None:
+        # After `pg_cancel_backend` the server reports a local commit as a success.
+        if warning.source_function == "SyncRepWaitForLSN":
+            self._is_unreplicated = True
+
+    def _timed(self, exchange: PQGen[R]) -> PQGen[R]:
+        try:
+            wanted = next(exchange)
+            while True:
+                since = self.silent_since = time.monotonic()
+                while not (ready := (yield wanted)):
+                    self.on_silence(time.monotonic() - since)
+                self.silent_since = None
+                wanted = exchange.send(ready)
+        except StopIteration as end:
+            result: R = end.value
+            return result
+        finally:
+            self.silent_since = None
+
+
+def connect_limit(timeout: float) -> int:
+    """Return the seconds that a new connection may take; libpq takes no less than 2."""
+    return max(2, int(timeout / 3))
