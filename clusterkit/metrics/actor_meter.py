@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from clusterkit.actors.process import Process
-    from clusterkit.actors.registry import Registry
+    from clusterkit.actors.runtime import Runtime
     from clusterkit.cluster.event_bus import EventBus
     from clusterkit.metrics.series import Sample
 
@@ -25,17 +25,21 @@ class ActorMeter(Events[Event]):
     """Counts restarts as they are published, since an actor's own count ends with it.
 
     Args:
-        registry: The node's actors.
+        runtime: Runs the node's actors.
         event_bus: The node's events.
     """
 
-    def __init__(self, registry: Registry, event_bus: EventBus) -> None:
+    def __init__(self, runtime: Runtime, event_bus: EventBus) -> None:
         super().__init__(event_bus, (), 0)
-        self._registry = registry
+        self._registry = runtime.registry
         self._classes: dict[str, Counter[type[Event]]] = {}
-        for process in registry:
+        # `web.app` makes the meter of a node that runs already.
+        for process in self._registry:
             if restarts := process.statistics().restarts:
                 self._classes[self._label(process)][ActorRestarted] += restarts
+        for actor in runtime.crashes.given_up.values():
+            counts = self._classes[self._bounded(actor.type)]
+            counts.update({ActorRestarted: actor.restarts, ActorGaveUp: 1})
         event_bus.subscribe(self)
 
     @property
@@ -66,7 +70,11 @@ class ActorMeter(Events[Event]):
             yield "actors_given_up_total", (name,), counts[ActorGaveUp]
 
     def _label(self, process: Process | None) -> str:
-        name = OTHER if process is None else type(process.server).__name__
+        return self._bounded(
+            OTHER if process is None else type(process.server).__name__
+        )
+
+    def _bounded(self, name: str) -> str:
         if name not in self._classes:
             name = name if len(self._classes) < MAX_CLASSES else OTHER
             self._classes.setdefault(name, Counter())

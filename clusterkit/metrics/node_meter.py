@@ -37,7 +37,7 @@ class NodeMeter:
         self._node = node
         self._runtime = runtime = node._runtime
         self.handlers = HandlerMeter(runtime.now)
-        self._actors = ActorMeter(runtime.registry, node._event_bus)
+        self._actors = ActorMeter(runtime, node._event_bus)
         self._links = LinkMeter()
         self._ring: HashRing | None = None
         self._shares: dict[str, float] = {}

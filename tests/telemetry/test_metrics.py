@@ -129,3 +129,15 @@ def test_the_guide_names_every_metric():
     page = (Path(__file__).parents[2] / "docs/how-to/metrics.md").read_text()
     names = series.COUNTERS | series.GAUGES | series.HISTOGRAMS
     assert [name for name in names if f"`{name}`" not in page] == []
+
+
+@virtual
+async def test_an_actor_that_was_given_up_before_the_meter_began_is_counted():
+    async with alone(actors=WORKER) as a:
+        for _ in range(4):
+            with pytest.raises(RemoteFault):
+                await a.call("worker", "crash")
+        await trio.sleep(1)
+        (m := Metrics()).attach(a)  # as `web.app` does
+        names = ("actor_restarts_total", "actors_given_up_total")
+        assert [total(m, name, **{"class": "Worker"}) for name in names] == [3, 1]
