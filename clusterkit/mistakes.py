@@ -68,7 +68,10 @@ def json_mistake(error: Exception) -> str:
     for begin, why in _IN_TEXT.items():
         if error.msg.startswith(begin):
             return why
-    before, rest = error.doc[: error.pos].rstrip(), error.doc[error.pos :]
+    at = error.pos
+    if error.msg.startswith("Illegal trailing comma"):  # 3.13 points at the comma
+        at = len(error.doc) - len(error.doc[at + 1 :].lstrip())
+    before, rest = error.doc[:at].rstrip(), error.doc[at:]
     if rest[:1] in {"}", "]"} and before.endswith(","):
         return f"delete the comma before {rest[0]}"
     known = (why for form, why in _JSON if re.match(form, rest))

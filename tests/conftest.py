@@ -26,7 +26,8 @@ settings.register_profile(
     "house", deadline=None, derandomize=False, print_blob=True, max_examples=60
 )
 settings.register_profile("long", settings.get_profile("house"), max_examples=500)
-settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "house"))
+PROFILE = os.environ.get("HYPOTHESIS_PROFILE", "house")
+settings.load_profile(PROFILE)
 
 
 def pytest_addoption(parser):
@@ -83,7 +84,7 @@ def pytest_report_header(config):
         f"clusterkit: compiled, {count} modules"
         if count
         else "clusterkit: pure Python",
-        f"hypothesis profile: {settings.get_current_profile_name()}",
+        f"hypothesis profile: {PROFILE}",
     ]
 
 

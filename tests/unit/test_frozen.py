@@ -148,6 +148,7 @@ def test_a_class_has_the_same_attributes_as_with_dataclass(shape):
     ours, theirs = shape(frozen), shape(whole)
     assert is_dataclass(ours)
     left_behind = {"__weakref__"}  # `dataclass` adds it in early releases of 3.11
+    left_behind |= {"__annotate_func__", "__annotations_cache__"}  # by a read, in 3.14
     assert set(vars(ours)) - left_behind == set(vars(theirs)) - left_behind
     assert ours.__slots__ == theirs.__slots__
     assert ours.__match_args__ == theirs.__match_args__

@@ -384,7 +384,8 @@ async def test_the_error_for_invalid_json_shows_the_place(server):
     node = Node()
     await node.run(MasterList(server.url), lambda: node.logged)
     error = str(node.logged[0][1]["error"])
-    assert "in line 3, at ']}': delete the comma before ]" in error
+    place = "in line 2, at ','" if sys.version_info >= (3, 13) else "in line 3, at ']}'"
+    assert f"{place}: delete the comma before ]" in error
 
 
 async def test_a_list_in_another_encoding_is_not_overwritten(server):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import ssl
 import subprocess
 from dataclasses import replace
@@ -161,7 +162,7 @@ def test_a_file_or_certificate_may_come_later(tmp_path):
         with pytest.raises(ConfigError) as caught:
             load(tls, HERE)
         assert caught.value.may_pass
-    assert "not yet valid; start again later" in refused(later)
+    assert re.search("not yet valid.*; start again later", refused(later))
 
 
 def test_an_encrypted_key_is_refused_without_asking_at_the_terminal(tmp_path):

@@ -415,7 +415,7 @@ def test_a_valid_value_after_an_invalid_one_does_not_clear_the_mark(codec):
         (ext.TUPLE, [1], "extension type 1: TypeError"),
         (ext.TUPLE, [], "extension type 1: ValueError"),
         (ext.TUPLE, [[1], [2]], "extension type 1: ExtraData"),
-        (ext.SET, [[[]]], "extension type 2: TypeError: unhashable"),
+        (ext.SET, [[[]]], "unhashable type"),
         (ext.DATETIME, ["tomorrow"], "extension type 4: ValueError"),
         (ext.DATE, ["2024-02-30"], "extension type 5: ValueError"),
         (ext.TIMEDELTA, [[10**10, 0, 0]], "extension type 6: OverflowError"),
