@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import traceback
-from inspect import isbuiltin
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
@@ -19,6 +18,8 @@ from clusterkit.errors import (
     NotSaved,
     Rejected,
     RemoteFault,
+    attributes_of,
+    rebuilt,
     subclasses,
 )
 from clusterkit.tracebacks import MAX_TRACEBACK
@@ -149,9 +150,7 @@ def fault_forms(
 
 def _attributes_of(error: Rejected) -> dict[str, Any]:
     """Return the attributes that an application has given to an error."""
-    state = object.__getstate__(error)
-    parts = state if isinstance(state, tuple) else (state,)  # with and without slots
-    found = {name: value for part in parts if part for name, value in part.items()}
+    found = attributes_of(error)
     sent = {name: value for name, value in found.items() if name not in _NOT_SENT}
     cls = type(error)
     if cls is not Rejected and "code" not in vars(cls):
@@ -182,7 +181,7 @@ def from_fault(
     if code == Rejected.code and len(details) >= 2 and isinstance(details[1], list):
         attributes = beside[0] if beside and type(beside[0]) is dict else {}
         sent = text_of(details[0]), attributes.get(CLASS)
-        error = _built(rejection_class(*sent), details[1], where)
+        error = rebuilt(rejection_class(*sent), details[1], where)
         if error.code != details[0]:
             object.__setattr__(error, "code", sent[0])
         _set_attributes(error, attributes)
@@ -197,22 +196,7 @@ def from_fault(
     if cls is NotSaved:
         outcome = "stale" if details[1:2] == ["stale"] else "unknown"
         return NotSaved(text, outcome=outcome, **where)
-    return _built(cls, [text], where)
-
-
-def _built(cls: type[CallError], args: list[Any], where: dict[str, Any]) -> CallError:
-    """Create an error without calling its own constructor.
-
-    The class may be the application's, and its constructor may take other arguments or
-    raise.
-    """
-    makers = (vars(base).get("__new__") for base in cls.__mro__)
-    make: Any = next(maker for maker in makers if isbuiltin(maker))
-    error: CallError = make(cls, *args)
-    super(CallError, error).__init__(*args)
-    for name, value in where.items():  # `setattr` would fail for a frozen dataclass
-        object.__setattr__(error, name, value)
-    return error
+    return rebuilt(cls, [text], where)
 
 
 def _set_attributes(error: CallError, attributes: dict[Any, Any]) -> None:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.errors import Rejected, subclasses
+from clusterkit.errors import Rejected, rebuilt, subclasses
 from clusterkit.wire.registration import same_source
 
 if TYPE_CHECKING:
@@ -24,6 +24,10 @@ def rejection_class(code: str, name: object = None) -> type[Rejected]:
     if name is not None:
         named = (c for c in _below(found) if c.__name__ == name and c.code == code)
         found = next(named, found)
+    return _with_twins(found)
+
+
+def _with_twins(found: type[Rejected]) -> type[Rejected]:
     # A script is imported again if its own actors import it. Its classes exist twice
     # then, and either of both may be the one that the caller expects.
     twins = [c for c in _below(Rejected) if c is not found and _is_twin(c, found)]
@@ -51,10 +55,29 @@ def _joint(classes: tuple[type[Rejected], ...]) -> type[Rejected]:
     joint = _joints.get(classes)
     if joint is None:
         first = classes[0]
-        names = {"__module__": first.__module__, "__qualname__": first.__qualname__}
+        names = {
+            "__module__": first.__module__,
+            "__qualname__": first.__qualname__,
+            "__reduce_ex__": _reduce_joint,
+        }
         try:
             joint = type(first.__name__, classes, names)
         except TypeError:  # they have slots
             joint = first
         _joints[classes] = joint
     return joint
+
+
+def _reduce_joint(error: Rejected, protocol: int) -> Any:
+    """Pickle an error of a joint class, which no module has, by its first class."""
+    joint = type(error)
+    first: type[Rejected] = joint.__bases__[0]
+    reduced: Any = first.__reduce_ex__(error, protocol)
+    make, args, *rest = reduced
+    if make is rebuilt:
+        return _rebuilt_joint, (first, *args[1:]), *rest
+    return first if make is joint else make, args, *rest
+
+
+def _rebuilt_joint(cls: type[Rejected], *parts: Any) -> Rejected:
+    return rebuilt(_with_twins(cls), *parts)
