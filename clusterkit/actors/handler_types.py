@@ -21,14 +21,16 @@ from typing import (
 from clusterkit.actors.handlers import CallHandler, CastHandler, R_co, S_contra
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
+    from collections.abc import Callable, Coroutine, Generator
 
     from clusterkit.actors.server import GenServer
     from clusterkit.actors.stream import Stream
-    from clusterkit.actors.stream_handlers import StreamHandler
+    from clusterkit.actors.stream_handlers import GeneratorHandler, StreamHandler
 
+G = TypeVar("G")
 P = ParamSpec("P")
 R = TypeVar("R")
+Y = TypeVar("Y")
 S = TypeVar("S", bound="GenServer")
 S_co = TypeVar("S_co", bound="GenServer", covariant=True)
 F_co = TypeVar("F_co", covariant=True)
@@ -100,6 +102,25 @@ class StreamMethod(Generic[S_co, F_co]):
         instance: None,
         owner: type[Any],
     ) -> StreamHandler[S, P, R]: ...
+    @overload
+    def __get__(self, instance: GenServer, owner: type[Any]) -> F_co: ...
+    def __get__(self, instance: object, owner: type[Any]) -> Any:
+        """Return the handler on the class, the bound method on an instance."""
+
+
+class GeneratorMethod(Generic[S_co, F_co]):
+    """A method that yields, decorated with `@stream`."""
+
+    @overload
+    def __get__(
+        self: GeneratorMethod[S, Callable[P, Generator[Y, None, R]]],
+        instance: None,
+        owner: type[Any],
+    ) -> GeneratorHandler[S, P, R, Generator[Y, None, R]]: ...
+    @overload
+    def __get__(
+        self: GeneratorMethod[S, Callable[P, G]], instance: None, owner: type[Any]
+    ) -> GeneratorHandler[S, P, None, G]: ...
     @overload
     def __get__(self, instance: GenServer, owner: type[Any]) -> F_co: ...
     def __get__(self, instance: object, owner: type[Any]) -> Any:

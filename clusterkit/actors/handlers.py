@@ -23,12 +23,14 @@ from typing import (
     overload,
 )
 
+from clusterkit.actors.stream_generators import send_yielded
 from clusterkit.actors.unfit_functions import (
     COROUTINES,
     is_async,
     is_plain,
     not_awaited,
     unfit,
+    yields,
 )
 from clusterkit.actors.waiting import check_time_limit, within
 from clusterkit.errors import BadArguments, ConfigError
@@ -74,7 +76,8 @@ class Handler:
         function: The function. Its first argument is the actor, unless `bound` is true.
         event: The name that callers use.
         is_call: Whether it answers.
-        is_stream: Whether it takes a `Stream` before its arguments.
+        is_stream: Whether `run` takes a `Stream` before the arguments.
+        yields: Whether it is a stream that yields; its function gets no `Stream`.
         is_plain: Whether the function was written without `async`.
         concurrent: Whether it runs beside other handlers, as a task in the actor's
             nursery.
@@ -104,6 +107,7 @@ class Handler:
         "plain_calls",
         "plain_casts",
         "time_limit",
+        "yields",
     )
 
     def __init__(
@@ -121,8 +125,7 @@ class Handler:
         self.time_limit = check_time_limit(time_limit)
         has_options = concurrent or cancellable or time_limit is not None
         self.is_plain = is_plain(function) and not has_options
-        if not self.is_plain and not is_async(function):
-            raise unfit(function)
+        self.yields = yields(function)
         self.function = function
         self.event = event
         self.is_call = is_call
@@ -130,6 +133,8 @@ class Handler:
         self.cancellable = cancellable or concurrent
         self.bound = bound
         self.is_stream = is_stream
+        if not (is_stream if self.yields else self.is_plain or is_async(function)):
+            raise unfit(function, self.mark)
         self._signature = signature_of(function)
         counts = _NEVER if has_options or bound else _counts(self._signature)
         plain, awaited = (counts, _NEVER) if self.is_plain else (_NEVER, counts)
@@ -157,12 +162,15 @@ class Handler:
     @property
     def _given(self) -> int:
         """How many arguments come before those of the caller: the actor, a stream."""
-        return (not self.bound) + self.is_stream
+        return (not self.bound) + (self.is_stream and not self.yields)
 
     async def run(
         self, server: GenServer, args: list[Any], kwargs: dict[str, Any]
     ) -> Any:
         """Run the function for an actor."""
+        if self.yields:
+            out, *given = args
+            return await send_yielded(self.function(server, *given, **kwargs), out)
         value = self.function(*(args if self.bound else (server, *args)), **kwargs)
         if self.time_limit is not None:
             return await within(self.time_limit, f"handler {self.event!r}", value)

@@ -6,6 +6,7 @@ the class, and the bound method on an instance.
 
 from __future__ import annotations
 
+import inspect
 from typing import (
     TYPE_CHECKING,
     Any,
@@ -17,14 +18,18 @@ from typing import (
 )
 
 from clusterkit.actors.handlers import Handler, Marked, event_of
+from clusterkit.actors.stream import Stream
+from clusterkit.actors.unfit_functions import yields
+from clusterkit.errors import ConfigError
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Coroutine
+    from collections.abc import AsyncIterable, Awaitable, Callable, Coroutine, Iterable
 
-    from clusterkit.actors.handler_types import StreamMethod
+    from clusterkit.actors.handler_types import GeneratorMethod, StreamMethod
     from clusterkit.actors.server import GenServer
-    from clusterkit.actors.stream import Stream
 
+G = TypeVar("G", bound="AsyncIterable[Any] | Iterable[Any]")
+G_co = TypeVar("G_co", covariant=True)
 P = ParamSpec("P")
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
@@ -67,10 +72,59 @@ class StreamHandler(Marked, Generic[S_contra, P, R_co]):
         return self if instance is None else self._method_of(instance)
 
 
+class GeneratorHandler(
+    StreamHandler[S_contra, P, R_co], Generic[S_contra, P, R_co, G_co]
+):
+    """A method that yields, decorated with `@stream`; it gets no `Stream`."""
+
+    def __init__(self, function: Callable[..., Any]) -> None:
+        super().__init__(function)
+        names = getattr(inspect.unwrap(function), "__globals__", {})
+        for parameter in self.handler.parameters:
+            if _means_stream(parameter.annotation, names):
+                raise ConfigError(
+                    f"handler {self.event!r} yields, so it gets no Stream: remove its "
+                    f"parameter {parameter.name!r}, or write `await {parameter.name}"
+                    ".send(…)` in place of each yield"
+                )
+
+    def __call__(  # type: ignore[override]
+        self, actor: S_contra, /, *args: P.args, **kwargs: P.kwargs
+    ) -> G_co:
+        """Return the generator for an actor, as `Base.read(self)` does in a subclass."""
+        return self._call_for(actor, args, kwargs)  # type: ignore[no-any-return]
+
+
+def _means_stream(annotation: object, names: dict[str, Any]) -> bool:
+    """Return whether an annotation is `Stream`, also as text or not yet imported."""
+    text = getattr(annotation, "__forward_arg__", annotation)
+    if not isinstance(text, str):
+        return annotation is Stream
+    if text == "Stream":
+        return names.get(text, Stream) is Stream
+    return text == "clusterkit.Stream" or names.get(text) is Stream
+
+
+@overload
 def stream(
     function: Callable[Concatenate[S, Stream, P], Coroutine[Any, Any, R]], /
-) -> StreamMethod[S, StreamFunction[P, R]]:
-    """Mark an async method as a handler that has a `Stream` as its first argument.
+) -> StreamMethod[S, StreamFunction[P, R]]: ...
+@overload
+def stream(
+    function: Callable[Concatenate[S, P], G], /
+) -> GeneratorMethod[S, Callable[P, G]]: ...
+def stream(function: Any, /) -> Any:
+    """Mark a method as a handler that sends and receives while it runs.
+
+    A method that only sends can yield its messages, with or without `async`:
+
+        class Chat(GenServer):
+            @stream
+            async def tokens(self, prompt: str) -> AsyncIterator[str]:
+                async for token in self.model.generate(prompt):
+                    yield token
+
+    Any other is async, and has a `Stream` as its first argument:
 
         class Files(GenServer):
             @stream
@@ -79,6 +133,9 @@ def stream(
                     while piece := await file.read(32_768):
                         await out.send(piece)
                     return await file.tell()
+
+    `yield x` acts as `await out.send(x)`: it waits for a slow reader, and raises the same
+    errors and cancellations.
 
     The handler runs beside the actor's other handlers, like one marked
     `@call(concurrent=True)`, so it may take long. Its return value is the result of the
@@ -89,7 +146,7 @@ def stream(
         function: The method. The name of the attribute is the event.
 
     Raises:
-        ConfigError: The method is not async, its name is private, or `GenServer` uses
-            it.
+        ConfigError: The method is not async and does not yield, it yields and takes a
+            `Stream`, its name is private, or `GenServer` uses it.
     """
-    return StreamHandler(function)  # type: ignore[return-value]  # see `handler_types`
+    return (GeneratorHandler if yields(function) else StreamHandler)(function)

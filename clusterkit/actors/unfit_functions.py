@@ -6,8 +6,8 @@ import inspect
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.actors.checkpoints import DONE
 from clusterkit.errors import ConfigError
+from clusterkit.actors.checkpoints import DONE
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine
@@ -31,11 +31,20 @@ def is_plain(function: object) -> bool:
     """Return whether a function was written with `def`, and returns its result."""
     if not (inspect.isfunction(function) or inspect.ismethod(function)):
         return False
-    return not is_async(function) and not _yields(inspect.unwrap(function))
+    return not is_async(function) and not yields(function)
 
 
-def _yields(function: object) -> bool:
-    return inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function)
+def yields(function: object) -> bool:
+    """Return whether a function returns a generator, plain or asynchronous.
+
+    One that was made by a decorator may be a plain function around one that yields.
+    """
+    if not (inspect.isfunction(function) or inspect.ismethod(function)):
+        return False
+    return not inspect.iscoroutinefunction(function) and any(
+        inspect.isgeneratorfunction(each) or inspect.isasyncgenfunction(each)
+        for each in (function, inspect.unwrap(function))
+    )
 
 
 def not_awaited(event: str, coroutine: Coroutine[Any, Any, Any]) -> TypeError:
@@ -48,11 +57,12 @@ def not_awaited(event: str, coroutine: Coroutine[Any, Any, Any]) -> TypeError:
     )
 
 
-def unfit(function: object) -> ConfigError:
+def unfit(function: object, mark: str = "call") -> ConfigError:
     """Return the error for something that cannot be a handler.
 
     Args:
         function: What was decorated with `@call`, `@cast` or `@stream`.
+        mark: The name of that decorator.
     """
     name = getattr(function, "__name__", "")
     if isinstance(function, str):
@@ -67,11 +77,17 @@ def unfit(function: object) -> ConfigError:
     if isinstance(function, (staticmethod, classmethod)):
         kind = type(function).__name__
         return ConfigError(f"handler {name!r} needs self: remove @{kind}")
-    if _yields(function):
+    if yields(function):
+        rule = (
+            "is a cast, which has no answer, so it must not yield"
+            if mark == "cast"
+            else "must return its answer, not yield"
+        )
         return ConfigError(
-            f"handler {name!r} must return its answer, not yield; to send many values, "
-            "mark it @stream"
+            f"handler {name!r} {rule}; to send the caller each value, mark it @stream "
+            f"in place of @{mark}, and open it with ref.stream(…)"
         )
     if not name:
         return ConfigError(f"a handler must be a method, not {function!r:.100}")
-    return ConfigError(f"handler {name!r} must be an async function: write async def")
+    remedy = "write async def" + (", or yield its messages" if mark == "stream" else "")
+    return ConfigError(f"handler {name!r} must be an async function: {remedy}")

@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 from tempfile import TemporaryDirectory
+from typing import TYPE_CHECKING
 
 import trio
 
 from clusterkit import ActorRef, GenServer, Rejected, Stream, create_cluster, stream
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
 
 PIECE = 32 * 1024
 
@@ -18,6 +22,12 @@ class NoSuchFile(Rejected):
 class Files(GenServer):
     def __init__(self, folder: str) -> None:
         self.folder = trio.Path(folder)
+
+    @stream
+    async def names(self, pattern: str) -> AsyncIterator[str]:
+        """Send the name of each file that matches."""
+        for path in await self.folder.glob(pattern):
+            yield path.name
 
     @stream
     async def read(self, out: Stream, name: str) -> int:
@@ -61,6 +71,10 @@ async def visit(files: ActorRef[Files]) -> None:
         for number in range(100):
             await out.send(bytes([number]) * 100_000)
         print("written:", await out.finish())
+
+    async with files.stream(Files.names, "*") as names:
+        async for name in names:
+            print("file:", name)
 
     size = 0
     async with files.stream(Files.read, "large") as incoming:

@@ -34,6 +34,11 @@ class Cart(Entity):
     async def read(self, out):
         await out.send(self.items)
 
+    @stream
+    async def each(self):
+        for item in self.items:
+            yield item
+
 
 HOST = {**HERE, "entities": {"cart": Cart}}
 
@@ -67,6 +72,8 @@ async def test_asyncio_calls_entities_without_a_task(tasks):
             assert await front.call(f"cart/{KEY}", "add", 3) == [1, 2, 3]
             async with cart.stream(Cart.read) as items:
                 assert [item async for item in items] == [[1, 2, 3]]
+            async with cart.stream(Cart.each) as items:
+                assert [item async for item in items] == [1, 2, 3]
             with pytest.raises(RemoteFault):
                 await cart.call(Cart.fail)
             assert tasks == []
@@ -87,6 +94,8 @@ def test_threads_call_entities_without_a_task(tasks):
             assert tasks == []
             with cart.stream(Cart.read) as items:
                 assert list(items) == [[1, 2]]
+            with cart.stream(Cart.each) as items:
+                assert list(items) == [1, 2]
             assert cart.call(Cart.add, cart.to_send())[-1] == cart.to_send()
             assert repr(cart) == f"<BlockingRef cart/{KEY}>"
             assert front.owner(KEY, kind="cart").id == "a"

@@ -55,6 +55,7 @@ PRINTED = {
     """,
     "files.py": r"""
         written: 10000000
+        file: large
         read: 10000000 of 10000000
         it begins with b'\\x00\\x00\\x00' and that is enough
         refused: files@bar read: none

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, assert_type
 from clusterkit import ClusterNode, GenServer, OpenStream, Stream, call, stream
 
 if TYPE_CHECKING:
-    from collections.abc import Coroutine
+    from collections.abc import AsyncIterator, Coroutine, Generator, Iterator
 
 
 class Files(GenServer):
@@ -79,3 +79,40 @@ async def plain_unit_tests(out: Stream) -> None:
 class Wrong(GenServer):
     @stream  # type: ignore[arg-type]
     async def nothing(self) -> None: ...
+
+
+class Chat(GenServer):
+    @stream
+    async def tokens(self, prompt: str, *, most: int = 0) -> AsyncIterator[str]:
+        yield prompt
+
+    @stream
+    def numbers(self) -> Iterator[int]:
+        yield 1
+
+    @stream
+    def counted(self, n: int) -> Generator[int, None, str]:
+        yield n
+        return ""
+
+
+class LoudChat(Chat):
+    @stream
+    async def tokens(self, prompt: str, *, most: int = 0) -> AsyncIterator[str]:
+        async for token in Chat.tokens(self, prompt):
+            yield assert_type(token, str)
+        async for token in super().tokens(prompt):
+            yield assert_type(token, str)
+
+
+async def generators(node: ClusterNode) -> None:
+    chat = node.ref(Chat, "chat")
+    assert_type(chat.stream(Chat.tokens, "x", most=3), OpenStream[None])
+    assert_type(chat.stream(Chat.numbers), OpenStream[None])
+    assert_type(chat.stream(Chat.counted, 1), OpenStream[str])
+    assert_type(list(Chat().numbers()), list[int])
+
+    chat.stream(Chat.tokens)  # type: ignore[call-arg]
+    chat.stream(Chat.tokens, 7)  # type: ignore[arg-type]
+    chat.stream(LoudChat.tokens, "x")  # type: ignore[arg-type]
+    await chat.call(Chat.numbers)  # type: ignore[arg-type]

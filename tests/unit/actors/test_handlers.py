@@ -102,7 +102,7 @@ async def answers(self):
     [
         (staticmethod(answer), "handler 'answer' needs self: remove @staticmethod"),
         (classmethod(answer), "handler 'answer' needs self: remove @classmethod"),
-        (answers, "'answers' must return its answer, not yield; .* mark it @stream"),
+        (staticmethod(answers), "handler 'answers' needs self: remove @staticmethod"),
         ("answer", "write the decorator without a name"),
         (cast(answer), "keep one of @call, @cast and @stream"),
         (functools.partial(answer), "must be a method, not functools.partial"),
