@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from clusterkit.actors.checkpoints import DONE
 from clusterkit.actors.handlers import Handler, own_handlers
 from clusterkit.actors.misfits import ArgumentTypes
 from clusterkit.actors.value_check import MAX_KNOWN
 from clusterkit.errors import BadArguments
+from clusterkit.trio_internals import DONE
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -17,9 +17,8 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import trio
 
-from clusterkit.actors.checkpoints import Run
 from clusterkit.errors import CallTimeout, ClusterError
-from clusterkit.net.parking import WOKEN, park, unpark
+from clusterkit.trio_internals import WOKEN, Run, park, unpark
 from clusterkit.wire.messages import REPLY
 
 if TYPE_CHECKING:

@@ -14,8 +14,8 @@ from clusterkit.actors.crash_barrier import is_crash
 from clusterkit.actors.loop import FAILED, FAST, STRIDE, TURN_SECONDS, Loop
 from clusterkit.actors.sampler import NO_PASS
 from clusterkit.actors.unfit_functions import COROUTINES, not_awaited
-from clusterkit.net.parking import is_parked
 from clusterkit.net.peer import GATHER
+from clusterkit.trio_internals import is_parked
 from clusterkit.wire.messages import ARGS, CALL, EVENT, is_burst
 
 if TYPE_CHECKING:

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, cast as typed
 
 import trio
 
-from clusterkit.net.parking import is_parked, park, unpark
+from clusterkit.trio_internals import is_parked, park, unpark
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.actors.calls import Pending
-from clusterkit.actors.checkpoints import give_way
 from clusterkit.actors.drop_counts import MAX_TEXT
 from clusterkit.actors.faults import text_of
 from clusterkit.actors.local_peer import LocalPeer
@@ -23,8 +22,8 @@ from clusterkit.errors import (
     OutboxFull,
 )
 from clusterkit.names import OWNER, check_timeout
-from clusterkit.net.parking import park
 from clusterkit.net.peer import GATHER, SendLimit
+from clusterkit.trio_internals import give_way, park
 from clusterkit.wire import messages as m
 from clusterkit.wire.bulk import MAX_WHOLE
 from clusterkit.wire.codec import too_large

@@ -9,8 +9,8 @@ from itertools import cycle
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.actors.checkpoints import DONE, RUNNING, Run, give_way
 from clusterkit.errors import ClusterError
+from clusterkit.trio_internals import DONE, RUNNING, Run, give_way
 from clusterkit.wire.bulk import MAX_WHOLE
 from clusterkit.wire.burst import BurstWriter
 from clusterkit.wire.messages import CAST

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar
 
-from clusterkit.actors.checkpoints import DONE, RUNNING, give_way
 from clusterkit.actors.handler_hints import HandlerHints, not_a_handler
 from clusterkit.actors.handlers import CallHandler, CastHandler
 from clusterkit.actors.proxy import Proxy
 from clusterkit.actors.stream_handlers import StreamHandler
 from clusterkit.names import OWNER, Duration, to_seconds
+from clusterkit.trio_internals import DONE, RUNNING, give_way
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine
@@ -152,7 +152,7 @@ class ActorRef(HandlerHints, Generic[S_co]):
 
         Args:
             handler: The handler, as an attribute of its class, marked `@stream`.
-            args: Its arguments after the stream, as for `call`.
+            args: Its arguments, without the `Stream` if it takes one; as for `call`.
             kwargs: Its keyword arguments.
 
         Returns:

@@ -173,6 +173,7 @@ def _is_pause(awaitable: object) -> bool:
     frame = frame_of(awaitable)
     if frame is None or is_application(frame):
         return False
-    if frame.f_code is trio.sleep_until.__code__:
-        return bool(frame.f_locals["deadline"] < inf)
+    if frame.f_code.co_name in ("sleep", "sleep_until"):  # trio's or the simulator's
+        given = frame.f_locals
+        return bool(given.get("seconds", given.get("deadline")) != inf)
     return frame.f_code.co_name == "__anext__"

@@ -12,8 +12,8 @@ import os
 import threading
 from weakref import WeakSet
 
-from clusterkit.actors.checkpoints import Run
 from clusterkit.errors import ClusterError
+from clusterkit.trio_internals import Run
 
 
 class ThreadGuard(threading.local):

@@ -7,7 +7,7 @@ from types import CoroutineType
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import ConfigError
-from clusterkit.actors.checkpoints import DONE
+from clusterkit.trio_internals import DONE
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine

@@ -19,9 +19,9 @@ import trio
 
 from clusterkit.errors import ProtocolError
 from clusterkit.logs import log
-from clusterkit.net.parking import park, unpark
 from clusterkit.net.timer import new_timer
 from clusterkit.net.transport import StreamBroken
+from clusterkit.trio_internals import park, unpark
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -20,6 +20,7 @@ from clusterkit.names import Duration, to_seconds
 from clusterkit.testing.host import MemoryTransport
 from clusterkit.testing.pipe import Courier, Pipe
 from clusterkit.testing.route import Route
+from clusterkit.testing.trio_check import require_known_trio
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -82,6 +83,7 @@ class MemoryNetwork:
         short: float = 0.0,
         buffer: int = BUFFER,
     ) -> None:
+        require_known_trio()
         self.rng = rng or Random(0)  # noqa: S311 - a simulation, no secret
         self.trace = trace or _discard
         self.on_fault: Callable[[str], None] = _discard

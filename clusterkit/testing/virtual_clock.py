@@ -1,7 +1,7 @@
 """Virtual time and reproducible scheduling for trio.
 
-This module uses trio's internals. A test compares the traces of two processes, to notice
-when a release of trio breaks it.
+This module uses trio's internals, and has no public way to fall back on. `trio_check.py`
+tries them before the first simulation. So the import must not depend on them.
 
 Invariants: time only moves when no task can run, and then jumps to the next deadline or
 delivery. After a run trio is as it was before.
@@ -9,6 +9,7 @@ delivery. After a run trio is as it was before.
 
 from __future__ import annotations
 
+import sys
 from contextlib import contextmanager
 from heapq import heapify, heappop, heappush, heapreplace
 from itertools import count
@@ -17,15 +18,18 @@ from types import coroutine
 from typing import TYPE_CHECKING, Any, Final
 
 import trio
-from trio._core import _run
-from trio._core._traps import WaitTaskRescheduled
 from trio.abc import Clock
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Generator, Iterator
     from random import Random
 
+    from trio._core import _run, _traps
+
     from clusterkit.testing.pipe import Courier
+else:
+    _run = sys.modules.get("trio._core._run")
+    _traps = sys.modules.get("trio._core._traps")
 
 _FOREVER: Final = 1e9  # seconds; trio itself sleeps for a day at most
 _MAX_CANCELLED: Final = 1000  # cancelled sleepers that may stay in the heap
@@ -58,7 +62,7 @@ class Waiter:
         if self.task is not None:
             raise trio.BusyResourceError("another task is waiting here already")
         self.task = _run.GLOBAL_RUN_CONTEXT.task
-        cancellation = yield WaitTaskRescheduled(self._abort)
+        cancellation = yield _traps.WaitTaskRescheduled(self._abort)
         if cancellation is not _WOKEN:
             cancellation.unwrap()  # raises it
 

@@ -10,7 +10,6 @@ import pytest
 import trio
 
 from clusterkit import GenServer, call, cast
-from clusterkit.actors.checkpoints import DONE
 from clusterkit.actors.quick_casts import YIELD_EVERY
 from clusterkit.errors import (
     ClusterError,
@@ -20,6 +19,7 @@ from clusterkit.errors import (
     NodeDown,
     OutboxFull,
 )
+from clusterkit.trio_internals import DONE
 from clusterkit.wire import messages as m
 from tests.unit.nodes import abandon, cut_off, link_of, pair, virtual
 

@@ -6,10 +6,13 @@ import pytest
 import trio
 
 from clusterkit import create_cluster
-from clusterkit.actors import checkpoints, quick_casts
-from clusterkit.actors.checkpoints import DONE, Run
 from clusterkit.errors import ClusterError, EncodeError, NodeDown, NoSuchActor
+from clusterkit.trio_internals import DONE, FAILED, Run
 from tests.sim.rings import Collector
+
+
+def test_the_installed_trio_allows_every_shortcut():
+    assert FAILED == {}
 
 
 async def test_trio_still_tells_whether_a_task_is_cancelled():
@@ -71,20 +74,6 @@ async def test_a_task_of_another_trio_run_sends_nothing(nodes, at):
 
     await trio.to_thread.run_sync(trio.run, foreign, ref.call(Collector.all))
     assert await ref.call(Collector.all) == []
-
-
-@pytest.mark.parametrize("at", "ab")
-async def test_messages_arrive_without_the_private_parts_of_trio(
-    nodes, at, monkeypatch
-):
-    for module in (checkpoints, quick_casts):
-        monkeypatch.setattr(module, "RUNNING", None)
-    ref = nodes[0].ref(Collector, "items", at=at)
-    await ref.cast(Collector.add, 1)
-    with trio.CancelScope() as scope:
-        scope.cancel()
-        await ref.cast(Collector.add, "cancelled")
-    assert await ref.call(Collector.all) == [1]
 
 
 async def test_a_cast_that_cannot_be_encoded_is_tried_at_once_only_once(

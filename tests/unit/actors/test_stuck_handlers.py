@@ -231,3 +231,20 @@ async def test_the_line_is_that_of_the_application_not_of_a_library():
         nursery.cancel_scope.cancel()
     assert lines["shop.module"] == "/lib/site-packages/shop.py:2"
     assert "own code" in source_at(lines["retrying.module"])
+
+
+class Sleepy(GenServer):
+    @cast(concurrent=True)
+    async def doze(self, seconds):
+        await trio.sleep(seconds)
+
+
+@pytest.mark.parametrize(("seconds", "is_stuck"), [(3600, False), (inf, True)])
+@simulated(seeds=[0])
+async def test_only_a_sleep_without_end_is_stuck_also_in_the_simulator(
+    sim, seconds, is_stuck, caplog
+):
+    node = await sim.start("a", actors={"x": Sleepy}, config=Config(**SOON))
+    await node.cast("x", "doze", seconds)
+    await trio.sleep(20)
+    assert bool(warnings(caplog)) == is_stuck

@@ -7,7 +7,7 @@ import trio
 from trio.lowlevel import current_task
 from trio.testing import wait_all_tasks_blocked
 
-from clusterkit.net.parking import is_parked, park, unpark
+from clusterkit.trio_internals import is_parked, park, unpark
 
 SPOT = object()
 

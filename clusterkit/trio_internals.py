@@ -1,0 +1,321 @@
+"""Shortcuts through parts of trio that it does not document, for every message.
+
+A new trio may make clusterkit slower, never wrong. So the import of this module tries
+each shortcut in an event loop of its own. If one fails, the names below take trio's public
+way, and `FAILED` says why.
+
+- *sleep*: `wait_task_rescheduled` and `reschedule` make a request, an outcome and a
+  coroutine for each sleep. All sleeps in `park` share one request and one outcome, which
+  takes less than half of the time.
+- *task*: the current task's private attributes tell its event loop and whether it is
+  cancelled. A cast then needs no coroutine, which would cost a quarter of its time.
+- *wake*: the event loop's own `reschedule` saves the look-up of the current thread.
+"""
+
+from __future__ import annotations
+
+import gc
+import sys
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterator
+from contextlib import closing
+from functools import partial
+from math import inf
+from threading import Thread
+from types import coroutine
+from typing import Any, Final, NoReturn
+
+import trio
+from trio.lowlevel import (
+    Abort,
+    Task,
+    cancel_shielded_checkpoint,
+    checkpoint_if_cancelled,
+    current_task,
+    reschedule,
+    wait_task_rescheduled,
+)
+
+PROBE_SECONDS: Final = 10.0
+"""Time after which a probe counts as hung. It needs a millisecond, but a machine may
+stall."""
+
+_PASSES: Final = 3  # of the event loop, in which a woken task has surely run
+
+RUNNING: Any = getattr(sys.modules.get("trio._core._run"), "GLOBAL_RUN_CONTEXT", None)
+"""trio's private record of the `task` and the `runner` of the current thread; None if it
+cannot be trusted. Code that reads it must take an `AttributeError` for "not known"."""
+
+
+class _Woken:
+    """An outcome that may be unwrapped any number of times."""
+
+    __slots__ = ()
+
+    def unwrap(self) -> None:
+        pass
+
+
+WOKEN: Final[Any] = _Woken()
+"""What `Run.reschedule` has to pass to a task that sleeps in `park`."""
+
+_request: object = None  # what a task yields to trio; `_probe_sleep` finds it out
+
+
+@coroutine
+def _park_quickly(task: Task, spot: object) -> Generator[object, Any, None]:
+    task.custom_sleep_data = spot
+    (yield _request).unwrap()
+
+
+async def _park_publicly(task: Task, spot: object) -> None:
+    def abort(_: object) -> Abort:
+        task.custom_sleep_data = None
+        return Abort.SUCCEEDED
+
+    task.custom_sleep_data = spot
+    await wait_task_rescheduled(abort)
+
+
+def _wake_publicly(task: Task, _: object) -> None:
+    reschedule(task)
+    task.custom_sleep_data = None
+
+
+def unpark(task: Task, spot: object) -> None:
+    """Wake a task if it still sleeps at `spot`.
+
+    Raises:
+        RuntimeError: It does, and trio does not run in this thread. Nothing has changed.
+    """
+    if task.custom_sleep_data is spot:
+        _wake(task, WOKEN)
+
+
+def is_parked(task: Task, spot: object) -> bool:
+    """Return whether a task sleeps at `spot`, and is neither woken nor cancelled."""
+    return task.custom_sleep_data is spot
+
+
+class Run:
+    """The `trio.run` in which it was created.
+
+    Attributes:
+        runner: trio's object for it; None if that is not known, or in a forked child.
+    """
+
+    __slots__ = ("runner",)
+
+    def __init__(self) -> None:
+        self.runner: Any = getattr(RUNNING, "runner", None)
+
+    @property
+    def reschedule(self) -> Callable[[Task, Any], None]:
+        """Wakes a parked task of this run with `WOKEN`. It may check no thread."""
+        is_known = self.runner is not None and "wake" not in FAILED
+        return self.runner.reschedule if is_known else _wake
+
+    def ready_task(self) -> Task | None:
+        """Return the current task, if it is known to be of this run and not cancelled.
+
+        Such a task may send without a checkpoint, and without a check of its thread.
+        """
+        try:
+            task: Task = RUNNING.task
+            if (
+                task._runner is not self.runner  # noqa: SLF001
+                or task._cancel_status.effectively_cancelled  # noqa: SLF001
+            ):
+                return None
+        except AttributeError:
+            return None
+        return task
+
+
+def _exhausted() -> Iterator[None]:
+    generator = (None for _ in range(0))
+    next(generator, None)
+    return generator
+
+
+class _Done(Coroutine[Any, Any, None]):
+    """A coroutine with nothing left to do, which `await` and `start_soon` both take."""
+
+    __slots__ = ()
+
+    # A built-in method, so that `await` runs no Python code and makes no object.
+    __await__: Any = _exhausted().__iter__
+
+    def __repr__(self) -> str:
+        return "<done>"
+
+    def send(self, _: object, /) -> NoReturn:
+        raise StopIteration
+
+    def throw(self, kind: Any, value: Any = None, _: Any = None, /) -> NoReturn:
+        raise kind if value is None else value
+
+    def close(self) -> None:
+        pass
+
+
+DONE: Final[Coroutine[Any, Any, None]] = _Done()
+"""What a cast returns that is queued already. Give it to users only after `ready_task`:
+trio does not promise to run it as a task."""
+
+
+async def give_way() -> None:
+    """Let other tasks run after a cast; a cancellation would hide that it was sent."""
+    await cancel_shielded_checkpoint()
+
+
+# The name in Python's warning, if the program does not await it.
+give_way.__qualname__ = "ActorRef.cast"
+
+
+def failure_of(probe: Callable[[], object]) -> str | None:
+    """Run a probe in a thread of its own; return why it has failed, or None.
+
+    There it can start an event loop although the caller is in one, and it can break that
+    loop or hang. Nor does it touch the handlers of signals.
+    """
+    failure: str | None = "it did not end"
+
+    def attempt() -> None:
+        nonlocal failure
+        try:
+            probe()
+        except BaseException as error:  # noqa: BLE001 - a changed trio may raise anything
+            failure = repr(_first_cause(error))
+        else:
+            failure = None
+            return
+        gc.collect()  # the tasks of a broken loop must not end within another loop
+
+    thread = Thread(target=attempt, name="clusterkit-probe", daemon=True)
+    try:
+        thread.start()
+    except RuntimeError as error:  # the process may have no more threads
+        return repr(error)
+    thread.join(PROBE_SECONDS)
+    return failure
+
+
+def _first_cause(error: BaseException) -> BaseException:
+    inner = error.exceptions[0] if isinstance(error, BaseExceptionGroup) else None
+    inner = inner or error.__cause__
+    return error if inner is None else _first_cause(inner)
+
+
+def expect(assumption: str, *, holds: object) -> None:
+    """End a probe unless an assumption holds; `python -O` would remove an `assert`."""
+    if not holds:
+        raise AssertionError(f"expected that {assumption}")
+
+
+async def _let_others_run() -> None:
+    for _ in range(_PASSES):
+        await cancel_shielded_checkpoint()
+
+
+async def _try_sleeps(wake: Callable[[Task, Any], None]) -> None:
+    """Let two tasks sleep in turn, and wake and cancel them."""
+    spot, rounds = object(), dict[Task, int]()
+
+    async def sleeper() -> None:
+        me = current_task()
+        for rounds[me] in range(4):
+            await _park_quickly(me, spot)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(sleeper)
+        nursery.start_soon(sleeper)
+        await _let_others_run()
+        for task in [*rounds] * 2:
+            expect("a task sleeps until it is woken", holds=is_parked(task, spot))
+            after = {**rounds, task: rounds[task] + 1}
+            wake(task, WOKEN)
+            expect("waking clears the sleep data", holds=not is_parked(task, spot))
+            await _let_others_run()
+            expect("only the woken task runs, and once", holds=rounds == after)
+        nursery.cancel_scope.cancel()
+        asleep = any(is_parked(task, spot) for task in rounds)
+        expect("a cancellation wakes a task at once", holds=not asleep)
+        nursery.start_soon(sleeper)  # is cancelled before it sleeps
+    expect("a cancellation raises", holds=[*rounds.values()] == [2, 2, 0])
+
+
+def _probe_sleep() -> None:
+    global _request  # noqa: PLW0603 - a global is the quickest for `_park_quickly`
+    with closing(wait_task_rescheduled(lambda _: Abort.SUCCEEDED)) as sleep:  # noqa: ASYNC105
+        _request = sleep.send(None)
+    trio.run(_try_sleeps, reschedule)
+
+
+async def _probe_wake() -> None:
+    await _try_sleeps(RUNNING.runner.reschedule)
+
+
+async def _probe_task() -> None:
+    """Compare `ready_task` with trio's public answer, in each kind of scope."""
+    run = Run()
+
+    async def compare() -> None:
+        found, public = run.ready_task(), None
+        try:
+            await checkpoint_if_cancelled()
+            public = current_task()
+        finally:
+            expect("a task is ready unless it is cancelled", holds=found is public)
+
+    def foreign() -> None:
+        expect("another thread has no task", holds=run.ready_task() is None)
+        trio.run(foreign_task)
+
+    async def foreign_task() -> None:
+        expect("another run has another runner", holds=run.ready_task() is None)
+
+    expect("a run has a runner", holds=run.runner is not None)
+    await compare()
+    with trio.CancelScope(deadline=-inf):
+        await compare()
+    with trio.CancelScope() as outer, trio.CancelScope(shield=True) as inner:
+        outer.cancel()
+        await compare()
+        inner.shield = False
+        await compare()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(compare)
+        nursery.start_soon(lambda: DONE)
+        await _let_others_run()
+        nursery.start_soon(compare)
+        nursery.cancel_scope.cancel()
+    await compare()
+    failure = failure_of(foreign)
+    expect(f"threads are told apart: {failure}", holds=failure is None)
+
+
+_PROBES: Final[dict[str, Callable[[], object]]] = {
+    "sleep": _probe_sleep,
+    "task": partial(trio.run, _probe_task),
+    "wake": partial(trio.run, _probe_wake),
+}
+
+FAILED: Final[dict[str, str]] = {}
+"""The shortcuts that do not work with the installed trio, each with the cause."""
+
+for _name, _probe in _PROBES.items():
+    if _name == "wake" and FAILED:
+        FAILED[_name] = "it needs the other two"
+    elif (_failure := failure_of(_probe)) is not None:
+        FAILED[_name] = _failure
+
+park: Callable[[Task, object], Awaitable[None]] = _park_quickly
+"""`await park(task, spot)` lets the current task sleep until `unpark`, or raises if it is
+cancelled first. The spot is what it waits for: any object but None."""
+
+_wake: Callable[[Task, Any], None] = reschedule
+
+if "sleep" in FAILED:
+    park, _wake = _park_publicly, _wake_publicly
+if "task" in FAILED:
+    RUNNING = None
