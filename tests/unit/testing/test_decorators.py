@@ -122,7 +122,9 @@ def run_pytest(folder, *words, **env):
 def test_decorated_tests_pass_under_every_plugin(mode, tmp_path):
     (tmp_path / "test_actors.py").write_text(TESTS)
     (tmp_path / "pytest.ini").write_text(
-        "[pytest]\nfilterwarnings = error\n"
+        "[pytest]\nfilterwarnings =\n  error\n"
+        # pytest-asyncio asks for this option from 0.24 on, and lacks it before.
+        "  ignore:Unknown config option. asyncio_default_fixture_loop_scope\n"
         f"asyncio_default_fixture_loop_scope = function\n{MODES[mode]}\n"
     )
     run = run_pytest(tmp_path)
