@@ -123,7 +123,7 @@ class BatchQueue(Generic[Q, A]):
                 batch = self._take()
                 try:
                     await self._answer(batch)
-                except StoreDown as error:
+                except (StoreDown, StoreReadOnly) as error:
                     self._fail_overdue(batch, error)
                 batch = []
         finally:
@@ -144,10 +144,10 @@ class BatchQueue(Generic[Q, A]):
         self.batches += 1
         try:
             answers = await self._run([job.request for job in batch])
-        except StoreDown:
+        except (StoreDown, StoreReadOnly):
             raise
         except StoreError as error:
-            if len(batch) == 1 or isinstance(error, StoreReadOnly):
+            if len(batch) == 1:
                 self._fail(batch, error)
                 return
         else:
@@ -157,13 +157,14 @@ class BatchQueue(Generic[Q, A]):
         for job in batch:  # one by one, so that only the request at fault fails
             await self._answer([job])
 
-    def _fail_overdue(self, batch: list[_Job[Q, A]], error: StoreDown) -> None:
+    def _fail_overdue(self, batch: list[_Job[Q, A]], error: StoreError) -> None:
         self._fail(batch, error)
         database = self._database
         before = trio.current_time() - database.timeout
         text = f"the store {database.location} was not available for {database.timeout:g} s"
         overdue = takewhile(lambda job: job.since <= before, self._queue)
-        self._fail(overdue, StoreDown(text, "not done"))
+        is_down = isinstance(error, StoreDown)
+        self._fail(overdue, StoreDown(text, "not done") if is_down else error)
 
     def _fail(self, jobs: Iterable[_Job[Q, A]], error: StoreError) -> None:
         for job in list(jobs):

@@ -12,7 +12,7 @@ from weakref import WeakValueDictionary
 import trio
 
 from clusterkit.core.backoff import Backoff
-from clusterkit.errors import Stale, StoreDown
+from clusterkit.errors import Stale, StoreDown, StoreReadOnly
 from clusterkit.store.rows import check_text
 
 if TYPE_CHECKING:
@@ -65,7 +65,7 @@ class RowUpdates:
                 raise StoreDown(text, "not done")
             try:
                 return await self._repeat(kind, key, change, also)
-            except StoreDown:
+            except (StoreDown, StoreReadOnly):
                 turn.outages += self._database.is_down  # not for one lost answer
                 raise
 

@@ -63,7 +63,7 @@ async def count_probes(node, number):
     """Wait until the node has asked so many times why its server is silent."""
     primary, ended = node.store.database()._engine._primary, []
     ask = primary._sever_lost
-    primary._sever_lost = lambda: ended.append(ask())
+    primary._sever_lost = lambda: ended.append(ask()) or ended[-1]
     await until(lambda: len(ended) >= number)
 
 
@@ -168,7 +168,7 @@ async def test_slow_work_is_not_repeated(request, postgres, url):
                 try:
                     await until(lambda: len(postgres.execute(BLOCKED)) >= 2)
                     retries = database.retries
-                    await count_probes(node, 2)
+                    await count_probes(node, 1)
                     assert database.retries == retries
                 finally:
                     administrator.execute("select pg_advisory_unlock(7)")

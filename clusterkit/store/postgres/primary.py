@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from clusterkit.store.location import StoreLocation
 
 PATIENCE: Final = 0.5
-"""Seconds of silence before a probe, and between probes; less for a short time limit."""
+"""Seconds of silence before a probe; less for a short time limit."""
 
 _Address: TypeAlias = "tuple[object, ...]"
 
@@ -107,15 +107,18 @@ class Primary:
                 self._probing.release()
 
     def _probe(self) -> None:
+        pause = self._patience
         try:
             # Without another way to a primary, the silent sessions are the best hope.
             with suppress(Unavailable, psycopg.Error):
-                self._sever_lost()
-            self._closed.wait(self._patience)
+                if not self._sever_lost():
+                    pause *= 3  # the server is busy, and each probe starts a backend
+            self._closed.wait(pause)
         finally:
             self._probing.release()
 
-    def _sever_lost(self) -> None:
+    def _sever_lost(self) -> bool:
+        """Ask the primary about the silent sessions; return whether one was lost."""
         before = time.monotonic() - self._patience
         silent = {
             session: since
@@ -133,9 +136,10 @@ class Primary:
                 for other in self._all():
                     if other.mark not in waits:
                         other.sever()
-                return
+                return True
             if _is_useless(session, waits[session.mark]):
                 session.sever()
+        return False
 
 
 def _is_useless(session: Session, wait: str) -> bool:

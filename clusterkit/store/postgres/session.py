@@ -20,6 +20,7 @@ import psycopg
 import trio
 from psycopg.pq import TransactionStatus
 from psycopg.types.numeric import Int8BinaryDumper, Int8Dumper, IntLoader
+from psycopg.waiting import Ready, Wait
 
 from clusterkit.net.inheritance import Descriptor, keep_from_children
 from clusterkit.store.engine import Attempt, ReadOnly, Unavailable
@@ -33,6 +34,11 @@ if TYPE_CHECKING:
 
 R = TypeVar("R")
 
+_EVENTS: Final = {
+    Wait.R: select.POLLIN,
+    Wait.W: select.POLLOUT,
+    Wait.RW: select.POLLIN | select.POLLOUT,
+}
 _MARKS: Final = int.from_bytes(b"ckit")  # the first key of the advisory locks
 _STATE: Final = "pg_is_in_recovery(), current_setting('transaction_read_only') = 'on'"
 
@@ -169,9 +175,15 @@ class Session(psycopg.Connection["Row"]):
         """Return the kind of wait of each backend that runs a statement, by its mark."""
         return dict(self.rows(_AT_WORK))
 
-    def wait(self, gen: PQGen[R], *args: Any, **kwargs: Any) -> R:
+    def wait(self, gen: PQGen[R], *_: Any, **__: Any) -> R:
         """Run an exchange with the server; psycopg does all its waiting here."""
-        return super().wait(self._timed(gen), *args, **kwargs)
+        try:
+            wanted = next(gen)
+            while True:
+                wanted = gen.send(self._ready(wanted))
+        except StopIteration as end:
+            result: R = end.value
+            return result
 
     def sever(self) -> None:
         """End the connection, and any wait for it."""
@@ -229,20 +241,16 @@ class Session(psycopg.Connection["Row"]):
         if warning.source_function == "SyncRepWaitForLSN":
             self._is_unreplicated = True
 
-    def _timed(self, exchange: PQGen[R]) -> PQGen[R]:
-        try:
-            wanted = next(exchange)
-            while True:
-                since = self.silent_since = time.monotonic()
-                while not (ready := (yield wanted)):
-                    self.on_silence(time.monotonic() - since)
-                self.silent_since = None
-                wanted = exchange.send(ready)
-        except StopIteration as end:
-            result: R = end.value
-            return result
-        finally:
-            self.silent_since = None
+    def _ready(self, wanted: Wait) -> Ready:
+        poll = select.poll()
+        poll.register(self.fileno(), _EVENTS[wanted])
+        since = self.silent_since = time.monotonic()
+        while not (events := poll.poll(100)):
+            self.on_silence(time.monotonic() - since)
+        self.silent_since = None
+        [(_, event)] = events  # an error counts as both
+        readable = Ready.R if event & ~select.POLLOUT else 0
+        return Ready(readable | (Ready.W if event & ~select.POLLIN else 0))
 
 
 def connect_limit(timeout: float) -> int:
