@@ -275,7 +275,10 @@ LOCAL: Final = (
         name="store",
         help="Print the SQL that creates a store, or check a store.",
         data='for `sql` the SQL, as JSON only with --json; for `check` `{"store", '
-        '"format", "id", "warnings"}`, with null for format and id if it has no tables',
+        '"format", "id", "warnings", "connections"}`, with null for format and id if it '
+        'has no tables. `connections` is null for SQLite, and else `{"pooler", "limit", '
+        '"per_node", "nodes"}`; the last two are `{"idle", "busy"}`, and `nodes` is null '
+        "behind a pooler",
         example=("store check app.db", "ok app.db: format 1, id 5f0c…"),
         arguments=(
             Argument(

@@ -48,5 +48,23 @@ def carry_out_store(request: Request, output: Output) -> int:
     tables = f"format {found['format']}, id {found['id']}"
     if found["id"] is None:
         tables = "no tables yet; the first node creates them"
-    output.text(result_line(found) if output.as_json else f"ok {location}: {tables}")
+    text = f"ok {location}: {tables}"
+    if found["connections"] is not None:
+        text += f"\n{_connections(**found['connections'])}"
+    output.text(result_line(found) if output.as_json else text)
     return OK
+
+
+def _connections(
+    *, pooler: bool, limit: int, per_node: dict[str, int], nodes: dict[str, int]
+) -> str:
+    use = f"connections: a node has {per_node['idle']} at rest and {per_node['busy']} at most"
+    if pooler:
+        return (
+            f"{use}; the pooler has to accept that many for each node, and may open "
+            f"{limit} to the server"
+        )
+    return (
+        f"{use}; the server allows {limit}, without a pooler enough for {nodes['idle']} "
+        f"nodes at rest or {nodes['busy']} busy ones"
+    )

@@ -13,7 +13,7 @@ from clusterkit.store.database import Database
 from clusterkit.store.engine import real_engine
 
 if TYPE_CHECKING:
-    from clusterkit.store.engine import Transaction
+    from clusterkit.store.engine import Engine, Transaction
     from clusterkit.store.location import StoreLocation
 
 _RISKS: Final = {
@@ -30,6 +30,17 @@ _RISKS: Final = {
         "set synchronous_standby_names"
     ),
 }
+
+# `reserved_connections` came with PostgreSQL 16. A limit of -1 is none, `least` skips
+# null, and the limits of roles and databases do not bind a superuser.
+_CONNECTION_LIMIT: Final = """
+select least(
+    current_setting('max_connections')::int
+    - current_setting('superuser_reserved_connections')::int
+    - coalesce(current_setting('reserved_connections', true)::int, 0),
+    case when not rolsuper then least(nullif(rolconnlimit, -1), nullif(datconnlimit, -1)) end
+) from pg_roles, pg_database where rolname = session_user and datname = current_database()
+"""
 
 
 class _RollBack(Exception):
@@ -62,7 +73,9 @@ def check_offline(location: StoreLocation) -> None:
 
 
 async def check(location: StoreLocation, timeout: float) -> dict[str, Any]:
-    """Return `store`, `format`, `id` and `warnings`; without tables no format and id.
+    """Return `store`, `format`, `id`, `warnings` and `connections`.
+
+    A store without tables has no format and id, and SQLite has no connections.
 
     Raises:
         ConfigError, StoreError: A node could not start with this store.
@@ -73,6 +86,7 @@ async def check(location: StoreLocation, timeout: float) -> dict[str, Any]:
         "format": None,
         "id": None,
         "warnings": [],
+        "connections": None,
     }
     if location.engine == "sqlite" and not Path(location.target).exists():  # noqa: ASYNC240
         return found
@@ -84,16 +98,27 @@ async def check(location: StoreLocation, timeout: float) -> dict[str, Any]:
             raise _RollBack
         return store_id
 
-    database = Database(
-        real_engine(location, timeout), location, timeout, SystemRandom()
-    )
+    engine = real_engine(location, timeout)
+    database = Database(engine, location, timeout, SystemRandom())
     try:
         if location.engine == "postgresql":
             [answers] = await database.read(f"select {', '.join(_RISKS)}")
             risks = zip(_RISKS.values(), answers, strict=True)
             found["warnings"] = [text for text, holds in risks if holds]
+            found["connections"] = await _connections(database, engine)
         return found | {"format": schema.FORMAT, "id": await database.transact(examine)}
     except _RollBack:
         return found
     finally:
         await database.aclose()
+
+
+async def _connections(database: Database, engine: Engine) -> dict[str, Any]:
+    """Return how many nodes fit; a pooler does not tell its clients its own limit."""
+    from clusterkit.store.postgres import MOST_CONNECTIONS, PostgresEngine  # noqa: PLC0415
+
+    [(limit,)] = await database.read(_CONNECTION_LIMIT)
+    is_pooled = isinstance(engine, PostgresEngine) and engine.is_pooled
+    per_node = {"idle": 1, "busy": MOST_CONNECTIONS}
+    nodes = None if is_pooled else {state: limit // n for state, n in per_node.items()}
+    return {"pooler": is_pooled, "limit": limit, "per_node": per_node, "nodes": nodes}

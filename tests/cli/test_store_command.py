@@ -5,6 +5,8 @@ from contextlib import closing
 
 import pytest
 
+from tests.store.test_connections import limited_url
+
 
 @pytest.fixture
 def unreachable(home, monkeypatch):
@@ -58,3 +60,25 @@ async def test_config_check_neither_connects_nor_creates(cli, home, unreachable)
         ran = await cli("config", "check", str(home / "node.toml"))
         assert ran.status == status, ran
     assert not (home / "app.db").exists()
+
+
+async def test_check_says_how_many_nodes_fit(cli, postgres, pgbouncer, sqlite_url):
+    async def connections(url):
+        return (await cli("store", "check", url)).data["connections"]
+
+    per_node = {"idle": 1, "busy": 7}
+    assert await connections(postgres.fresh_url()) == {
+        "pooler": False,
+        "limit": 97,
+        "per_node": per_node,
+        "nodes": {"idle": 97, "busy": 13},
+    }
+    assert await connections(pgbouncer.fresh_url()) == {
+        "pooler": True,
+        "limit": 97,
+        "per_node": per_node,
+        "nodes": None,
+    }
+    limited = await connections(limited_url(postgres, 20))
+    assert (limited["limit"], limited["nodes"]) == (20, {"idle": 20, "busy": 2})
+    assert await connections(sqlite_url) is None

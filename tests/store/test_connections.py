@@ -1,0 +1,167 @@
+"""Idle nodes give connections back, so that many nodes fit into one server."""
+
+import logging
+import os
+import threading
+from collections import Counter
+from math import inf
+
+import pytest
+import trio
+
+from clusterkit import Entity, call
+from tests.store.nodes import node_with, together
+from tests.store.pgbouncer import PgBouncer
+from tests.waiting import until
+
+CROWD = float(os.environ.get("CLUSTERKIT_CROWD") or 0)
+
+
+def new_user(postgres, limit=-1):
+    """Return a user who is no superuser, and owns the schema of the same name."""
+    user = postgres.fresh_name()
+    postgres.execute(
+        f"create role {user} login connection limit {limit}; "
+        f"create schema authorization {user}"
+    )
+    return user
+
+
+def limited_url(postgres, limit):
+    return postgres.url(user=new_user(postgres, limit))
+
+
+def backends(connection, user):
+    sql = "select pid from pg_stat_activity where usename = %s"
+    return {pid for (pid,) in connection.execute(sql, [user])}
+
+
+async def open_four(node):
+    """Let a node use three connections for transactions and one for a read, at once."""
+    database, all_there = node.store.database(), threading.Barrier(4, timeout=60)
+    modes = ["read", *["transaction"] * 3]
+    results = await together(
+        *(database.request(lambda _: all_there.wait(), mode) for mode in modes)
+    )
+    assert sorted(place for place, _ in results) == [0, 1, 2, 3]
+
+
+async def test_spare_connections_close_and_later_the_last_one(postgres, monkeypatch):
+    monkeypatch.setattr("clusterkit.store.pool.SPARE", 0.05)
+    user = new_user(postgres)
+    with postgres.connect() as admin:
+        async with node_with(postgres.url(user=user)) as node:
+            await open_four(node)
+            await until(lambda: len(backends(admin, user)) == 1)
+            last = backends(admin, user)
+            await node.store.table("t").update("a", lambda n: n + 1, 0)
+            await node.store.table("other").clear()
+            assert backends(admin, user) == last
+            monkeypatch.setattr("clusterkit.store.postgres.engine.LINGER", 0.05)
+            await until(lambda: not backends(admin, user))
+            assert await node.store.table("t").get("a") == 1
+            await until(lambda: not backends(admin, user))
+
+
+async def test_a_node_that_gets_one_connection_does_all_its_work_on_it(postgres):
+    async def work(key):
+        async with node.lock(key):
+            return await node.store.table("t").update(key, lambda n: n + 1, 0)
+
+    async with node_with(limited_url(postgres, 1)) as node:
+        assert await together(*map(work, "abcd")) == [1] * 4
+
+
+async def test_a_full_server_is_a_pause_for_a_node_that_starts(postgres):
+    url = limited_url(postgres, 4)
+    async with node_with(url) as first:
+        await open_four(first)
+        async with node_with(url, "b") as second:
+            await second.store.table("t").set("a", 1)
+        assert await first.store.table("t").get("a") == 1
+
+
+async def crowd(url, size, period, inspect):
+    """Start nodes at once that do all that idle nodes do; inspect them while they run.
+
+    Each hosts entities with reminders, holds a lock, and offers to run a job. Up to 50
+    wait to become the leader.
+    """
+    rung, runs, leaders, ready, done = set(), [], [], [], trio.Event()
+
+    class Alarm(Entity):
+        @call
+        async def set(self):
+            await self.remind("r", after=0.1)
+
+        async def handle_reminder(self, reminder):
+            rung.add(self.key)
+
+    async def job(run):
+        runs.append(run)
+
+    async def lead(node):
+        async with node.lock("leader", timeout=inf):
+            leaders.append(node)
+            await trio.sleep_forever()
+
+    async def serve(n):
+        async with (
+            node_with(url, f"n{n}", entities={"alarm": Alarm}) as node,
+            node.lock(node.name),
+            trio.open_nursery() as nursery,
+        ):
+            node.once("job", job, every=period)
+            if n < 50:
+                nursery.start_soon(lead, node)
+            await node.ref(Alarm, "alarm", key=node.name).call(Alarm.set, timeout=60)
+            ready.append(node)
+            await done.wait()
+            nursery.cancel_scope.cancel()
+
+    async with trio.open_nursery() as nursery:
+        for n in range(size):
+            nursery.start_soon(serve, n)
+        await until(lambda: len(rung) == len(ready) == size and runs and leaders, 300)
+        await inspect()
+        async with node_with(url, "late") as late:
+            await late.store.table("t").set("a", 1)
+        assert len(leaders) == 1
+        done.set()
+
+
+@pytest.mark.long
+async def test_nodes_at_rest_have_one_connection_each_and_few_listen(postgres):
+    user = new_user(postgres, 16)
+
+    async def inspect():
+        with postgres.connect() as admin:
+            await until(lambda: len(backends(admin, user)) <= 10 + 4)
+
+    await crowd(postgres.url(user=user), 10, 2, inspect)
+
+
+@pytest.mark.skipif(not CROWD, reason="set CLUSTERKIT_CROWD")
+@pytest.mark.timeout(0)
+@pytest.mark.parametrize("size", [50, 200])
+async def test_a_crowd_fits_into_a_server_with_100_connections(
+    postgres, pgbouncer_program, size, caplog
+):
+    user = new_user(postgres)
+
+    async def inspect():
+        counts = []
+        with postgres.connect() as admin, trio.move_on_after(CROWD):
+            while True:
+                counts.append(len(backends(admin, user)))
+                await trio.sleep(0.1)
+        counts.sort()
+        print(f"\n{size} nodes: median {counts[len(counts) // 2]}, most {counts[-1]}")  # noqa: T201
+        assert counts[len(counts) // 2] < 70
+
+    options = {"users": [user], "max_client_conn": 7 * size}
+    with PgBouncer(pgbouncer_program, postgres, **options) as pooler:
+        url = (postgres if size == 50 else pooler).url(user=user)
+        await crowd(url, size, 10, inspect)
+    warnings = Counter(r.msg for r in caplog.records if r.levelno >= logging.WARNING)
+    assert not warnings
