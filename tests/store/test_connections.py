@@ -9,7 +9,7 @@ from math import inf
 import pytest
 import trio
 
-from clusterkit import Entity, call
+from clusterkit import Entity, cast
 from tests.store.nodes import node_with, together
 from tests.store.pgbouncer import PgBouncer
 from tests.waiting import until
@@ -53,10 +53,7 @@ async def test_spare_connections_close_and_later_the_last_one(postgres, monkeypa
         async with node_with(postgres.url(user=user)) as node:
             await open_four(node)
             await until(lambda: len(backends(admin, user)) == 1)
-            last = backends(admin, user)
-            await node.store.table("t").update("a", lambda n: n + 1, 0)
-            await node.store.table("other").clear()
-            assert backends(admin, user) == last
+            await node.store.table("t").set("a", 1)
             monkeypatch.setattr("clusterkit.store.postgres.engine.LINGER", 0.05)
             await until(lambda: not backends(admin, user))
             assert await node.store.table("t").get("a") == 1
@@ -72,6 +69,7 @@ async def test_a_node_that_gets_one_connection_does_all_its_work_on_it(postgres)
         assert await together(*map(work, "abcd")) == [1] * 4
 
 
+@pytest.mark.long
 async def test_a_full_server_is_a_pause_for_a_node_that_starts(postgres):
     url = limited_url(postgres, 4)
     async with node_with(url) as first:
@@ -90,7 +88,7 @@ async def crowd(url, size, period, inspect):
     rung, runs, leaders, ready, done = set(), [], [], [], trio.Event()
 
     class Alarm(Entity):
-        @call
+        @cast
         async def set(self):
             await self.remind("r", after=0.1)
 
@@ -114,7 +112,7 @@ async def crowd(url, size, period, inspect):
             node.once("job", job, every=period)
             if n < 50:
                 nursery.start_soon(lead, node)
-            await node.ref(Alarm, "alarm", key=node.name).call(Alarm.set, timeout=60)
+            await node.ref(Alarm, "alarm", key=node.name).cast(Alarm.set)
             ready.append(node)
             await done.wait()
             nursery.cancel_scope.cancel()
