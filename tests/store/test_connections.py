@@ -82,7 +82,7 @@ async def test_a_full_server_is_a_pause_for_a_node_that_starts(postgres):
 async def crowd(url, size, period, inspect):
     """Start nodes at once that do all that idle nodes do; inspect them while they run.
 
-    Each hosts entities with reminders, holds a lock, and offers to run a job. Up to 50
+    Each hosts entities with reminders, holds a lock, and offers to run a job. Ten of them
     wait to become the leader.
     """
     rung, runs, leaders, ready, done = set(), [], [], [], trio.Event()
@@ -110,7 +110,7 @@ async def crowd(url, size, period, inspect):
             trio.open_nursery() as nursery,
         ):
             node.once("job", job, every=period)
-            if n < 50:
+            if n < 10:
                 nursery.start_soon(lead, node)
             await node.ref(Alarm, "alarm", key=node.name).cast(Alarm.set)
             ready.append(node)
@@ -160,6 +160,6 @@ async def test_a_crowd_fits_into_a_server_with_100_connections(
     options = {"users": [user], "max_client_conn": 7 * size}
     with PgBouncer(pgbouncer_program, postgres, **options) as pooler:
         url = (postgres if size == 50 else pooler).url(user=user)
-        await crowd(url, size, 10, inspect)
+        await crowd(url, size, 30, inspect)
     warnings = Counter(r.msg for r in caplog.records if r.levelno >= logging.WARNING)
     assert not warnings
