@@ -38,6 +38,10 @@ async def contend(url):
         await trio.lowlevel.wait_readable(0)
 
 
+async def kill(process):
+    process.kill()  # unshare ignores SIGTERM
+
+
 @asynccontextmanager
 async def contender(url, seconds):
     command = [*OWN_CLOCK, f"--monotonic={seconds}"]
@@ -47,7 +51,7 @@ async def contender(url, seconds):
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     run = partial(trio.run_process, command, cwd=Path(__file__).parents[2], **pipes)
     async with trio.open_nursery() as nursery:
-        process = await nursery.start(run)
+        process = await nursery.start(partial(run, deliver_cancel=kill))
         yield (await process.stdout.receive_some()).decode()
         await process.stdin.aclose()
 
