@@ -45,7 +45,8 @@ async def main() -> None:
     config = Config(refused_interval=0.1)
     async with (
         create_cluster("foo", port=0, cookie="monster", config=config) as node,
-        node.events(Busy, Dropped) as events,
+        node.events(Busy) as refusals,
+        node.events(Dropped) as drops,
     ):
         orders = await node.start("orders", Orders)
         for number in range(1000):
@@ -61,13 +62,13 @@ async def main() -> None:
             except MailboxFull:
                 later.append(number)
         print("thumbnails:", len(later), "are put off")
-        print(await anext(events))
+        print(await anext(refusals))
 
         temperature = await node.start("temperature", Temperature)
         node.pause("temperature")
         for number in range(1000):
             await temperature.cast(Temperature.put, number)
-        print(await anext(events))
+        print(await anext(drops))
 
         statistics = node.statistics()
         print("busy:", statistics.busy, "dropped:", statistics.dropped)

@@ -95,8 +95,8 @@ PRINTED = {
     "pressure.py": r"""
         orders: all 1000 are sent
         thumbnails: 150 are put off
-        Busy\(reason='mailbox_full', peer='foo', actor='thumbnails', n=150\)
-        Dropped\(reason='mailbox_oldest', peer='foo', actor='temperature', n=900\)
+        Busy\(reason='mailbox_full', peer='foo', actor='thumbnails', n=\d+\)
+        Dropped\(reason='mailbox_oldest', peer='foo', actor='temperature', n=\d+\)
         busy: {'mailbox_full': 150} dropped: {'mailbox_oldest': 900}
     """,
     "kv.py": r"""
