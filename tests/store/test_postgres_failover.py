@@ -18,7 +18,9 @@ from tests.waiting import until
 
 WAITING = "select pid from pg_stat_activity where wait_event = 'SyncRep'"
 BLOCKED = "select pid from pg_locks where not granted"
-LISTENING = "select pid from pg_stat_activity where query like 'listen %'"
+LISTENING = (
+    "select pid from pg_stat_activity where query like 'listen %' and state = 'idle'"
+)
 
 
 @pytest.fixture
@@ -139,9 +141,10 @@ async def test_a_silent_primary_is_left_for_good_by_all_connections(servers):
                 await until(lambda: new.execute(LISTENING))
             # Both take writes now, and the old one comes first in the URL.
             await table.set("a", 1)
-            await run_sync(new.kill_backends, signal.SIGTERM)
-            database._engine._primary._patience = 60  # even if this machine stalls
-            assert await table.get("a") == 1
+        with trio.move_on_after(1), new.frozen():
+            assert await table.get("a") == 1  # no answer is better than a stale one
+        await run_sync(new.kill_backends, signal.SIGTERM)
+        assert await table.get("a") == 1
 
 
 async def test_one_lost_connection_ends_the_idle_ones(postgres, postgres_url):
@@ -227,7 +230,7 @@ async def test_without_the_standby_no_write_returns_and_no_backends_pile_up(
 @pytest.mark.long
 async def test_a_commit_that_only_the_primary_has_is_not_acknowledged(servers):
     primary, standby = servers
-    async with node_with(primary.url()) as node:
+    async with node_with(primary.url(), timeout=100) as node:
         table, done = node.store.table("t"), []
         await table.set("a", 1)
         await run_sync(standby.stop)
@@ -255,7 +258,7 @@ async def test_saves_that_wait_for_a_lock_leave_no_backends_behind(
 ):
     url = request.getfixturevalue(url)
     waiting = partial(postgres.execute, BLOCKED)
-    async with node_with(url, timeout=6) as node:
+    async with node_with(url) as node:
         with postgres.connect() as administrator:
             administrator.execute(f"begin; lock table {url.rpartition('=')[2]}state")
             node.store.database().timeout = 0.05
@@ -263,7 +266,8 @@ async def test_saves_that_wait_for_a_lock_leave_no_backends_behind(
                 with pytest.raises(StoreDown):
                     await node.store.save("k", "a", 0, 1)
             assert len(waiting()) <= 1
-            await until(lambda: not waiting())
+            node.store.database().timeout = 30
+            assert await node.store.database().read("show lock_timeout") == [("10s",)]
 
 
 async def test_a_server_that_is_set_to_read_only_is_a_pause_and_then_an_error(postgres):

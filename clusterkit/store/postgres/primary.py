@@ -51,6 +51,7 @@ class Primary:
         self._timeout = timeout
         self._patience = min(PATIENCE, max(0.1, timeout / 8))
         self._last_good: _Address = ()
+        self._server = self._former = ""
         self._sessions: WeakSet[Session] = WeakSet()
         self._lock = threading.Lock()
         self._probing = threading.Lock()
@@ -76,11 +77,15 @@ class Primary:
             return list(self._sessions)
 
     def _find(self) -> Session:
-        with closing(_Search(self._timeout, self._patience / 2)) as search:
+        with closing(
+            _Search(self._timeout, self._patience / 2, self._former)
+        ) as search:
             self._last_good, found = search.run(self._addresses)
         self.is_pooled = found.is_pooled
         with self._lock:
             self._sessions.add(found)
+            if found.server != self._server:
+                self._former, self._server = self._server, found.server
         for session in self._all():
             if session.server != found.server or self._closed.is_set():
                 session.sever()
@@ -153,9 +158,12 @@ class _Search:
     """Tries addresses in turn, without waiting for the end of a slow one (RFC 8305).
 
     While one is silent, the others are tried again: a standby may have been promoted.
+    The former primary is the last resort: it may wake up and not know of its successor.
     """
 
-    def __init__(self, timeout: float, delay: float) -> None:
+    def __init__(self, timeout: float, delay: float, former: str) -> None:
+        self._former = former
+        self._last_resort: tuple[_Address, Session] | None = None
         self._timeout = timeout
         self._delay = delay
         self._results: SimpleQueue[tuple[_Address, Session | Exception]] = SimpleQueue()
@@ -177,12 +185,17 @@ class _Search:
                         return found
             if self._pending and (found := self._next()):
                 return found
-        raise _summary(list(self._failures.values()))
+        found, self._last_resort = self._last_resort, None
+        if found is None:
+            raise _summary(list(self._failures.values()))
+        return found
 
     def close(self) -> None:
         """Close the sessions that have come too late, or will."""
         with self._lock:
             self._is_over = True
+        if self._last_resort is not None:
+            self._last_resort[1].close()
         while not self._results.empty():
             _, result = self._results.get()
             if isinstance(result, Session):
@@ -193,7 +206,13 @@ class _Search:
             address, result = self._results.get(timeout=self._delay)
             self._pending.remove(address)
             if isinstance(result, Session):
-                return address, result
+                if result.server != self._former:
+                    return address, result
+                if self._last_resort is None:
+                    self._last_resort = address, result
+                else:
+                    result.close()
+                result = Unavailable("the former primary")
             self._failures[address] = result
         return None
 
