@@ -7,8 +7,11 @@ a `ForwardRef`. No other module reads the application's annotations or other thr
 
 from __future__ import annotations
 
+import gc
 import inspect
+import os
 import sys
+import threading
 from traceback import walk_stack
 from typing import TYPE_CHECKING, Any
 
@@ -21,6 +24,14 @@ if sys.version_info >= (3, 14):
     from annotationlib import Format
 
     _LENIENT["annotation_format"] = Format.FORWARDREF
+
+_PAUSING = threading.Lock()
+"""Held while the garbage collector is paused. A child must not inherit the pause."""
+os.register_at_fork(
+    before=_PAUSING.acquire,
+    after_in_parent=_PAUSING.release,
+    after_in_child=_PAUSING.release,
+)
 
 
 def signature_of(
@@ -56,7 +67,19 @@ def stack_of(thread: int) -> list[tuple[FrameType, int]]:
     """
     if not has_gil() and sys.version_info < (3, 14):
         return []
-    frame = sys._current_frames().get(thread)  # noqa: SLF001 - documented
+    frame = _innermost_frames().get(thread)
     if frame is None:
         return []
     return list(walk_stack(frame))[::-1] if has_gil() else [(frame, frame.f_lineno)]
+
+
+def _innermost_frames() -> dict[int, FrameType]:
+    # Python 3.11 can deadlock if it collects garbage meanwhile (CPython's gh-106883).
+    with _PAUSING:
+        collects = gc.isenabled()
+        gc.disable()
+        try:
+            return sys._current_frames()  # noqa: SLF001 - documented
+        finally:
+            if collects:
+                gc.enable()

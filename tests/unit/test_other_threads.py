@@ -1,7 +1,8 @@
-"""Without the GIL, no thread reads frames that another may change meanwhile."""
+"""Reading the stack of another thread neither crashes nor blocks the interpreter."""
 
 from __future__ import annotations
 
+import gc
 import sys
 import threading
 import types
@@ -21,6 +22,22 @@ def test_a_stack_is_walked_only_with_the_gil(monkeypatch):
     assert stack_of(threading.get_ident())[-2][0] is sys._getframe()
     set_gil(monkeypatch, enabled=False)
     assert len(stack_of(threading.get_ident())) == (sys.version_info >= (3, 14))
+
+
+@pytest.mark.parametrize("collects", [True, False])
+def test_no_garbage_is_collected_while_the_frames_are_listed(monkeypatch, collects):
+    seen = []
+    set_gil(monkeypatch, enabled=True)
+    monkeypatch.setattr(
+        sys, "_current_frames", lambda: seen.append(gc.isenabled()) or {}
+    )
+    before = gc.isenabled()
+    try:
+        (gc.enable if collects else gc.disable)()
+        stack_of(threading.get_ident())
+        assert (set(seen), gc.isenabled()) == ({False}, collects)
+    finally:
+        (gc.enable if before else gc.disable)()
 
 
 @pytest.fixture
