@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeAlias, TypeVar
 
-from clusterkit.errors import not_installed
+from clusterkit.errors import ConfigError, not_installed
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -124,11 +124,19 @@ class Engine(Protocol):
         ...
 
 
+def unfit_psycopg(cause: str) -> ConfigError:
+    """Return the error for a psycopg whose undocumented parts have changed."""
+    return ConfigError(
+        f"the store does not work with this version of psycopg: {cause}; upgrade "
+        "clusterkit, or install psycopg 3.2 or 3.3"
+    )
+
+
 def real_engine(location: StoreLocation, timeout: float) -> Engine:
     """Import the driver, and return an engine that has no connection yet.
 
     Raises:
-        ConfigError: The driver is missing or too old, or refuses the URL.
+        ConfigError: The driver is missing or unfit, or refuses the URL.
     """
     if location.engine == "sqlite":
         from clusterkit.store.sqlite import SqliteEngine  # noqa: PLC0415
@@ -137,6 +145,8 @@ def real_engine(location: StoreLocation, timeout: float) -> Engine:
     try:
         from clusterkit.store.postgres import PostgresEngine  # noqa: PLC0415
     except ImportError as error:  # also if psycopg finds no libpq
+        if (error.name or "").startswith("psycopg."):
+            raise unfit_psycopg(str(error)) from error
         purpose = "a store in PostgreSQL"
         raise not_installed(purpose, "psycopg", "psycopg-binary") from error
     return PostgresEngine(location, timeout)

@@ -23,7 +23,7 @@ from psycopg.types.numeric import Int8BinaryDumper, Int8Dumper, IntLoader
 from psycopg.waiting import Ready, Wait
 
 from clusterkit.net.inheritance import Descriptor, keep_from_children
-from clusterkit.store.engine import Attempt, ReadOnly, Unavailable
+from clusterkit.store.engine import Attempt, ReadOnly, Unavailable, unfit_psycopg
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -81,6 +81,7 @@ class Session(psycopg.Connection["Row"]):
 
         Raises:
             Unavailable: The server does not answer, or takes no writes.
+            ConfigError: psycopg does not use `wait`, so silence would go unnoticed.
         """
         try:
             session = cls.connect(autocommit=True, prepare_threshold=None, **parameters)
@@ -107,6 +108,7 @@ class Session(psycopg.Connection["Row"]):
         self._socket: socket.socket | None = None
         self._socket_lock = threading.Lock()
         self._is_unreplicated = False
+        self._has_waited = False
 
     @property
     def is_idle(self) -> bool:
@@ -176,7 +178,11 @@ class Session(psycopg.Connection["Row"]):
         return dict(self.rows(_AT_WORK))
 
     def wait(self, gen: PQGen[R], *_: Any, **__: Any) -> R:
-        """Run an exchange with the server; psycopg does all its waiting here."""
+        """Run an exchange with the server.
+
+        psycopg does all its waiting here, but does not document that; `_greet` checks it.
+        """
+        self._has_waited = True
         try:
             wanted = next(gen)
             while True:
@@ -217,7 +223,10 @@ class Session(psycopg.Connection["Row"]):
         # A pooler accepts a connection even if its server is silent.
         self.on_silence = partial(self._sever_after, connect_limit(timeout))
         given = {"pid": self.info.backend_pid, "ms": str(self._lock_ms)}
+        self._has_waited = False
         [row] = self.rows(_GREET, given | {"mark": self.mark})
+        if not self._has_waited:
+            raise unfit_psycopg("it runs statements without Connection.wait")
         is_standby, is_read_only, self.is_pooled, self.server, *_ = row
         if self.is_pooled and (is_standby or is_read_only):
             self.execute("begin")  # so that the pooler drops the backend; see `begin`

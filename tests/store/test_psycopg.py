@@ -1,0 +1,57 @@
+"""What the engine assumes of psycopg beyond its documents, and a psycopg that differs."""
+
+import sys
+from contextlib import closing
+
+import psycopg
+import pytest
+from psycopg.conninfo import conninfo_attempts, conninfo_to_dict
+
+from clusterkit.errors import ConfigError
+from clusterkit.store.engine import real_engine
+from clusterkit.store.location import parse_location
+from clusterkit.store.postgres.session import Session
+from tests.store.nodes import node_with
+
+
+def test_each_host_is_an_attempt_with_its_port_and_all_other_parameters():
+    given = {"host": "/a,/b", "port": "1,2", "user": "me"}
+    assert conninfo_attempts(given) == [
+        {"host": "/a", "port": "1", "user": "me"},
+        {"host": "/b", "port": "2", "user": "me"},
+    ]
+
+
+@pytest.mark.parametrize("waits_in", ["statement", "commit"])
+def test_a_session_notices_silence(postgres, waits_in):
+    """The server answers only once `on_silence` has released a lock."""
+    blocked = "select 1 from pg_advisory_xact_lock(29)"
+    session = Session.open(conninfo_to_dict(postgres.url()), 300)
+    with closing(session), postgres.connect() as other:
+        other.execute("select pg_advisory_lock(29)")
+        session.on_silence = lambda _: None
+        session.execute("set lock_timeout = '60s'")
+        session.begin()
+        # A cursor that outlives its transaction runs its query in the commit.
+        if waits_in == "commit":
+            session.execute(f"declare c cursor with hold for {blocked}")
+        session.on_silence = lambda _: other.execute("select pg_advisory_unlock_all()")
+        if waits_in == "statement":
+            session.execute(blocked)
+        session.commit()
+        assert other.execute("select pg_advisory_unlock(29)").fetchone() == (False,)
+
+
+async def test_a_psycopg_that_waits_elsewhere_is_refused(postgres_url, monkeypatch):
+    monkeypatch.setattr(Session, "wait", psycopg.Connection.wait)
+    with pytest.raises(ConfigError, match=r"version of psycopg.*Connection\.wait"):
+        async with node_with(postgres_url):
+            pass
+
+
+def test_a_name_that_psycopg_lacks_is_not_reported_as_a_missing_driver(monkeypatch):
+    for name in ("", ".engine", ".primary"):
+        monkeypatch.delitem(sys.modules, f"clusterkit.store.postgres{name}")
+    monkeypatch.delattr("psycopg.conninfo.conninfo_attempts")
+    with pytest.raises(ConfigError, match=r"version of psycopg.*conninfo_attempts"):
+        real_engine(parse_location("postgresql:///app"), 1)
