@@ -39,7 +39,8 @@ Most programs need only the names below. `errors`, `events`, `discovery`, `testi
 #   net                    TCP, TLS, links: the only layer that awaits sockets
 #   wire                   the protocol without I/O: bytes <-> records
 #   core                   algorithms without I/O: hash ring, clocks, SWIM
-#   errors names events config logs frozen introspection text mistakes trio_internals
+#   errors names events config logs json_logs frozen introspection text tracebacks
+#   mistakes trio_internals
 #
 # docs/explanation/architecture.md follows one remote call through them.
 

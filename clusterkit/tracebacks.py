@@ -39,9 +39,8 @@ def _parts(error: BaseException) -> list[str]:
     """Return each heading, frame, message and line of a note."""
     whole = TracebackException.from_exception(error, compact=True)
     for each in _linked(whole):
-        notes: object = getattr(
-            each, "__notes__", None
-        )  # an error may have set anything
+        # An error may have set its notes to anything.
+        notes: object = getattr(each, "__notes__", None)
         if notes is not None:
             listed = notes if isinstance(notes, (list, tuple)) else [notes]
             each.__notes__ = [MARGIN + continued(str(note)) for note in listed]

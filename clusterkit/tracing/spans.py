@@ -108,10 +108,8 @@ class Tracing(Middleware):
 
     def incoming(self, message: Message) -> Iterator[None]:
         """Make the spans of the mailbox and the handler; see `Middleware.incoming`."""
-        parent, (cls, event) = (
-            propagation.extract(message.metadata),
-            handler_of(message),
-        )
+        parent = propagation.extract(message.metadata)
+        cls, event = handler_of(message)
         attributes = _attributes(message, is_known=event != UNKNOWN)
         name = _bounded(f"{cls}.{event}", self._handlers)
         now, start = time.time_ns(), self._tracer.start_span

@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.entities")
 
 MAX_POSTPONED: Final = 1000
-"""Entities that wait for their last save, from which on a full host ends no further one;
+"""A full host stops ending entities once so many wait for their last save, or
 `max_entities` if that is less. They stay in memory, so ending them makes no room."""
 
 
