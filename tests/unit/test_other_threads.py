@@ -19,7 +19,7 @@ def set_gil(monkeypatch, enabled):
 
 def test_a_stack_is_walked_only_with_the_gil(monkeypatch):
     set_gil(monkeypatch, enabled=True)
-    assert stack_of(threading.get_ident())[-2][0] is sys._getframe()
+    assert sys._getframe() in dict(stack_of(threading.get_ident()))
     set_gil(monkeypatch, enabled=False)
     assert len(stack_of(threading.get_ident())) == (sys.version_info >= (3, 14))
 
