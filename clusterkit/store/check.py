@@ -29,6 +29,11 @@ _RISKS: Final = {
         "the replicas are asynchronous: a failover loses acknowledged saves and locks; "
         "set synchronous_standby_names"
     ),
+    (
+        "not exists (select from pg_stat_replication) and "
+        "current_setting('synchronous_standby_names') <> '' and "
+        "current_setting('synchronous_commit') not in ('local', 'off')"
+    ): "no standby is connected, so writes wait; see synchronous_standby_names",
 }
 
 # `reserved_connections` came with PostgreSQL 16. A limit of -1 is none, `least` skips

@@ -152,6 +152,8 @@ async def test_a_node_goes_on_after_the_failover(postgres, tmp_path):
         with (db1.data / "postgresql.conf").open("a") as file:
             file.write(SYNCHRONOUS)
         db1.restart()
+        alone = CHECK.replace("db1,db2", quote(str(db1.folder), safe=""))
+        assert "no standby is connected" in await run(alone, tmp_path, db1)
         with Postgres(postgres.programs, primary=db1) as db2:
             while db1.execute("select sync_state from pg_stat_replication") != [
                 ("sync",)
@@ -159,7 +161,7 @@ async def test_a_node_goes_on_after_the_failover(postgres, tmp_path):
                 await trio.sleep(0.02)
             hosts = (f"{quote(str(db.folder), safe='')}:{PORT}" for db in (db1, db2))
             check = CHECK.replace("db1,db2", ",".join(hosts))
-            assert "asynchronous" not in await run(check, tmp_path, db1)
+            assert "standby_names" not in await run(check, tmp_path, db1)
             async with node_with(check.split()[-1]) as node:
                 await node.store.table("t").add("a", 1)
                 db1.stop()
