@@ -147,6 +147,47 @@ async def test_a_silent_primary_is_left_for_good_by_all_connections(servers):
         assert await table.get("a") == 1
 
 
+@pytest.mark.long
+async def test_a_replaced_primary_is_not_used_while_its_successor_restarts(servers):
+    old, new = servers
+    old.execute("create user app; grant create on schema public to app")
+    url = url_of(old.folder, new.folder).replace("postgres@", "app@")
+    async with node_with(url) as node:
+        await run_sync(old.stop, signal.SIGQUIT)
+        await run_sync(new.promote)
+        version = await node.store.save("k", "a", 0, 100)
+        await run_sync(old.start)  # as after a reboot of its machine
+        await run_sync(new.stop)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(after_retries, node, new.start)
+            assert await node.store.load("k", "a") == (version, 100)
+
+
+async def test_a_user_who_may_not_read_the_timeline_has_a_store(postgres):
+    name = postgres.fresh_name()
+    postgres.execute(f"create user {name}")
+    await run_sync(postgres.execute, f"create database {name} owner {name}")
+    postgres.execute("revoke execute on function pg_control_system from public", name)
+    async with node_with(postgres.url(name, name)) as node:
+        assert await node.store.save("k", "a", 0, 1)
+
+
+@pytest.mark.long
+async def test_an_address_may_move_to_another_database_with_a_lower_timeline(
+    servers, postgres
+):
+    _, promoted = servers
+    await run_sync(promoted.promote)
+    point(name := promoted.folder / "name", promoted)
+    prefix = f"&prefix={postgres.fresh_name()}_"
+    async with node_with(url_of(name) + prefix) as node:
+        async with node_with(postgres.url() + prefix, "b") as other:
+            version = await other.store.save("k", "a", 0, 1)
+        point(name, postgres)
+        await run_sync(promoted.stop)
+        assert await node.store.load("k", "a") == (version, 1)
+
+
 async def test_one_lost_connection_ends_the_idle_ones(postgres, postgres_url):
     async with node_with(postgres_url) as node:
         database, table = node.store.database(), node.store.table("t")

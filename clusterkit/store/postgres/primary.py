@@ -51,7 +51,7 @@ class Primary:
         self._timeout = timeout
         self._patience = min(PATIENCE, max(0.1, timeout / 8))
         self._last_good: _Address = ()
-        self._server = self._former = ""
+        self._timelines: dict[str, int] = {}  # the latest of each system
         self._sessions: WeakSet[Session] = WeakSet()
         self._lock = threading.Lock()
         self._probing = threading.Lock()
@@ -77,19 +77,32 @@ class Primary:
             return list(self._sessions)
 
     def _find(self) -> Session:
-        with closing(
-            _Search(self._timeout, self._patience / 2, self._former)
-        ) as search:
-            self._last_good, found = search.run(self._addresses)
-        self.is_pooled = found.is_pooled
+        with closing(_Search(self._open, self._patience / 2)) as search:
+            address, found = search.run(self._addresses)
         with self._lock:
+            self._refuse_replaced(found)  # another thread may have found its successor
+            self._timelines[found.system] = found.timeline
+            self._last_good, self.is_pooled = address, found.is_pooled
             self._sessions.add(found)
-            if found.server != self._server:
-                self._former, self._server = self._server, found.server
         for session in self._all():
             if session.server != found.server or self._closed.is_set():
                 session.sever()
         return found
+
+    def _open(self, parameters: dict[str, Any]) -> Session:
+        session = Session.open(parameters, self._timeout)
+        self._refuse_replaced(session)
+        return session
+
+    def _refuse_replaced(self, session: Session) -> None:
+        """A former primary may come back and take writes, but it lacks the later saves."""
+        if session.timeline < self._timelines.get(session.system, 0):
+            reason = (
+                f"{session.address()} was replaced by a promoted standby; stop it, or "
+                "restart this node if the later saves shall be dropped"
+            )
+            session.close()
+            raise Unavailable(reason)
 
     def _addresses(self) -> dict[_Address, dict[str, Any]]:
         """Return the parameters for each address of each host, the last good one first."""
@@ -158,13 +171,12 @@ class _Search:
     """Tries addresses in turn, without waiting for the end of a slow one (RFC 8305).
 
     While one is silent, the others are tried again: a standby may have been promoted.
-    The former primary is the last resort: it may wake up and not know of its successor.
     """
 
-    def __init__(self, timeout: float, delay: float, former: str) -> None:
-        self._former = former
-        self._last_resort: tuple[_Address, Session] | None = None
-        self._timeout = timeout
+    def __init__(
+        self, connect: Callable[[dict[str, Any]], Session], delay: float
+    ) -> None:
+        self._connect = connect
         self._delay = delay
         self._results: SimpleQueue[tuple[_Address, Session | Exception]] = SimpleQueue()
         self._pending: set[_Address] = set()
@@ -185,17 +197,12 @@ class _Search:
                         return found
             if self._pending and (found := self._next()):
                 return found
-        found, self._last_resort = self._last_resort, None
-        if found is None:
-            raise _summary(list(self._failures.values()))
-        return found
+        raise _summary(list(self._failures.values()))
 
     def close(self) -> None:
         """Close the sessions that have come too late, or will."""
         with self._lock:
             self._is_over = True
-        if self._last_resort is not None:
-            self._last_resort[1].close()
         while not self._results.empty():
             _, result = self._results.get()
             if isinstance(result, Session):
@@ -206,20 +213,14 @@ class _Search:
             address, result = self._results.get(timeout=self._delay)
             self._pending.remove(address)
             if isinstance(result, Session):
-                if result.server != self._former:
-                    return address, result
-                if self._last_resort is None:
-                    self._last_resort = address, result
-                else:
-                    result.close()
-                result = Unavailable("the former primary")
+                return address, result
             self._failures[address] = result
         return None
 
     def _try(self, address: _Address, parameters: dict[str, Any]) -> None:
         result: Session | Exception
         try:
-            result = Session.open(parameters, self._timeout)
+            result = self._connect(parameters)
         except Exception as error:  # noqa: BLE001 - `run` raises it
             result = error
         with self._lock:

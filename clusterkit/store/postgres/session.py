@@ -50,6 +50,11 @@ select {_STATE}, pg_backend_pid() <> %(pid)s,
   case when pg_backend_pid() = %(pid)s
     then pg_advisory_lock_shared({_MARKS}, %(mark)s::int) end"""  # noqa: S608
 
+# The name of a file of the log begins with the timeline, in eight hexadecimal digits.
+_TIMELINE: Final = """
+select system_identifier::text, left(pg_walfile_name(pg_current_wal_lsn()), 8)
+from pg_control_system()"""
+
 _AT_WORK: Final = f"""
 select objid::bigint, coalesce(wait_event_type, '')
 from pg_locks join pg_stat_activity using (pid)
@@ -67,6 +72,8 @@ class Session(psycopg.Connection["Row"]):
     Attributes:
         mark: The second key of its advisory lock.
         server: Identifies the server and its start.
+        system: Identifies a primary together with its standbys; "" if it is unknown.
+        timeline: A number that rises with each promotion in that system.
         is_pooled: Whether its transactions may run in different backends.
         attempt: The latest attempt that it has served.
         silent_since: Since when it waits without a byte moving; None if it does not.
@@ -101,7 +108,8 @@ class Session(psycopg.Connection["Row"]):
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         self.mark = secrets.randbits(31)
-        self.server = ""
+        self.server = self.system = ""
+        self.timeline = 0
         self.is_pooled = False
         self.attempt = Attempt()
         self.silent_since: float | None = None
@@ -133,6 +141,10 @@ class Session(psycopg.Connection["Row"]):
         """Wait in the node's thread until `is_readable`."""
         if self._socket is not None:
             await trio.lowlevel.wait_readable(self._socket)
+
+    def address(self) -> str:
+        """Return the words for its server in a message."""
+        return f"the server at {self.info.host}, port {self.info.port}"
 
     def rows(self, text: str, parameters: dict[str, Any] | None = None) -> list[Row]:
         """Run statements, and return the rows of the first."""
@@ -231,6 +243,16 @@ class Session(psycopg.Connection["Row"]):
         if self.is_pooled and (is_standby or is_read_only):
             self.execute("begin")  # so that the pooler drops the backend; see `begin`
         self._check_state(is_standby=is_standby, is_read_only=is_read_only)
+        self._read_timeline()
+
+    def _read_timeline(self) -> None:
+        try:
+            [(self.system, digits)] = self.rows(_TIMELINE)
+        except psycopg.Error:
+            if self.closed:  # otherwise the server withholds these functions
+                raise
+        else:
+            self.timeline = int(digits, 16)
 
     def _sever_after(self, limit: float, seconds: float) -> None:
         if seconds > limit:
@@ -238,12 +260,9 @@ class Session(psycopg.Connection["Row"]):
 
     def _check_state(self, *, is_standby: bool, is_read_only: bool) -> None:
         if is_standby:
-            raise Unavailable(f"{self._address()} is a standby")
+            raise Unavailable(f"{self.address()} is a standby")
         if is_read_only:
-            raise ReadOnly(f"{self._address()} has default_transaction_read_only on")
-
-    def _address(self) -> str:
-        return f"the server at {self.info.host}, port {self.info.port}"
+            raise ReadOnly(f"{self.address()} has default_transaction_read_only on")
 
     def _note_warning(self, warning: psycopg.errors.Diagnostic) -> None:
         # After `pg_cancel_backend` the server reports a local commit as a success.
