@@ -16,7 +16,7 @@ import trio
 from clusterkit.errors import Stale
 from tests.store.nodes import node_with
 from tests.store.pgbouncer import PgBouncer
-from tests.store.postgres import PORT, Postgres
+from tests.store.postgres import PORT, Postgres, replicated
 
 from .checkouts import ROOT
 from .pages import FENCE
@@ -25,7 +25,8 @@ PAGE = (ROOT / "docs/how-to/store.md").read_text(encoding="utf-8")
 SECTION = PAGE.partition("\n## Production\n")[2].partition("\n## ")[0]
 BLOCKS = [found[4] for found in FENCE.finditer(SECTION)]
 # A new block on the page fails here, until a test runs it.
-SYNCHRONOUS, CHECK, PROMOTE, POOLER, PG_BACKUP, PG_RESTORE, BACKUP, RESTORE = BLOCKS
+SYNCHRONOUS, CHECK, PROMOTE, UNDO, POOLER, *BACKUPS = BLOCKS
+PG_BACKUP, PG_RESTORE, BACKUP, RESTORE = BACKUPS
 
 
 async def run(block, folder, server=None):
@@ -168,6 +169,33 @@ async def test_a_node_goes_on_after_the_failover(postgres, tmp_path):
                 await run(PROMOTE.replace("db2", str(db2.folder)), tmp_path, db2)
                 await node.store.table("t").add("a", 2)
                 assert await node.store.table("t").get("a") == {1, 2}
+            with Postgres(postgres.programs, primary=db2) as rebuilt:
+                undo = UNDO.replace("db1", str(rebuilt.folder))
+                await run(undo.replace("db2", str(db2.folder)), tmp_path, db2)
+                for server in (rebuilt, db2):
+                    setting = "current_setting('synchronous_standby_names')"
+                    server.wait_for(f"select where {setting} = '*'")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("poolers", ["one for each server", "only one"])
+async def test_a_failover_behind_poolers(postgres, pgbouncer_program, poolers):
+    with (
+        replicated(postgres.programs) as (db1, db2),
+        PgBouncer(pgbouncer_program, db1) as first,
+        PgBouncer(pgbouncer_program, db2) as second,
+    ):
+        url = first.url()
+        if poolers != "only one":
+            url = url.replace(str(first.folder), f"{first.folder},{second.folder}")
+        async with node_with(url) as node:
+            await node.store.table("t").add("a", 1)
+            db1.stop()
+            db2.promote()
+            if poolers == "only one":
+                first.lead_to(db2)
+            await node.store.table("t").add("a", 2)
+            assert await node.store.table("t").get("a") == {1, 2}
 
 
 @pytest.mark.long
