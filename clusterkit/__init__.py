@@ -58,7 +58,7 @@ if _sys.platform == "win32":
 import clusterkit.cli.startup as _startup  # noqa: F401
 
 # isort: split
-from clusterkit.actors.down_message import Down as Down
+from clusterkit.actors.down import Down as Down
 from clusterkit.actors.entity import Entity as Entity
 from clusterkit.actors.handlers import call as call, cast as cast, later as later
 from clusterkit.actors.middleware import Message as Message, Middleware as Middleware
@@ -70,12 +70,6 @@ from clusterkit.actors.stream_handlers import stream as stream
 from clusterkit.actors.supervisor import Supervisor as Supervisor
 from clusterkit.client.client import ClusterClient as ClusterClient
 from clusterkit.client.creation import create_client as create_client
-from clusterkit.cluster.creation import (
-    ActorFactory as ActorFactory,
-    create_cluster as create_cluster,
-)
-from clusterkit.cluster.multi_call import Answer as Answer
-from clusterkit.cluster.node import ClusterNode as ClusterNode
 from clusterkit.cluster.services.providers import Service as Service
 from clusterkit.cluster.services.subscriptions import ChannelMessage as ChannelMessage
 from clusterkit.config import VERSION as _VERSION, Config as Config
@@ -84,7 +78,13 @@ from clusterkit.core.election import Epoch as Epoch
 from clusterkit.errors import Rejected as Rejected
 from clusterkit.locks.grant import Grant as Grant, JobRun as JobRun
 from clusterkit.names import NodeInfo as NodeInfo
-from clusterkit.net.tls_config import Tls as Tls, TlsContexts as TlsContexts
+from clusterkit.net.tls.config import Tls as Tls, TlsContexts as TlsContexts
+from clusterkit.node.creation import (
+    ActorFactory as ActorFactory,
+    create_cluster as create_cluster,
+)
+from clusterkit.node.multi_call import Answer as Answer
+from clusterkit.node.node import ClusterNode as ClusterNode
 from clusterkit.settings.loader import load_settings as load_settings
 from clusterkit.wire.registration import register as register
 

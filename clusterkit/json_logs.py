@@ -9,7 +9,7 @@ from math import isfinite
 from typing import Final
 
 from clusterkit.logs import field_text, trace_fields
-from clusterkit.tracebacks import shortened
+from clusterkit.text.tracebacks import shortened
 
 MAX_DEPTH: Final = 4
 """Levels of lists and maps that keep their form. Deeper ones become text."""

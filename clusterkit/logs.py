@@ -13,8 +13,8 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, NamedTuple
 
 from clusterkit.errors import ENDS_PROGRAM
-from clusterkit.text import escaped
-from clusterkit.tracebacks import escaped_traceback
+from clusterkit.text.lines import escaped
+from clusterkit.text.tracebacks import escaped_traceback
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -97,7 +97,7 @@ def log(
     logger.handle(record)
 
 
-class Seldom:
+class LogThrottle:
     """Limits how often log lines of one kind are written, when peers can cause them.
 
     The first line of a kind is due at once, the next after a pause, with the number of
@@ -121,7 +121,7 @@ class Seldom:
         self._others = 0
 
     def __repr__(self) -> str:
-        return f"<Seldom kinds={len(self._logged)}>"
+        return f"<LogThrottle kinds={len(self._logged)}>"
 
     def due(self, *kind: str) -> dict[str, int] | None:
         """Return what to add to a line of this kind, or None if it is not due.

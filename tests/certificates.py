@@ -11,8 +11,8 @@ from pathlib import Path
 import trustme
 
 from clusterkit import Tls, TlsContexts
-from clusterkit.net.credentials import load
-from clusterkit.net.tls import TlsTransport
+from clusterkit.net.tls.credentials import load
+from clusterkit.net.tls.transport import TlsTransport
 
 
 @cache

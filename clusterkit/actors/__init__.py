@@ -1,1 +1,1 @@
-"""Actors: `GenServer`, mailboxes, calls, casts, streams and monitors."""
+"""What users write and hold: `GenServer`, `Entity`, handlers, references, streams."""

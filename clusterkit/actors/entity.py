@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from datetime import datetime, time, timedelta, tzinfo
 
     from clusterkit.actors.reminder import Reminder
-    from clusterkit.cluster.entities.activation import Activation
+    from clusterkit.entities.activation import Activation
 
 _OWN: Final = frozenset(
     {"key", "idle", "dump", "load", "merge", "save"}

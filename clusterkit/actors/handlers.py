@@ -24,6 +24,7 @@ from typing import (
 )
 
 from clusterkit.actors.stream_generators import send_yielded
+from clusterkit.actors.time_limits import check_time_limit, within
 from clusterkit.actors.unfit_functions import (
     COROUTINES,
     is_async,
@@ -32,7 +33,6 @@ from clusterkit.actors.unfit_functions import (
     unfit,
     yields,
 )
-from clusterkit.actors.waiting import check_time_limit, within
 from clusterkit.errors import BadArguments, ConfigError
 from clusterkit.introspection import signature_of
 

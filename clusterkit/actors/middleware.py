@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
     from clusterkit.actors.server import GenServer
     from clusterkit.client.client import ClusterClient
-    from clusterkit.cluster.node import ClusterNode
+    from clusterkit.node.node import ClusterNode
 
 
 @frozen

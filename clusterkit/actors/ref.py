@@ -14,10 +14,10 @@ from clusterkit.trio_internals import DONE, RUNNING, give_way
 if TYPE_CHECKING:
     from collections.abc import Coroutine
 
-    from clusterkit.actors.quick_casts import OpenBurst
-    from clusterkit.actors.runtime import Runtime
     from clusterkit.actors.server import GenServer
     from clusterkit.actors.stream import OpenStream
+    from clusterkit.runtime.fastpath.send import OpenBurst
+    from clusterkit.runtime.runtime import Runtime
 
 P = ParamSpec("P")
 R = TypeVar("R")

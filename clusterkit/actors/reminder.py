@@ -9,7 +9,7 @@ from datetime import datetime, timedelta  # noqa: TC003 - for `get_type_hints`
 from typing import Final
 
 from clusterkit.frozen import frozen
-from clusterkit.wire.conversions import Conversion
+from clusterkit.wire.class_codecs import Conversion
 from clusterkit.wire.registration import register_conversion
 
 REMIND: Final = "_remind"

@@ -20,10 +20,10 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, ClassVar, Literal, TypeVar, cast as typed
 
+from clusterkit.actors.class_options import check_settings
 from clusterkit.actors.handler_hints import add_hints
 from clusterkit.actors.handlers import Handler, Marked, event_name, own_handlers
 from clusterkit.actors.metadata import metadata_of
-from clusterkit.actors.settings import check_settings
 from clusterkit.actors.timers import start_timer
 from clusterkit.actors.unknown_handler import unknown_handler
 from clusterkit.wire import messages as m
@@ -31,13 +31,13 @@ from clusterkit.wire import messages as m
 if TYPE_CHECKING:
     from typing import Self
 
-    from clusterkit.actors.local_peer import Origin
-    from clusterkit.actors.process import Process
     from clusterkit.actors.ref import ActorRef
-    from clusterkit.actors.runtime import Runtime
-    from clusterkit.cluster.node import ClusterNode
     from clusterkit.config import Policy
     from clusterkit.names import Duration
+    from clusterkit.node.node import ClusterNode
+    from clusterkit.runtime.local_peer import Origin
+    from clusterkit.runtime.process.process import Process
+    from clusterkit.runtime.runtime import Runtime
 
 H = TypeVar("H", bound=Callable[..., object])
 
@@ -391,7 +391,7 @@ def _adding(server: GenServer, event: str, *, is_call: bool) -> Callable[[H], H]
         handler = Handler(function, event, is_call=is_call, bound=True)
         own_handlers(server)[event] = handler
         if server._clusterkit_checks:  # noqa: SLF001
-            from clusterkit.actors.argument_check import check_arguments  # noqa: PLC0415
+            from clusterkit.actors.typecheck.handlers import check_arguments  # noqa: PLC0415
 
             check_arguments(server)
         return function

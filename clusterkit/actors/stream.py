@@ -11,8 +11,8 @@ if TYPE_CHECKING:
     from types import TracebackType
     from typing import Self
 
-    from clusterkit.actors.stream_client import ClientEnd
-    from clusterkit.actors.stream_end import StreamEnd
+    from clusterkit.runtime.send.streams import ClientEnd
+    from clusterkit.runtime.streams.end import StreamEnd
 
 R = TypeVar("R")
 

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.actors.ref import ActorRef
-    from clusterkit.actors.supervised import SupervisedProcess
+    from clusterkit.runtime.process.supervised import SupervisedProcess
 
 P = ParamSpec("P")
 S = TypeVar("S", bound=GenServer)

@@ -12,7 +12,7 @@ from clusterkit.names import to_seconds
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from clusterkit.actors.process import Process
+    from clusterkit.runtime.process.process import Process
 
 
 def start_timer(process: Process, delay: object, message: Any) -> Callable[[], None]:

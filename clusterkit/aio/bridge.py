@@ -7,13 +7,13 @@ from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any
 
-from clusterkit.actors.elsewhere import Elsewhere
 from clusterkit.aio.loops import Mail, Waiter
 from clusterkit.aio.streams import AioStream
 from clusterkit.bridge.requests import Ask, Call, Cast, Request, Task
 from clusterkit.bridge.thread import GRACE
 from clusterkit.errors import CallTimeout, ClusterError
 from clusterkit.names import Duration, check_timeout
+from clusterkit.runtime.elsewhere import Elsewhere
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence

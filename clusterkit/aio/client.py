@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from functools import cached_property
 
-from clusterkit.aio import parts
+from clusterkit.aio import facades as parts
 from clusterkit.aio.bridge import Bridge
 from clusterkit.aio.messaging import AioMessaging
 from clusterkit.aio.methods import asked
 from clusterkit.blocking.bridge import Bridge as BlockingBridge
 from clusterkit.blocking.client import BlockingClient
-from clusterkit.bridge.parts import ClientFacts
+from clusterkit.bridge.facades import ClientFacts
 from clusterkit.client.client import ClusterClient
 
 

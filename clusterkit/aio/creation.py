@@ -14,14 +14,14 @@ from clusterkit.aio.node import AioNode
 from clusterkit.bridge.creation import make_thread
 from clusterkit.bridge.requests import Request
 from clusterkit.client import creation as client_creation
-from clusterkit.cluster import creation
+from clusterkit.node import creation
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
     from contextlib import AbstractAsyncContextManager
 
     from clusterkit.bridge.thread import NodeThread
-    from clusterkit.cluster.messaging import Messaging
+    from clusterkit.node.messaging import Messaging
 
 P = ParamSpec("P")
 F = TypeVar("F")

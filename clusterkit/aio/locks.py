@@ -11,16 +11,16 @@ from typing import TYPE_CHECKING, Any
 from clusterkit.aio.bridge import Bridge
 from clusterkit.aio.handlers import on_loop
 from clusterkit.aio.methods import asked, awaited
-from clusterkit.bridge.locks import ClaimThere, cancel_job
-from clusterkit.bridge.parts import Part
+from clusterkit.bridge.facades import Part
+from clusterkit.bridge.locks import ClaimHandle, cancel_job
 from clusterkit.bridge.requests import Ask, Task
-from clusterkit.cluster.coordination import locks_of
 from clusterkit.errors import NodeDown
 from clusterkit.locks.blocks import OpenBlocks
 from clusterkit.locks.grant import TIMEOUT, TTL, Grant, JobRun, lease_of, locate
 from clusterkit.locks.jobs import Job, check_task
 from clusterkit.locks.run_watch import coroutine_probe
 from clusterkit.locks.terms import Terms, lock_terms, semaphore_terms
+from clusterkit.node.coordination import locks_of
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
@@ -62,7 +62,7 @@ class AioLock:
     @asynccontextmanager
     async def _block(self, mail: Mail) -> AsyncIterator[Grant]:
         bridge, waits = self._bridge, False
-        there = ClaimThere(bridge.node, self._terms, asyncio.current_task())
+        there = ClaimHandle(bridge.node, self._terms, asyncio.current_task())
         try:
             claim: Claim = await bridge.carry(Task(there.acquire))
             waits = True

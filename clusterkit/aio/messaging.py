@@ -7,23 +7,23 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.server import GenServer
-from clusterkit.aio import parts
+from clusterkit.aio import facades as parts
 from clusterkit.aio.bridge import Bridge
 from clusterkit.aio.events import AioEvents
 from clusterkit.aio.methods import asked, awaited
 from clusterkit.aio.streams import AioStream
+from clusterkit.bridge.facades import MessagingFacts
 from clusterkit.bridge.multi_call import multi_call
-from clusterkit.bridge.parts import MessagingFacts
-from clusterkit.cluster.messaging import Messaging, check_event
 from clusterkit.events import Event
+from clusterkit.node.messaging import Messaging, check_event
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterable
 
     from clusterkit.actors.handlers import CallHandler
     from clusterkit.actors.ref import ActorRef
-    from clusterkit.cluster.multi_call import Answer
     from clusterkit.names import Duration
+    from clusterkit.node.multi_call import Answer
 
 M = TypeVar("M", bound=Messaging)
 R = TypeVar("R")

@@ -6,7 +6,7 @@ from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, overload
 
 from clusterkit.actors.server import GenServer
-from clusterkit.aio import parts
+from clusterkit.aio import facades as parts
 from clusterkit.aio.bridge import Bridge
 from clusterkit.aio.locks import AioCoordination
 from clusterkit.aio.messaging import AioMessaging
@@ -14,10 +14,10 @@ from clusterkit.aio.methods import asked, awaited
 from clusterkit.aio.store import AioStore
 from clusterkit.blocking.bridge import Bridge as BlockingBridge
 from clusterkit.blocking.node import BlockingNode
+from clusterkit.bridge.facades import NodeFacts
 from clusterkit.bridge.foreground import SIGNALS, Foreground
-from clusterkit.bridge.parts import NodeFacts
 from clusterkit.bridge.requests import Task
-from clusterkit.cluster.node import ClusterNode
+from clusterkit.node.node import ClusterNode
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -8,11 +8,11 @@ from math import inf
 from threading import TIMEOUT_MAX, Lock
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
-from clusterkit.actors.elsewhere import Elsewhere
 from clusterkit.bridge.requests import Ask, Call, Cast, Request, Task
 from clusterkit.bridge.thread import GRACE, NodeThread
 from clusterkit.errors import CallTimeout, ClusterError
 from clusterkit.names import check_timeout
+from clusterkit.runtime.elsewhere import Elsewhere
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping, Sequence

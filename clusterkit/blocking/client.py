@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from clusterkit.blocking import parts
+from clusterkit.blocking import facades as parts
 from clusterkit.blocking.bridge import Bridge
 from clusterkit.blocking.messaging import BlockingMessaging
 from clusterkit.blocking.methods import asks
-from clusterkit.bridge.parts import ClientFacts
+from clusterkit.bridge.facades import ClientFacts
 from clusterkit.client.client import ClusterClient
 
 

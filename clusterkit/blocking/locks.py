@@ -13,10 +13,9 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.blocking.bridge import Bridge
 from clusterkit.blocking.hooks import in_thread
 from clusterkit.blocking.methods import asks, blocks
-from clusterkit.bridge.locks import ClaimThere, cancel_job
-from clusterkit.bridge.parts import Part
+from clusterkit.bridge.facades import Part
+from clusterkit.bridge.locks import ClaimHandle, cancel_job
 from clusterkit.bridge.requests import Ask, Task
-from clusterkit.cluster.coordination import locks_of
 from clusterkit.errors import ConfigError, NodeDown
 from clusterkit.locks.blocks import OpenBlocks
 from clusterkit.locks.grant import TIMEOUT, TTL, Grant, JobRun, locate
@@ -24,6 +23,7 @@ from clusterkit.locks.jobs import Job, check_task
 from clusterkit.locks.run_watch import thread_probe
 from clusterkit.locks.terms import Terms, lock_terms, semaphore_terms
 from clusterkit.names import check_timeout
+from clusterkit.node.coordination import locks_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -72,7 +72,7 @@ class BlockingLock:
         bridge, left = self._bridge.within(terms.timeout or inf)
         if terms.timeout and left != terms.timeout:
             terms = replace(terms, timeout=check_timeout(left))
-        there = ClaimThere(bridge.node, terms, current_thread())
+        there = ClaimHandle(bridge.node, terms, current_thread())
         try:
             claim: Claim = bridge.carry(Task(there.acquire))
             waits = True

@@ -8,23 +8,23 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 from clusterkit.actors.addressing import name_and_node
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.server import GenServer
-from clusterkit.blocking import parts
+from clusterkit.blocking import facades as parts
 from clusterkit.blocking.bridge import Bridge
 from clusterkit.blocking.events import BlockingEvents
 from clusterkit.blocking.methods import asks, blocks, blocks_within
 from clusterkit.blocking.ref import BlockingRef
 from clusterkit.blocking.streams import BlockingStream
+from clusterkit.bridge.facades import MessagingFacts
 from clusterkit.bridge.multi_call import multi_call
-from clusterkit.bridge.parts import MessagingFacts
-from clusterkit.cluster.messaging import Messaging, check_event
 from clusterkit.events import Event
+from clusterkit.node.messaging import Messaging, check_event
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from clusterkit.actors.handlers import CallHandler
-    from clusterkit.cluster.multi_call import Answer
     from clusterkit.names import Duration
+    from clusterkit.node.multi_call import Answer
 
 M = TypeVar("M", bound=Messaging)
 R = TypeVar("R")

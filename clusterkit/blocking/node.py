@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, overload
 
 from clusterkit.actors.server import GenServer
-from clusterkit.blocking import parts
+from clusterkit.blocking import facades as parts
 from clusterkit.blocking.bridge import Bridge
 from clusterkit.blocking.locks import BlockingCoordination
 from clusterkit.blocking.messaging import BlockingMessaging
@@ -15,11 +15,11 @@ from clusterkit.blocking.methods import asks, blocks, blocks_within
 from clusterkit.blocking.ref import BlockingRef
 from clusterkit.blocking.setups import sets_up, undoes
 from clusterkit.blocking.store import BlockingStore
+from clusterkit.bridge.facades import NodeFacts
 from clusterkit.bridge.foreground import SIGNALS, Foreground
-from clusterkit.bridge.parts import NodeFacts
 from clusterkit.bridge.requests import Task
-from clusterkit.cluster.messaging import runtime_of
-from clusterkit.cluster.node import ClusterNode
+from clusterkit.node.messaging import runtime_of
+from clusterkit.node.node import ClusterNode
 
 if TYPE_CHECKING:
     from collections.abc import Callable

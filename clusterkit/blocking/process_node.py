@@ -15,19 +15,19 @@ from clusterkit.blocking.setups import reusable
 from clusterkit.bridge.creation import make_thread
 from clusterkit.client.assembly import running_client
 from clusterkit.client.creation import create_client
-from clusterkit.cluster.creation import create_cluster
-from clusterkit.cluster.options import checked_seeds
-from clusterkit.cluster.placeholders import differs_by_process
 from clusterkit.errors import ConfigError
 from clusterkit.introspection import signature_of
+from clusterkit.node.creation import create_cluster
+from clusterkit.node.options import checked_seeds
+from clusterkit.node.placeholders import differs_by_process
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from contextlib import AbstractAsyncContextManager
 
     from clusterkit.blocking.bridge import Bridge
-    from clusterkit.cluster.messaging import Messaging
     from clusterkit.names import NodeInfo
+    from clusterkit.node.messaging import Messaging
 
 P = ParamSpec("P")
 F = TypeVar("F")

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from clusterkit.actors.stream import COLLECT_LIMIT
 from clusterkit.bridge.requests import Ask, Task
-from clusterkit.bridge.streams import StreamThere
+from clusterkit.bridge.streams import StreamHandle
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -28,7 +28,7 @@ class BlockingStream(Generic[R]):
 
     def __init__(self, bridge: Bridge, make: Callable[[], OpenStream[R]]) -> None:
         self._bridge = bridge
-        self._there = StreamThere(make, bridge.thread.copier)
+        self._there = StreamHandle(make, bridge.thread.copier)
 
     def __repr__(self) -> str:
         return f"<BlockingStream {self._there!r}>"

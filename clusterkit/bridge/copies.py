@@ -18,7 +18,7 @@ from clusterkit.wire.validation import holds_undecodable
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
-    from clusterkit.actors.runtime import Runtime
+    from clusterkit.runtime.runtime import Runtime
 
 _IMMUTABLE: Final = frozenset({type(None), bool, int, float, str, bytes})
 

@@ -10,15 +10,15 @@ import trio
 
 from clusterkit.bridge.thread import NodeThread
 from clusterkit.client.client import ClusterClient
-from clusterkit.cluster.messaging import runtime_of
 from clusterkit.errors import ClusterError
+from clusterkit.node.messaging import runtime_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from contextlib import AbstractAsyncContextManager
 
-    from clusterkit.cluster.messaging import Messaging
-    from clusterkit.cluster.node import ClusterNode
+    from clusterkit.node.messaging import Messaging
+    from clusterkit.node.node import ClusterNode
 
 
 def make_thread(

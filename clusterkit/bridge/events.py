@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.client.client import ClusterClient
-    from clusterkit.cluster.node import ClusterNode
+    from clusterkit.node.node import ClusterNode
 
 
 class EventBuffer:

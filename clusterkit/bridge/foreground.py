@@ -8,9 +8,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.bridge.requests import Ask, Request, Task
-from clusterkit.cluster.early_signals import Hangups
-from clusterkit.cluster.node import ClusterNode, cut_off
 from clusterkit.events import EventsLost
+from clusterkit.node.early_signals import Hangups
+from clusterkit.node.node import ClusterNode, cut_off
 
 if TYPE_CHECKING:
     from clusterkit.bridge.thread import NodeThread

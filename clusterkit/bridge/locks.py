@@ -1,19 +1,19 @@
-"""`ClaimThere`: a claim in the node's thread, for a block that runs in another."""
+"""`ClaimHandle`: a claim in the node's thread, for a block that runs in another."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from clusterkit.cluster.coordination import locks_of
+from clusterkit.node.coordination import locks_of
 
 if TYPE_CHECKING:
-    from clusterkit.cluster.node import ClusterNode
     from clusterkit.locks.claim import Claim
     from clusterkit.locks.jobs import Job
     from clusterkit.locks.terms import Terms
+    from clusterkit.node.node import ClusterNode
 
 
-class ClaimThere:
+class ClaimHandle:
     """Takes and releases a claim; all methods run in the node's thread.
 
     Args:
@@ -30,7 +30,7 @@ class ClaimThere:
         self._is_released = False
 
     def __repr__(self) -> str:
-        return f"<ClaimThere {self._claim!r}>"
+        return f"<ClaimHandle {self._claim!r}>"
 
     async def acquire(self) -> Claim:
         """Wait for the grant; see `Locks.acquire`."""

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from clusterkit.cluster.multi_call import Answer
 from clusterkit.errors import ClusterError
+from clusterkit.node.multi_call import Answer
 
 if TYPE_CHECKING:
     from clusterkit.bridge.copies import Copier
-    from clusterkit.cluster.messaging import Messaging
+    from clusterkit.node.messaging import Messaging
 
 
 async def multi_call(

@@ -9,18 +9,18 @@ from typing import TYPE_CHECKING, Any
 import trio
 
 from clusterkit.actors.addressing import parse_target
-from clusterkit.actors.calls import Pending
-from clusterkit.actors.outcome import Withdrawn
-from clusterkit.actors.router import has_not_run
 from clusterkit.errors import ClusterError, Moved, NodeDown
 from clusterkit.names import OWNER
+from clusterkit.runtime.middleware.outcome import Withdrawn
+from clusterkit.runtime.send.entity_router import has_not_run
+from clusterkit.runtime.send.pending_calls import Pending
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping, Sequence
     from typing import TypeAlias
 
-    from clusterkit.actors.runtime import Runtime
     from clusterkit.bridge.copies import Copier
+    from clusterkit.runtime.runtime import Runtime
 
     Target: TypeAlias = "tuple[str, str] | str"
     """Names of the node and the actor, or a text as for `ClusterNode.call`."""

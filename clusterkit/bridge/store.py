@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, Generic, TypeVar
 
-from clusterkit.bridge.parts import B_co, Part
+from clusterkit.bridge.facades import B_co, Part
 from clusterkit.store.store import Store
 from clusterkit.store.table import Table
 

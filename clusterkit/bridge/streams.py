@@ -1,4 +1,4 @@
-"""`StreamThere`: a stream in the node's thread, as another thread uses it."""
+"""`StreamHandle`: a stream in the node's thread, as another thread uses it."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from clusterkit.bridge.copies import Copier
 
 
-class StreamThere:
+class StreamHandle:
     """Opens and uses a stream; all methods run in the node's thread.
 
     Args:
@@ -28,7 +28,7 @@ class StreamThere:
         self._stream: OpenStream[Any] | None = None
 
     def __repr__(self) -> str:
-        return f"<StreamThere {self._stream!r}>"
+        return f"<StreamHandle {self._stream!r}>"
 
     @property
     def stream(self) -> OpenStream[Any]:

@@ -18,18 +18,18 @@ import trio
 
 from clusterkit.bridge.copies import Copier
 from clusterkit.bridge.requests import ENDED, Ask, Request
-from clusterkit.cluster.exception_groups import collapsed_groups
-from clusterkit.cluster.messaging import runtime_of
 from clusterkit.config import Config
 from clusterkit.errors import ClusterError, NodeDown
 from clusterkit.logs import log
+from clusterkit.node.exception_groups import collapsed_groups
+from clusterkit.node.messaging import runtime_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from contextlib import AbstractAsyncContextManager
 
-    from clusterkit.actors.runtime import Runtime
-    from clusterkit.cluster.messaging import Messaging
+    from clusterkit.node.messaging import Messaging
+    from clusterkit.runtime.runtime import Runtime
 
 logger = logging.getLogger("clusterkit.bridge")
 

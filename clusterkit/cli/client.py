@@ -14,9 +14,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from clusterkit.actors.calls import Calls, Pending
-from clusterkit.actors.faults import from_fault
-from clusterkit.cluster.exception_groups import collapsed_groups
 from clusterkit.cluster.reserved_names import COMMAND
 from clusterkit.config import Config
 from clusterkit.errors import (
@@ -32,15 +29,18 @@ from clusterkit.errors import (
 from clusterkit.frozen import frozen
 from clusterkit.net.client import ServingNode, connect_as_client, look_up
 from clusterkit.net.tcp import TcpTransport
+from clusterkit.node.exception_groups import collapsed_groups
+from clusterkit.runtime.faults import from_fault
+from clusterkit.runtime.send.pending_calls import Calls, Pending
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from clusterkit.cluster.commands.spec import Command
     from clusterkit.names import Address
     from clusterkit.net.transport import Transport
+    from clusterkit.node.commands.spec import Command
     from clusterkit.wire.messages import Record
 
 POLL: Final = 20.0

@@ -18,8 +18,8 @@ from clusterkit.cluster.cookies.lookup import (
 from clusterkit.errors import ConfigError
 from clusterkit.names import Address
 from clusterkit.net.tcp import TcpTransport
-from clusterkit.net.tls_config import Tls
-from clusterkit.net.typed_path import typed_path
+from clusterkit.net.tls.config import Tls
+from clusterkit.text.paths import typed_path
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -126,7 +126,7 @@ def _transport(tls: Tls | None) -> Transport:
     tcp = TcpTransport()
     if tls is None:
         return tcp
-    from clusterkit.net.certificate_reload import reloading_credentials
-    from clusterkit.net.tls import TlsTransport
+    from clusterkit.net.tls.certificate_reload import reloading_credentials
+    from clusterkit.net.tls.transport import TlsTransport
 
     return TlsTransport(tcp, reloading_credentials(tls))

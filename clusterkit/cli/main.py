@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 import clusterkit
+from clusterkit.cli.commands.execution import perform_here, perform_once
 from clusterkit.cli.destination import destination
-from clusterkit.cli.execution import perform_here, perform_once
-from clusterkit.cli.help_pages import overview, page
-from clusterkit.cli.output import (
+from clusterkit.cli.output.help_pages import overview, page
+from clusterkit.cli.output.printer import (
     OK,
     REFUSED,
     Output,
@@ -26,18 +26,18 @@ from clusterkit.cli.output import (
     result_line,
     tell,
 )
-from clusterkit.cli.parser import PROGRAM, parse
+from clusterkit.cli.parsing.parser import PROGRAM, parse
 from clusterkit.cli.startup import INTERRUPTED, loaded
-from clusterkit.cluster import early_signals
-from clusterkit.cluster.commands.spec import Where
 from clusterkit.errors import ClusterError
-from clusterkit.tracebacks import escaped_traceback
+from clusterkit.node import early_signals
+from clusterkit.node.commands.spec import Where
+from clusterkit.text.tracebacks import escaped_traceback
 from clusterkit.wire.messages import PROTOCOL
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from clusterkit.cli.parser import Request
+    from clusterkit.cli.parsing.parser import Request
 
 VERSION: Final = f"{PROGRAM} {clusterkit.__version__} (protocol {PROTOCOL})"
 
@@ -125,30 +125,30 @@ def _execute(request: Request, output: Output) -> int:
 
 def _execute_local(name: str, request: Request, output: Output) -> int:
     if name == "run":
-        from clusterkit.cli.run import run_node
+        from clusterkit.cli.run.foreground import run_node
 
         return trio.run(run_node, request.values, output)
     if name == "demo":
-        from clusterkit.cli.demo import run_demo
-        from clusterkit.cli.demo_ui import run_dashboard_demo
+        from clusterkit.cli.demo.tour import run_demo
+        from clusterkit.cli.demo.ui import run_dashboard_demo
 
         demo = run_dashboard_demo if request.values.get("ui") else run_demo
         return trio.run(demo, output)
     if name == "config":
-        from clusterkit.cli.config_command import carry_out_config
+        from clusterkit.cli.commands.config import carry_out_config
 
         return carry_out_config(request, output)
     if name == "completion":
-        from clusterkit.cli.shell_completion import script
+        from clusterkit.cli.commands.shell_completion import script
 
         text = script(request.values["shell"])
         output.text(result_line(text) if request.options.get("json") else text)
         return OK
     if name == "store":
-        from clusterkit.cli.store_command import carry_out_store
+        from clusterkit.cli.commands.store import carry_out_store
 
         return carry_out_store(request, output)
-    from clusterkit.cli.cookie_command import carry_out_cookie
+    from clusterkit.cli.commands.cookie import carry_out_cookie
 
     return carry_out_cookie(request, output)
 
@@ -157,9 +157,9 @@ def _read_commands(request: Request, output: Output) -> int:
     """Run a prompt on a terminal, or else the commands on standard input."""
     to = destination(request.options, output.note)
     if sys.stdin is not None and sys.stdin.isatty() and sys.stdout.isatty():
-        from clusterkit.cli.repl import interact
+        from clusterkit.cli.prompt.repl import interact
 
         return trio.run(interact, to, output)
-    from clusterkit.cli.pipe import run_lines
+    from clusterkit.cli.prompt.pipe import run_lines
 
     return trio.run(run_lines, to, output)

@@ -9,16 +9,16 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING, Final
 
-from clusterkit.cli.command_table import (
+from clusterkit.cli.output.help_pages import STATUSES, option_row
+from clusterkit.cli.parsing.command_table import (
     COMMANDS,
     CONNECTION_OPTIONS,
     LOCAL,
     OUTPUT_OPTIONS,
 )
-from clusterkit.cli.help_pages import STATUSES, option_row
-from clusterkit.cli.parser import PROGRAM
-from clusterkit.cluster.commands.spec import Where
-from clusterkit.cluster.commands.table import (
+from clusterkit.cli.parsing.parser import PROGRAM
+from clusterkit.node.commands.spec import Where
+from clusterkit.node.commands.table import (
     MEMBER_QUERIES,
     OPERATIONS,
     RING_CHANGES,
@@ -28,7 +28,7 @@ from clusterkit.cluster.commands.table import (
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from clusterkit.cluster.commands.spec import Command, Option
+    from clusterkit.node.commands.spec import Command, Option
 
 _HEAD: Final = f"""\
 # cluster-cli

@@ -2,7 +2,7 @@
 
 Until the whole package is imported, no code of the program runs. Python would show a
 traceback for a Ctrl-C; a SIGTERM or SIGHUP to a node would be lost, or kill it (see
-`cluster/early_signals.py`). Python would also run garbage collections that find
+`node/early_signals.py`). Python would also run garbage collections that find
 nothing, since what is imported stays: they take a fifth of the time of a one-shot
 command. Therefore the package imports this module first. It acts only in the program
 itself: an application that imports clusterkit keeps its own signal handlers and
@@ -18,7 +18,7 @@ import sys
 from itertools import pairwise
 from typing import Final
 
-from clusterkit.cluster import early_signals
+from clusterkit.node import early_signals
 
 INTERRUPTED: Final = 130
 """Exit status after Ctrl-C: 128 + SIGINT, as in shells."""

@@ -7,23 +7,23 @@ from typing import TYPE_CHECKING, Any
 
 import trio
 
-from clusterkit.actors.middleware_chain import checked_middleware
 from clusterkit.client.channels import ClientChannels
 from clusterkit.client.client import ClusterClient
 from clusterkit.client.contact import Contact
 from clusterkit.client.events import ClientEventBus
 from clusterkit.client.runtime import ClientRuntime, made_ref
 from clusterkit.client.view import View
-from clusterkit.cluster import options
 from clusterkit.cluster.cookies.keyring import Keyring
 from clusterkit.cluster.cookies.lookup import found_cookies
-from clusterkit.cluster.exception_groups import collapsed_groups
-from clusterkit.cluster.placeholders import DIGITS, filled_name, random_digits
-from clusterkit.cluster.planning import encrypted
 from clusterkit.cluster.platform import Platform
 from clusterkit.errors import ConfigError
 from clusterkit.names import MAX_NAME, check_name
 from clusterkit.net.kernel import Kernel
+from clusterkit.node import options
+from clusterkit.node.exception_groups import collapsed_groups
+from clusterkit.node.placeholders import DIGITS, filled_name, random_digits
+from clusterkit.node.planning import encrypted
+from clusterkit.runtime.middleware.chain import checked_middleware
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.handshake import Identity
 from clusterkit.wire.seal import stretch

@@ -14,7 +14,7 @@ from clusterkit.cluster.services.channels import is_stamp
 from clusterkit.cluster.services.subscriptions import ChannelMessage, Subscription
 from clusterkit.core.channel_pattern import check_pattern
 from clusterkit.errors import ConfigError
-from clusterkit.logs import Seldom, log
+from clusterkit.logs import LogThrottle, log
 from clusterkit.wire.stream_values import decode_value, encode_value
 from clusterkit.wire.validation import Undecodable
 
@@ -45,7 +45,7 @@ class ClientChannels:
     def __init__(self, runtime: ClientRuntime) -> None:
         self._runtime = runtime
         self._joined: dict[str, tuple[Subscription, trio.CancelScope]] = {}
-        self._seldom = Seldom(runtime.now, silence=10.0)
+        self._throttle = LogThrottle(runtime.now, silence=10.0)
 
     def __repr__(self) -> str:
         return f"<ClientChannels joined={list(self._joined)}>"
@@ -152,7 +152,7 @@ class ClientChannels:
             self._log_dropped(channel, "its handler is too slow")
 
     def _log_dropped(self, channel: str, reason: str) -> None:
-        due = self._seldom.due("dropped", channel)
+        due = self._throttle.due("dropped", channel)
         if due is not None:
             fields = {"channel": channel, "reason": reason, **due}
             log(logger, logging.WARNING, "channel_message_dropped", **fields)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, TypeVar, overload
 
-from clusterkit.cluster.messaging import Messaging
 from clusterkit.events import Event
+from clusterkit.node.messaging import Messaging
 
 if TYPE_CHECKING:
     from clusterkit.client.channels import ClientChannels

@@ -15,19 +15,19 @@ import trio
 
 from clusterkit.client.older_nodes import followed_by_commands
 from clusterkit.client.view import read_members
-from clusterkit.cluster.commands.other_nodes import EarlierRelease
 from clusterkit.cluster.reserved_names import CLIENTS
 from clusterkit.core.backoff import Backoff
 from clusterkit.errors import ClusterError, NodeDown, NoSuchActor
 from clusterkit.logs import log
+from clusterkit.node.commands.other_nodes import EarlierRelease
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
 
-    from clusterkit.actors.runtime import Runtime
     from clusterkit.actors.stream import OpenStream
     from clusterkit.client.view import Seen, View
     from clusterkit.names import NodeInfo
+    from clusterkit.runtime.runtime import Runtime
 
 logger = logging.getLogger("clusterkit.client")
 

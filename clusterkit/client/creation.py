@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING
 
-from clusterkit.cluster.creation import require_trio
+from clusterkit.node.creation import require_trio
 
 if TYPE_CHECKING:
     import os
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from clusterkit.client.client import ClusterClient
     from clusterkit.cluster.platform import Platform
     from clusterkit.config import Config
-    from clusterkit.net.tls_config import Tls, TlsContexts
+    from clusterkit.net.tls.config import Tls, TlsContexts
 
 
 @asynccontextmanager

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeVar
 
 import trio
 
-from clusterkit.cluster.client_server import FORWARDED
 from clusterkit.cluster.event_bus import EventBus, Events
 from clusterkit.cluster.reserved_names import CLIENTS
 from clusterkit.errors import BadMessage
 from clusterkit.events import Event, EventsLost
+from clusterkit.node.client_server import FORWARDED
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -15,7 +15,7 @@ from clusterkit.errors import ProtocolError
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from clusterkit.actors.runtime import Runtime
+    from clusterkit.runtime.runtime import Runtime
 
 EVERY: Final = 2.0
 """Seconds between two questions."""

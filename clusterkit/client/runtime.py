@@ -11,20 +11,20 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.actors.ref import ActorRef, take_ref
-from clusterkit.actors.runtime import Runtime
 from clusterkit.actors.stream import OpenStream
-from clusterkit.actors.stream_client import ClientEnd
 from clusterkit.names import OWNER, check_timeout
+from clusterkit.runtime.runtime import Runtime
+from clusterkit.runtime.send.streams import ClientEnd
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from clusterkit.actors.calls import MakePending, Pending
     from clusterkit.actors.middleware import Middleware
     from clusterkit.client.contact import Contact
     from clusterkit.config import Config
     from clusterkit.events import Event
     from clusterkit.net.kernel import Kernel
+    from clusterkit.runtime.send.pending_calls import MakePending, Pending
 
 CONNECTED: Final = ""
 """Stands for the connected node in a reference."""

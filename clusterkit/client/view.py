@@ -22,10 +22,10 @@ from clusterkit.names import NodeInfo
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from clusterkit.actors.router import Router
     from clusterkit.events import Event
     from clusterkit.names import Address
     from clusterkit.net.kernel import Kernel
+    from clusterkit.runtime.send.entity_router import Router
 
 ABSENT: Final = frozenset({"dead", "left"})
 

@@ -1,1 +1,1 @@
-"""`create_cluster`, and the parts of the node that it runs."""
+"""The protocols between members: ring, gossip, membership, state and services."""

@@ -23,10 +23,10 @@ from clusterkit.store.engine import real_engine
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from clusterkit.actors.runtime import Runtime
-    from clusterkit.cluster.shutdown import Shutdown
     from clusterkit.net.transport import Disk, Transport
     from clusterkit.net.udp import DatagramTransport
+    from clusterkit.node.shutdown import Shutdown
+    from clusterkit.runtime.runtime import Runtime
     from clusterkit.store.engine import Engine
     from clusterkit.store.location import StoreLocation
 

@@ -19,7 +19,7 @@ from clusterkit.names import (
     node_info,
     to_seconds,
 )
-from clusterkit.text import unquoted
+from clusterkit.text.lines import unquoted
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterable

@@ -27,7 +27,7 @@ import trio
 from clusterkit.discovery.direct_transport import direct_transport
 from clusterkit.errors import ConfigError, not_installed
 from clusterkit.frozen import frozen
-from clusterkit.net.credentials import describe
+from clusterkit.net.tls.credentials import describe
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Mapping

@@ -32,9 +32,9 @@ from clusterkit.discovery.http import (
 )
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
-from clusterkit.mistakes import json_mistake
 from clusterkit.names import Duration, check_url
-from clusterkit.text import NOT_TEXT, lines_of, listed
+from clusterkit.text.lines import NOT_TEXT, lines_of, listed
+from clusterkit.text.syntax_hints import json_mistake
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping

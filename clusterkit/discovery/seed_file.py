@@ -15,7 +15,7 @@ from clusterkit.discovery.address_list import (
 from clusterkit.discovery.allowlist import Allowlist
 from clusterkit.errors import ConfigError
 from clusterkit.net.disk import read_regular
-from clusterkit.text import NOT_TEXT, Line, lines_of, listed
+from clusterkit.text.lines import NOT_TEXT, Line, lines_of, listed
 
 if TYPE_CHECKING:
     import os

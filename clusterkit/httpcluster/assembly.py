@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from clusterkit.actors.thread_guard import ThreadGuard
 from clusterkit.cluster.event_bus import EventBus
 from clusterkit.cluster.gossip.background import Background
 from clusterkit.cluster.readiness import Readiness
@@ -22,16 +21,17 @@ from clusterkit.httpcluster.members import MAX_NODES, HttpMembers
 from clusterkit.httpcluster.node_url import HttpNodeInfo
 from clusterkit.httpcluster.server import GossipServer
 from clusterkit.httpcluster.state import HttpState
+from clusterkit.runtime.thread_guard import ThreadGuard
 from clusterkit.wire.http_verifier import RequestVerifier
 
 if TYPE_CHECKING:
     from clusterkit.cluster.cookies.keyring import Keyring
     from clusterkit.cluster.platform import Platform
-    from clusterkit.cluster.shutdown import Shutdown
     from clusterkit.config import Config
     from clusterkit.httpcluster.identity import Identity
     from clusterkit.httpcluster.transport import Post
     from clusterkit.httpcluster.url_allowlist import UrlAllowlist
+    from clusterkit.node.shutdown import Shutdown
 
 MAX_AHEAD: Final = 31_557_600_000.0
 """Seconds by which an incarnation that a peer claims may be ahead of this node's clock:

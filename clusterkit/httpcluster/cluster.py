@@ -7,23 +7,23 @@ from typing import TYPE_CHECKING, Final, TypeVar, overload
 
 import trio
 
-from clusterkit.cluster.shutdown import in_foreground
 from clusterkit.events import Event
 from clusterkit.names import Duration, check_timeout
+from clusterkit.node.shutdown import in_foreground
 
 if TYPE_CHECKING:
     from collections import Counter
 
-    from clusterkit.actors.thread_guard import ThreadGuard
     from clusterkit.cluster.cookies.keyring import Keyring
     from clusterkit.cluster.event_bus import EventBus, Events
     from clusterkit.cluster.gossip.background import Background
     from clusterkit.cluster.readiness import Phase, Readiness
-    from clusterkit.cluster.shutdown import Shutdown
     from clusterkit.httpcluster.members import HttpMembers
     from clusterkit.httpcluster.server import GossipServer
     from clusterkit.httpcluster.state import HttpState
     from clusterkit.httpcluster.transport import Response
+    from clusterkit.node.shutdown import Shutdown
+    from clusterkit.runtime.thread_guard import ThreadGuard
 
 E = TypeVar("E", bound=Event)
 

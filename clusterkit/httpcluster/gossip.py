@@ -18,7 +18,7 @@ import trio
 from clusterkit.errors import ClusterError
 from clusterkit.httpcluster.client import OwnAnswer
 from clusterkit.httpcluster.peer_selection import Candidate, farewell_urls, select_peers
-from clusterkit.logs import Seldom, log
+from clusterkit.logs import LogThrottle, log
 
 if TYPE_CHECKING:
     from collections import Counter
@@ -93,7 +93,7 @@ class GossipLoop:
         self._under_way: set[str] = set()
         self._probing: set[str] = set()  # those of `_under_way` with overdue members
         self._unanswered: set[str] = set()  # URLs of overdue members
-        self._seldom = Seldom(trio.current_time)
+        self._throttle = LogThrottle(trio.current_time)
 
     def __repr__(self) -> str:
         return f"<GossipLoop {len(self._under_way)} exchanges>"
@@ -196,7 +196,7 @@ class GossipLoop:
         Later, failures are normal, because dead members are tried from time to time.
         """
         self._refused["failed"] += 1
-        due = None if self._alive() else self._seldom.due(url)
+        due = None if self._alive() else self._throttle.due(url)
         level = logging.DEBUG if due is None else logging.WARNING
         reason = str(error) or type(error).__name__
         log(logger, level, "http_failed", url=url, error=reason, **(due or {}))

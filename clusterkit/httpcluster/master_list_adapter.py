@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.httpcluster.node_url import HttpNodeInfo, read_node
-from clusterkit.logs import Seldom, log
+from clusterkit.logs import LogThrottle, log
 from clusterkit.names import Duration, to_seconds
 
 if TYPE_CHECKING:
@@ -64,7 +64,7 @@ class MasterListAdapter:
         self._members = members
         self._allowlist = allowlist
         self._refused = refused
-        self._seldom = Seldom(trio.current_time)
+        self._throttle = LogThrottle(trio.current_time)
         self._listed: dict[str, float] = {}  # when each URL was last on a list
 
     def __repr__(self) -> str:
@@ -110,7 +110,7 @@ class MasterListAdapter:
 
     def say(self, event: str, **fields: Any) -> None:
         """Log a warning, at most once a minute for each event."""
-        due = self._seldom.due(event)
+        due = self._throttle.due(event)
         if due is not None:
             log(logger, logging.WARNING, event, **fields, **due)
 

@@ -17,17 +17,17 @@ from clusterkit.events import MemberBack, MemberDown, MemberLeft, MemberUp
 from clusterkit.frozen import frozen
 from clusterkit.httpcluster.node_url import read_url
 from clusterkit.httpcluster.transport import WITHIN
-from clusterkit.logs import Seldom, log
+from clusterkit.logs import LogThrottle, log
 
 if TYPE_CHECKING:
     from collections import Counter
     from collections.abc import Callable, Container, Mapping
 
-    from clusterkit.actors.thread_guard import ThreadGuard
     from clusterkit.cluster.state.store import StateStore
     from clusterkit.core.heartbeats import Beat, Heartbeats
     from clusterkit.events import Event
     from clusterkit.httpcluster.url_allowlist import UrlAllowlist
+    from clusterkit.runtime.thread_guard import ThreadGuard
 
 logger = logging.getLogger("clusterkit.http")
 
@@ -108,7 +108,7 @@ class HttpMembers:
         self._allowlist = allowlist
         self._refused = refused
         self._thread = thread
-        self._seldom = Seldom(now)
+        self._throttle = LogThrottle(now)
         self._shown: dict[str, str] = {}
         self._places: dict[str, tuple[str, bool]] = {}
         self._ending: set[str] = set()
@@ -329,6 +329,6 @@ class HttpMembers:
 
     def _refuse(self, reason: str, **fields: object) -> None:
         self._refused[reason] += 1
-        due = self._seldom.due(reason, str(fields.get("peer")))
+        due = self._throttle.due(reason, str(fields.get("peer")))
         if due is not None:
             log(logger, logging.WARNING, f"http_{reason}", **fields, **due)

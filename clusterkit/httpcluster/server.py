@@ -14,7 +14,7 @@ from clusterkit.core.heartbeats import plain_beats, read_beats
 from clusterkit.errors import ClusterError
 from clusterkit.httpcluster.members import MAX_NODES
 from clusterkit.httpcluster.transport import MAX_GOSSIP, Response
-from clusterkit.logs import Seldom, log
+from clusterkit.logs import LogThrottle, log
 from clusterkit.wire.http_message import Answer
 from clusterkit.wire.http_verifier import Accepted
 from clusterkit.wire.stream_values import decode_value, encode_value
@@ -67,7 +67,7 @@ class GossipServer:
         self._answers = answers
         self._now = now
         self._refused = refused
-        self._seldom = Seldom(now)
+        self._throttle = LogThrottle(now)
 
     def __repr__(self) -> str:
         return f"<GossipServer {self._verifier!r}>"
@@ -131,7 +131,7 @@ class GossipServer:
         self, reason: str, response: Response, source: str | None, **fields: object
     ) -> Response:
         self._refused[reason] += 1
-        due = self._seldom.due(reason, source or "") if reason in _LOUD else None
+        due = self._throttle.due(reason, source or "") if reason in _LOUD else None
         if due is not None:
             log(
                 logger,

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 from clusterkit.cluster.state.keys import StateKeys
 
 if TYPE_CHECKING:
-    from clusterkit.actors.thread_guard import ThreadGuard
     from clusterkit.cluster.state.store import StateStore
     from clusterkit.httpcluster.members import HttpMembers
+    from clusterkit.runtime.thread_guard import ThreadGuard
 
 
 class HttpState(StateKeys):

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from clusterkit.actors.waiting import check_time_limit
+from clusterkit.actors.time_limits import check_time_limit
 from clusterkit.errors import ConfigError, NodeDown
 from clusterkit.introspection import signature_of
 from clusterkit.locks.runner import JobOptions, Runner

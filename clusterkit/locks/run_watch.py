@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 import trio
 
-from clusterkit.actors.waiting import (
+from clusterkit.actors.time_limits import (
     application_line,
     awaitables,
     chain,

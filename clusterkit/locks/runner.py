@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from clusterkit.actors.crash_barrier import split_crash
 from clusterkit.errors import (
     ClusterError,
     JobFailed,
@@ -34,7 +33,8 @@ from clusterkit.locks.progress import Progress
 from clusterkit.locks.run_watch import RunWatch
 from clusterkit.locks.schedule import as_datetime
 from clusterkit.locks.timetable import Timetable
-from clusterkit.logs import Seldom, log
+from clusterkit.logs import LogThrottle, log
+from clusterkit.runtime.crash_barrier import split_crash
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -106,7 +106,7 @@ class Runner:
         self._seen: Progress | None = None
         self._outcomes = 0
         self._changed = trio.lowlevel.ParkingLot()
-        self._seldom = Seldom(trio.current_time)
+        self._throttle = LogThrottle(trio.current_time)
 
     def __repr__(self) -> str:
         return f"<Runner of {self.terms} {self._seen}>"
@@ -341,7 +341,7 @@ class Runner:
             self._changed.unpark_all()
 
     def _log_delay(self, cause: str, error: object) -> None:
-        if (more := self._seldom.due(cause)) is not None:
+        if (more := self._throttle.due(cause)) is not None:
             name = self.terms.name
             log(logger, logging.WARNING, "job_delayed", job=name, error=error, **more)
 

@@ -12,10 +12,10 @@ from clusterkit.metrics.series import OTHER
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from clusterkit.actors.process import Process
-    from clusterkit.actors.runtime import Runtime
     from clusterkit.cluster.event_bus import EventBus
     from clusterkit.metrics.series import Sample
+    from clusterkit.runtime.process.process import Process
+    from clusterkit.runtime.runtime import Runtime
 
 MAX_CLASSES: Final = 256
 """Classes with series of their own."""

@@ -8,10 +8,10 @@ from threading import TIMEOUT_MAX, Lock
 from typing import TYPE_CHECKING, ClassVar
 
 from clusterkit.actors.middleware import Middleware
-from clusterkit.cluster.node import ClusterNode
 from clusterkit.errors import ConfigError, not_installed
 from clusterkit.metrics.reader import Reader
 from clusterkit.names import Duration, check_timeout
+from clusterkit.node.node import ClusterNode
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

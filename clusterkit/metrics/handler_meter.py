@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from clusterkit.actors.outcome import FAILURES, handler_of, outcome_of
 from clusterkit.core.histogram import Histogram
 from clusterkit.metrics.series import OTHER
+from clusterkit.runtime.middleware.outcome import FAILURES, handler_of, outcome_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING, get_args
 
-from clusterkit.cluster.commands.ring_shares import shares
 from clusterkit.cluster.reserved_names import IN_BACKGROUND
 from clusterkit.config import VERSION
 from clusterkit.errors import ConfigError
@@ -14,14 +13,15 @@ from clusterkit.metrics.actor_meter import ActorMeter
 from clusterkit.metrics.handler_meter import HandlerMeter
 from clusterkit.metrics.link_meter import LinkMeter
 from clusterkit.metrics.series import OTHER
+from clusterkit.node.commands.ring_shares import shares
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from clusterkit.cluster.node import ClusterNode
     from clusterkit.core import HashRing
     from clusterkit.httpcluster.cluster import HttpCluster
     from clusterkit.metrics.series import Sample
+    from clusterkit.node.node import ClusterNode
 
 
 class NodeMeter:

@@ -17,8 +17,8 @@ from clusterkit.metrics.node_meter import NodeMeter
 from clusterkit.metrics.series import GAUGES
 
 if TYPE_CHECKING:
-    from clusterkit.cluster.node import ClusterNode
     from clusterkit.metrics.series import Sample
+    from clusterkit.node.node import ClusterNode
 
 
 class Reader:

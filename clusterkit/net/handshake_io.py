@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from clusterkit.errors import ProtocolError
-from clusterkit.net.tls_detection import refuse_tls
+from clusterkit.net.tls.detection import refuse_tls
 from clusterkit.net.transport import StreamBroken, always
 from clusterkit.wire.handshake import Refused
 from clusterkit.wire.session import Limits, Session

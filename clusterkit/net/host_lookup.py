@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.frozen import frozen
-from clusterkit.logs import Seldom, log
+from clusterkit.logs import LogThrottle, log
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -72,7 +72,7 @@ class HostLookups:
         self._running: dict[str, _Lookup] = {}
         self._answers: dict[str, _Answer] = {}  # the oldest first
         self._threads = trio.CapacityLimiter(THREADS)
-        self._seldom = Seldom(trio.current_time)
+        self._throttle = LogThrottle(trio.current_time)
 
     def __repr__(self) -> str:
         return f"<HostLookups running={len(self._running)} kept={len(self._answers)}>"
@@ -185,7 +185,7 @@ class HostLookups:
             del self._running[host]
 
     def _report(self, host: str, took: float) -> None:
-        due = self._seldom.due(host) if took >= SLOW else None
+        due = self._throttle.due(host) if took >= SLOW else None
         if due is not None:
             fields = {"host": host, "seconds": round(took, 1), "remedy": _REMEDY}
             log(logger, logging.WARNING, "slow_lookup", **fields, **due)

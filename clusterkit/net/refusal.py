@@ -20,7 +20,7 @@ from clusterkit.errors import (
     WrongCookie,
     WrongRing,
 )
-from clusterkit.logs import Seldom, log
+from clusterkit.logs import LogThrottle, log
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -63,7 +63,7 @@ class Refusals:
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self.rejected: Counter[str] = Counter()
-        self._seldom = Seldom(clock)
+        self._throttle = LogThrottle(clock)
 
     def __repr__(self) -> str:
         return f"<Refusals {dict(self.rejected)}>"
@@ -77,7 +77,7 @@ class Refusals:
             address: The peer's address, None if it is not known.
         """
         self.rejected[reason] += 1
-        due = self._seldom.due("rejected", reason, peer)
+        due = self._throttle.due("rejected", reason, peer)
         if due is not None:
             fields = {"peer": peer, "address": address, "reason": reason, **due}
             log(logger, logging.WARNING, "rejected", **fields)
@@ -112,7 +112,7 @@ class Refusals:
     def _log(
         self, what: str, peer: str, reason: str, detail: str, address: object
     ) -> None:
-        due = self._seldom.due(what, reason, peer)
+        due = self._throttle.due(what, reason, peer)
         if due is None:
             return
         log(

@@ -1,6 +1,6 @@
 """Interfaces for byte streams and files, which real and simulated I/O implement.
 
-`net/tcp.py`, `net/tls.py` and `net/disk.py` are the real implementations.
+`net/tcp.py`, `net/tls/transport.py` and `net/disk.py` are the real implementations.
 `clusterkit.testing` has simulated ones with the same partial writes, bounded buffers
 and failures. The rest of the package uses these protocols only.
 """

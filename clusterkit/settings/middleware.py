@@ -7,9 +7,9 @@ from pkgutil import resolve_name
 from typing import Any
 
 from clusterkit.actors.middleware import Middleware
-from clusterkit.actors.middleware_chain import checked_middleware
 from clusterkit.errors import ConfigError
 from clusterkit.introspection import signature_of
+from clusterkit.runtime.middleware.chain import checked_middleware
 
 
 def named_middleware(place: str, origin: str) -> Middleware:

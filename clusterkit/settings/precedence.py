@@ -11,7 +11,6 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from clusterkit.errors import ConfigError
-from clusterkit.net.typed_path import typed_path
 from clusterkit.settings.environment import (
     AUTH_VARIABLE,
     COOKIE_VARIABLE,
@@ -23,7 +22,8 @@ from clusterkit.settings.table import CONFIG, FILE_VARIABLE, ROWS
 from clusterkit.settings.value_type import LOCATION, PATH, quoted
 from clusterkit.settings.values import Setting, Settings
 from clusterkit.store.location import parse_location
-from clusterkit.text import unquoted
+from clusterkit.text.lines import unquoted
+from clusterkit.text.paths import typed_path
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

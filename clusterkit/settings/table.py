@@ -12,8 +12,6 @@ from dataclasses import fields
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.cluster.commands.spec import Kind
-from clusterkit.cluster.options import checked_factors
 from clusterkit.config import (
     DEFAULT_PFACTOR,
     DEFAULT_WEIGHT,
@@ -30,6 +28,8 @@ from clusterkit.names import (
     check_port,
     check_url,
 )
+from clusterkit.node.commands.spec import Kind
+from clusterkit.node.options import checked_factors
 from clusterkit.settings.value_type import (
     LOCATION,
     NUMBER,

@@ -18,7 +18,7 @@ from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
 from clusterkit.net.disk import read_regular
 from clusterkit.settings.toml_mistakes import cause
-from clusterkit.text import MOST_NAMED, lines_of, listed
+from clusterkit.text.lines import MOST_NAMED, lines_of, listed
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

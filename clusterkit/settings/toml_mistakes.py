@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from clusterkit.mistakes import FENCE, STRAIGHT, TYPOGRAPHIC, odd_letter
+from clusterkit.text.syntax_hints import FENCE, STRAIGHT, TYPOGRAPHIC, odd_letter
 
 _TEXT: Final = re.compile(r""""(?:[^"\\\n]|\\[^\n])*"|'[^'\n]*'|\#[^\n]*""")
 """Strings and comments, where everything is allowed."""

@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
-from clusterkit.net.typed_path import full_path
 from clusterkit.store.location import parse_location
-from clusterkit.text import unquoted
+from clusterkit.text.lines import unquoted
+from clusterkit.text.paths import full_path
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -15,11 +15,11 @@ from clusterkit.cluster.cookies.file import read_private
 from clusterkit.config import Config
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
-from clusterkit.net.tls_config import Tls
+from clusterkit.net.tls.config import Tls
 from clusterkit.settings.middleware import named_middleware
 from clusterkit.settings.suggestions import ways
 from clusterkit.settings.table import CONFIG, ROWS
-from clusterkit.text import lines_of
+from clusterkit.text.lines import lines_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

@@ -25,7 +25,7 @@ import trio
 from clusterkit.core.backoff import Backoff
 from clusterkit.core.histogram import Histogram
 from clusterkit.errors import StoreDown, StoreError, StoreReadOnly
-from clusterkit.logs import Seldom, log
+from clusterkit.logs import LogThrottle, log
 from clusterkit.store.engine import Attempt, Mode, ReadOnly, Unavailable
 from clusterkit.store.schema import prepare
 
@@ -94,7 +94,7 @@ class Database:
         self._listeners: dict[str, list[Callable[[str], object]]] = {}
         self._listen_until = -inf
         self._listening: trio.CancelScope | None = None
-        self._seldom = Seldom(trio.current_time)
+        self._throttle = LogThrottle(trio.current_time)
         self._outage_logged = False
         self._is_probing = False
 
@@ -296,7 +296,7 @@ class Database:
             try:
                 return await self._engine.listen(self._deliver)
             except (Unavailable, StoreError) as error:
-                if (more := self._seldom.due("listen")) is not None:
+                if (more := self._throttle.due("listen")) is not None:
                     log(
                         logger, logging.INFO, "store_not_listening", error=error, **more
                     )
@@ -319,7 +319,7 @@ class Database:
         if self.is_closed:
             return self.closed_error(in_doubt=in_doubt)
         self.is_down, store, reason = True, str(self.location), str(failure)
-        if self.id and (more := self._seldom.due("down")) is not None:
+        if self.id and (more := self._throttle.due("down")) is not None:
             self._outage_logged = True
             log(
                 logger, logging.WARNING, "store_down", store=store, error=reason, **more

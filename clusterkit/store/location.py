@@ -15,9 +15,9 @@ from urllib.parse import unquote
 
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
-from clusterkit.net.typed_path import full_path, typed_path
 from clusterkit.store.typo import never_a_file, unlikely_file
-from clusterkit.text import unquoted
+from clusterkit.text.lines import unquoted
+from clusterkit.text.paths import full_path, typed_path
 
 PREFIX: Final = "ck_"
 """The default beginning of the names of all tables."""

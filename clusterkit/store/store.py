@@ -10,14 +10,14 @@ import trio
 
 from clusterkit.errors import ConfigError, DecodeError, Stale
 from clusterkit.frozen import frozen
-from clusterkit.logs import Seldom, log
+from clusterkit.logs import LogThrottle, log
 from clusterkit.store.row_updates import RowUpdates
 from clusterkit.store.rows import MAX_KIND, Rows, check_text
 from clusterkit.store.scan import Scan
 from clusterkit.store.schema import CRON, NEXT, SEPARATOR
 from clusterkit.store.sweep import sweep_hourly
 from clusterkit.store.table import Table
-from clusterkit.wire.conversions import Findings
+from clusterkit.wire.class_codecs import Findings
 from clusterkit.wire.stored_values import decode_stored, encode_stored
 from clusterkit.wire.validation import Undecodable
 
@@ -81,7 +81,7 @@ class Store:
         self._codec = codec
         self._require_thread = require_thread
         self._left_out: set[str] = set()
-        self._seldom = Seldom(trio.current_time)
+        self._throttle = LogThrottle(trio.current_time)
         self._parts: tuple[Database, Rows, RowUpdates] | None = None
         if database is not None:
             rows = Rows(database)
@@ -257,7 +257,7 @@ class Store:
                 f"{value.reason}"
             )
         for cls, error in findings.unchecked.items():
-            if (more := self._seldom.due(cls)) is not None:
+            if (more := self._throttle.due(cls)) is not None:
                 fields = {"cls": cls, "kind": kind, "key": key, "error": error}
                 log(logger, logging.WARNING, "value_unchecked", **fields, **more)
         return value

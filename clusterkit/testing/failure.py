@@ -9,7 +9,7 @@ import tempfile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from clusterkit.actors.faults import describe
+from clusterkit.runtime.faults import describe
 from clusterkit.testing.diagram import draw
 from clusterkit.testing.seeds import VARIABLE
 

@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from clusterkit.actors.faults import describe, from_fault
-from clusterkit.actors.quick_casts import NoQuickCasts
 from clusterkit.actors.stream import OpenStream
-from clusterkit.actors.stream_client import ClientEnd
 from clusterkit.cluster.reserved_names import OWN
 from clusterkit.names import OWNER
+from clusterkit.runtime.fastpath.send import NoQuickCasts
+from clusterkit.runtime.faults import describe, from_fault
+from clusterkit.runtime.send.streams import ClientEnd
 from clusterkit.testing.recording import Kind, Moment, Recording, shown, shown_call
 from clusterkit.wire import messages as m
 from clusterkit.wire.frame import MAX_FRAME
@@ -28,8 +28,8 @@ from clusterkit.wire.frame import MAX_FRAME
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
 
-    from clusterkit.actors.runtime import Runtime
     from clusterkit.net.peer import Peer
+    from clusterkit.runtime.runtime import Runtime
     from clusterkit.wire.messages import Record
 
 _MESSAGES: Final = frozenset({m.CALL, m.CAST, m.OPEN})

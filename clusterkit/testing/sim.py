@@ -23,12 +23,12 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import trio
 
-from clusterkit.cluster.creation import create_cluster
-from clusterkit.cluster.exception_groups import collapsed_groups
 from clusterkit.cluster.platform import Platform
-from clusterkit.cluster.shutdown import Shutdown
 from clusterkit.errors import ConfigError
 from clusterkit.names import Duration, to_seconds
+from clusterkit.node.creation import create_cluster
+from clusterkit.node.exception_groups import collapsed_groups
+from clusterkit.node.shutdown import Shutdown
 from clusterkit.store.location import parse_location
 from clusterkit.testing.message_tap import MessageTap
 from clusterkit.testing.recording import Kind
@@ -40,10 +40,10 @@ if TYPE_CHECKING:
     import os
     from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 
-    from clusterkit.cluster.creation import ActorFactory
-    from clusterkit.cluster.node import ClusterNode
     from clusterkit.core import HashRing
     from clusterkit.names import NodeInfo
+    from clusterkit.node.creation import ActorFactory
+    from clusterkit.node.node import ClusterNode
     from clusterkit.store.location import StoreLocation
     from clusterkit.testing.recording import Recording
 

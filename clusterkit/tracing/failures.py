@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Final
 from opentelemetry.trace import Span, StatusCode
 
 from clusterkit import errors
-from clusterkit.actors.faults import describe, text_of, traceback_of
 from clusterkit.actors.secrecy import is_secret
-from clusterkit.tracebacks import MAX_TRACEBACK
+from clusterkit.runtime.faults import describe, text_of, traceback_of
+from clusterkit.text.tracebacks import MAX_TRACEBACK
 
 if TYPE_CHECKING:
     from clusterkit.actors.middleware import Message

@@ -18,7 +18,7 @@ from opentelemetry.propagators.composite import CompositePropagator
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 from clusterkit.actors.metadata import MAX_CHARACTERS, MAX_ENTRIES
-from clusterkit.logs import Seldom, log
+from clusterkit.logs import LogThrottle, log
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -32,7 +32,7 @@ MAX_SHARE: Final = MAX_CHARACTERS // 2
 
 _TRACE: Final = TraceContextTextMapPropagator()
 _BAGGAGE: Final = W3CBaggagePropagator()
-_seldom = Seldom(time.monotonic)
+_throttle = LogThrottle(time.monotonic)
 
 
 @cache
@@ -71,7 +71,7 @@ def inject(context: Context, metadata: dict[str, str]) -> None:
         if kept:
             metadata[key] = kept
             room -= len(key) + len(kept)
-        if kept != value and (due := _seldom.due(key)) is not None:
+        if kept != value and (due := _throttle.due(key)) is not None:
             fields = {"key": key, "characters": len(value), "kept": len(kept), **due}
             log(logger, logging.WARNING, "trace_context_cut", **fields)
 

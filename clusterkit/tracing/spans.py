@@ -13,11 +13,11 @@ from weakref import WeakValueDictionary
 from opentelemetry import context, trace
 from opentelemetry.trace import SpanKind
 
-from clusterkit.actors.faults import text_of, to_fault
 from clusterkit.actors.middleware import Middleware
-from clusterkit.actors.outcome import UNKNOWN, handler_of, outcome_of
 from clusterkit.config import VERSION
 from clusterkit.errors import ClusterError, Moved, NoSuchActor, NoSuchHandler, Rejected
+from clusterkit.runtime.faults import text_of, to_fault
+from clusterkit.runtime.middleware.outcome import UNKNOWN, handler_of, outcome_of
 from clusterkit.tracing import log_records, propagation, task_roots
 from clusterkit.tracing.failures import add_traceback, set_error
 
@@ -26,8 +26,8 @@ if TYPE_CHECKING:
 
     from clusterkit.actors.middleware import Message
     from clusterkit.client.client import ClusterClient
-    from clusterkit.cluster.node import ClusterNode
     from clusterkit.net.kernel import Kernel
+    from clusterkit.node.node import ClusterNode
 
 MAX_NAMES: Final = 512
 """Different names of spans for sending, and as many for handling."""

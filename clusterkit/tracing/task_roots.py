@@ -11,8 +11,8 @@ from typing import Final
 import trio
 from opentelemetry import context
 
-from clusterkit.actors.runtime import Runtime
 from clusterkit.net.kernel import Kernel
+from clusterkit.runtime.runtime import Runtime
 
 _OWNERS: Final = (Runtime.run.__code__, Kernel.run.__code__)
 

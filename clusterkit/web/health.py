@@ -10,8 +10,8 @@ from clusterkit.httpcluster.cluster import HttpCluster
 
 if TYPE_CHECKING:
     from clusterkit.cluster.membership.members import Member
-    from clusterkit.cluster.node import ClusterNode
     from clusterkit.httpcluster.members import HttpMember
+    from clusterkit.node.node import ClusterNode
 
     Hosted: TypeAlias = ClusterNode | HttpCluster
     """A node that the pages can show."""

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from clusterkit.cluster.node import ClusterNode
 from clusterkit.errors import ClusterError, ConfigError
 from clusterkit.metrics.collector import reader_of, require_prometheus
 from clusterkit.metrics.node_meter import member_samples
+from clusterkit.node.node import ClusterNode
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

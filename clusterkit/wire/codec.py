@@ -23,7 +23,7 @@ from clusterkit.errors import (
     ProtocolError,
 )
 from clusterkit.wire import extensions as ext, registration
-from clusterkit.wire.conversions import MISSING, Aside, Reader
+from clusterkit.wire.class_codecs import MISSING, Aside, Reader
 from clusterkit.wire.frame import MAX_FRAME, array_header, bin_header
 from clusterkit.wire.messages import (
     ARGS,

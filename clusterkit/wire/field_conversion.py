@@ -20,7 +20,7 @@ from functools import cached_property, lru_cache, partial
 from types import MemberDescriptorType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from clusterkit.wire.conversions import (
+from clusterkit.wire.class_codecs import (
     BESIDE,
     FINGERPRINT,
     MISSING,
@@ -34,7 +34,7 @@ from clusterkit.wire.messages import LEAVES
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
 
-    from clusterkit.wire.conversions import Reader
+    from clusterkit.wire.class_codecs import Reader
 
 _NUMBERS: Final = frozenset({bool, int, float})
 _CONTAINERS: Final = (list, tuple, set, frozenset, dict)

@@ -10,13 +10,13 @@ from dataclasses import is_dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, overload
 
 from clusterkit.errors import ENDS_PROGRAM, ConfigError
-from clusterkit.wire.conversions import FINGERPRINT, Conversion, conversion_of
+from clusterkit.wire.class_codecs import FINGERPRINT, Conversion, conversion_of
 from clusterkit.wire.messages import LEAVES
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from clusterkit.wire.conversions import Reader
+    from clusterkit.wire.class_codecs import Reader
 
 T = TypeVar("T")
 C = TypeVar("C", bound=type[Any])

@@ -7,7 +7,7 @@ from enum import Enum
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import ENDS_PROGRAM
-from clusterkit.wire.conversions import conversion_of
+from clusterkit.wire.class_codecs import conversion_of
 from clusterkit.wire.messages import LEAVES
 
 if TYPE_CHECKING:

@@ -15,8 +15,8 @@ from clusterkit.wire.stream_values import decode_value, encode_value
 from clusterkit.wire.validation import Undecodable
 
 if TYPE_CHECKING:
+    from clusterkit.wire.class_codecs import Findings
     from clusterkit.wire.codec import Codec
-    from clusterkit.wire.conversions import Findings
 
 
 def encode_stored(codec: Codec, value: Any, findings: Findings) -> bytes:

@@ -5,9 +5,9 @@ import asyncio
 import pytest
 
 from clusterkit import Entity, GenServer, aio, blocking, call, cast, stream
-from clusterkit.actors.router import Router
 from clusterkit.bridge import requests
 from clusterkit.errors import ConfigError, NodeDown, RemoteFault
+from clusterkit.runtime.send.entity_router import Router
 from tests.aio.running import COOKIE, HERE, on_asyncio, until
 
 KEY = "ålice b@example.com/1"

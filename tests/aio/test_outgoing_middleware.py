@@ -7,9 +7,9 @@ import asyncio
 import pytest
 
 from clusterkit import GenServer, aio
-from clusterkit.actors.outcome import outcome_of
+from clusterkit.runtime.middleware.outcome import outcome_of
 from tests.sim.carts import Cart
-from tests.unit.actors.test_middleware import hooked
+from tests.unit.runtime.middleware.test_middleware import hooked
 
 
 @pytest.mark.parametrize("sender", ["node", "client"])

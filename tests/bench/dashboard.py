@@ -16,7 +16,7 @@ from time import thread_time
 import trio
 
 from clusterkit import Config, web
-from clusterkit.cluster.overview.overview import overview_of
+from clusterkit.node.overview.overview import overview_of
 from clusterkit.testing import simulate
 from clusterkit.web.dashboard.renderer import compiled_templates
 from tests.web.dashboard.clusters import Worker, formed

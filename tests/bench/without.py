@@ -14,8 +14,9 @@ from typing import TYPE_CHECKING
 
 import workloads
 
-from clusterkit.actors import inbound_calls, outbound
 from clusterkit.net import kernel
+from clusterkit.runtime.receive import open_calls as inbound_calls
+from clusterkit.runtime.send import outbound
 from clusterkit.wire import bulk, outbox, session
 from clusterkit.wire.conversation import Outgoing
 from clusterkit.wire.seal import TAG_BYTES, Sealer

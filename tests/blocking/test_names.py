@@ -5,10 +5,10 @@ import inspect
 import pytest
 
 from clusterkit import ClusterClient, ClusterNode
-from clusterkit.aio import parts as aio_parts
+from clusterkit.aio import facades as aio_parts
 from clusterkit.aio.client import AioClient
 from clusterkit.aio.node import AioNode
-from clusterkit.blocking import parts as blocking_parts
+from clusterkit.blocking import facades as blocking_parts
 from clusterkit.blocking.client import BlockingClient
 from clusterkit.blocking.node import BlockingNode
 from clusterkit.client.channels import ClientChannels

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from clusterkit.cli.client import open_client
-from clusterkit.cli.persistent_connection import PersistentConnection
+from clusterkit.cli.prompt.persistent_connection import PersistentConnection
 from clusterkit.errors import CallTimeout, NodeDown, WrongCookie, WrongNode
 from tests.waiting import until
 

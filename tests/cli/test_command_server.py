@@ -9,7 +9,7 @@ import trio
 
 from clusterkit import GenServer, Rejected, call, cast
 from clusterkit.cli.client import open_client
-from clusterkit.cli.command_table import COMMANDS
+from clusterkit.cli.parsing.command_table import COMMANDS
 from clusterkit.errors import NoSuchHandler, RingError
 from tests.waiting import until
 

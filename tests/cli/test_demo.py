@@ -10,7 +10,7 @@ import time
 import pexpect
 import pytest
 
-from clusterkit.cli.demo import NAMES, free_ports
+from clusterkit.cli.demo.tour import NAMES, free_ports
 from tests.marks import some_long
 
 

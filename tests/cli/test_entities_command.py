@@ -6,10 +6,10 @@ import pytest
 import trio
 
 from clusterkit import Entity, call, cast, load_settings
-from clusterkit.cli.completion import offers
-from clusterkit.cli.known_names import KnownNames
-from clusterkit.cluster import assembly
+from clusterkit.cli.prompt.completion import offers
+from clusterkit.cli.prompt.known_names import KnownNames
 from clusterkit.errors import BadArguments
+from clusterkit.node import assembly
 from tests.waiting import until
 
 KEYS = ["a b", "a/b", "alice@example.com", "日本"]

@@ -9,9 +9,9 @@ import trio
 from prompt_toolkit.document import Document
 
 from clusterkit import Entity, GenServer, Rejected, call
-from clusterkit.cli.command_table import COMMANDS
-from clusterkit.cli.completion import Snapshot
-from clusterkit.cli.prompt import TableCompleter
+from clusterkit.cli.parsing.command_table import COMMANDS
+from clusterkit.cli.prompt.completion import Snapshot
+from clusterkit.cli.prompt.line_editor import TableCompleter
 from clusterkit.errors import RemoteFault
 from tests.cli.conftest import TIMEOUT
 from tests.cli.test_top import terminal

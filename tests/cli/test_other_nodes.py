@@ -7,13 +7,13 @@ from functools import partial
 import pytest
 
 from clusterkit import GenServer, call, cast
-from clusterkit.cluster import assembly
-from clusterkit.cluster.commands.dispatcher import command
-from clusterkit.cluster.commands.rows import actor_rows
-from clusterkit.cluster.commands.server import CommandServer
 from clusterkit.cluster.reserved_names import NODE
 from clusterkit.errors import BadArguments
 from clusterkit.events import MemberLeft, MemberUp
+from clusterkit.node import assembly
+from clusterkit.node.commands.dispatcher import command
+from clusterkit.node.commands.rows import actor_rows
+from clusterkit.node.commands.server import CommandServer
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ import pytest
 import trio
 import trio.testing
 
-from clusterkit.cli.pipe import lines
+from clusterkit.cli.prompt.pipe import lines
 
 
 def answers(ran):

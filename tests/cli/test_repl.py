@@ -9,9 +9,9 @@ import trio
 import trio.testing
 
 from clusterkit import GenServer, call
-from clusterkit.cli.completion import offers
-from clusterkit.cli.output import Output
-from clusterkit.cli.repl import Repl
+from clusterkit.cli.output.printer import Output
+from clusterkit.cli.prompt.completion import offers
+from clusterkit.cli.prompt.repl import Repl
 from clusterkit.errors import NodeDown
 from tests.waiting import until
 
@@ -190,7 +190,7 @@ async def test_names_in_the_cluster_are_completed(open_prompt, foo):
 async def test_a_new_name_is_completed_right_after_its_command(
     open_prompt, foo, monkeypatch
 ):
-    monkeypatch.setattr("clusterkit.cli.known_names.REFRESH", 3_600.0)
+    monkeypatch.setattr("clusterkit.cli.prompt.known_names.REFRESH", 3_600.0)
     session = await open_prompt(foo)
     await until(lambda: session.typist.repl.known.nodes)
     await session.typist.type("insert bar h 1")

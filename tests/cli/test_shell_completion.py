@@ -7,7 +7,7 @@ import subprocess
 import pexpect
 import pytest
 
-from clusterkit.cli.shell_completion import script
+from clusterkit.cli.commands.shell_completion import script
 from tests.cli.conftest import TIMEOUT
 
 COMPLETED = {

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from clusterkit import create_cluster
-from clusterkit.cli.demo import free_ports
+from clusterkit.cli.demo.tour import free_ports
 from tests.waiting import until
 
 

@@ -13,9 +13,9 @@ import trio.lowlevel
 
 from clusterkit.errors import ClusterError, NodeDown, TlsRefused, WrongCookie
 from clusterkit.names import Address
-from clusterkit.net.credentials import _shake_hands
 from clusterkit.net.handshake_io import next_event, secure, send_all
 from clusterkit.net.tcp import TcpTransport
+from clusterkit.net.tls.credentials import _shake_hands
 from clusterkit.net.transport import StreamBroken
 from clusterkit.wire.greetings import Refusal, read_greeting
 from clusterkit.wire.handshake import Challenged, Dialer, Identity, Refused, Resume
@@ -236,7 +236,7 @@ async def test_a_certificate_that_expires_while_its_node_runs_is_refused(monkeyp
     async with AsyncExitStack() as stack:
         with monkeypatch.context() as patch:
             patch.setattr(
-                "clusterkit.net.credentials._shake_hands", as_if_it_were_valid
+                "clusterkit.net.tls.credentials._shake_hands", as_if_it_were_valid
             )
             tls = files("late", days=-1)
             late = await stack.enter_async_context(running("late", tls=tls))

@@ -32,10 +32,7 @@ from clusterkit.actors.statistics import ActorStatistics
 from clusterkit.client.channels import ClientChannels
 from clusterkit.client.client import ClusterClient
 from clusterkit.cluster.cookies.keyring import Keyring
-from clusterkit.cluster.entities.kind import EntityStatistics
 from clusterkit.cluster.membership.members import Member, Members
-from clusterkit.cluster.node import ClusterNode
-from clusterkit.cluster.node_statistics import NodeStatistics
 from clusterkit.cluster.ring.gossip_ring import GossipRing
 from clusterkit.cluster.services.channels import Channels
 from clusterkit.cluster.services.masters import Masters
@@ -43,6 +40,7 @@ from clusterkit.cluster.services.services import Services
 from clusterkit.cluster.services.subscriptions import ChannelStatistics
 from clusterkit.cluster.state.node_state import NodeState
 from clusterkit.config import Config
+from clusterkit.entities.kind import EntityStatistics
 from clusterkit.httpcluster.cluster import HttpCluster
 from clusterkit.httpcluster.members import HttpMember, HttpMembers
 from clusterkit.httpcluster.state import HttpState
@@ -53,6 +51,8 @@ from clusterkit.locks.status import Claimant, LockStatus
 from clusterkit.metrics import Metrics
 from clusterkit.net.kernel import Kernel
 from clusterkit.net.peer import LinkStatistics
+from clusterkit.node.node import ClusterNode
+from clusterkit.node.node_statistics import NodeStatistics
 from clusterkit.settings.environment import TEST_VARIABLES
 from clusterkit.settings.table import ROWS
 from clusterkit.settings.values import Setting, Settings
@@ -489,7 +489,7 @@ def function_row(name: str) -> tuple[str, str]:
         return f"`{name}`", summary(thing)
     if callable(thing):
         return f"`{signature(thing, name)}`", summary(thing)
-    return f"`{name}`", value_docs("clusterkit.cluster.creation")[name]
+    return f"`{name}`", value_docs("clusterkit.node.creation")[name]
 
 
 def rows_of(package: ModuleType) -> list[tuple[str, str]]:

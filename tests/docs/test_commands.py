@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from clusterkit.cli.command_table import COMMANDS
-from clusterkit.cli.parser import parse
+from clusterkit.cli.parsing.command_table import COMMANDS
+from clusterkit.cli.parsing.parser import parse
 
 from .checkouts import ROOT
 from .follower import Follower, commands

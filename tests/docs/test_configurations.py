@@ -11,10 +11,10 @@ import pytest
 import trio
 
 from clusterkit import create_cluster
-from clusterkit.cli.output import Output
-from clusterkit.cli.parser import parse
-from clusterkit.cli.run import create_options
-from clusterkit.cli.run_settings import run_settings
+from clusterkit.cli.output.printer import Output
+from clusterkit.cli.parsing.parser import parse
+from clusterkit.cli.run.foreground import create_options
+from clusterkit.cli.run.settings import run_settings
 from clusterkit.discovery.dns import Dns
 from clusterkit.testing.sim import simulate
 

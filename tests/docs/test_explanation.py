@@ -9,8 +9,8 @@ import re
 import pytest
 
 import clusterkit
-from clusterkit.cluster.commands.ring_shares import shares
 from clusterkit.core import HashRing
+from clusterkit.node.commands.ring_shares import shares
 
 from . import reference_pages as pages
 

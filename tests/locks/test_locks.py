@@ -6,7 +6,6 @@ import pytest
 import trio
 
 from clusterkit import GenServer
-from clusterkit.cluster.coordination import locks_of
 from clusterkit.errors import (
     ConfigError,
     LockHeld,
@@ -16,6 +15,7 @@ from clusterkit.errors import (
     StoreDown,
     StoreFull,
 )
+from clusterkit.node.coordination import locks_of
 from clusterkit.testing import simulated
 from tests.locks.holders import Holder, holding, is_free, take, waiting
 from tests.store.nodes import together

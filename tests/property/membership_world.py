@@ -11,7 +11,7 @@ import json
 from dataclasses import dataclass
 from random import Random
 
-from clusterkit.core.ring_effects import (
+from clusterkit.core.ring.effects import (
     Conflict,
     HandedOver,
     HandOver,
@@ -20,7 +20,7 @@ from clusterkit.core.ring_effects import (
     RemovedFromRing,
     Send,
 )
-from clusterkit.core.ring_membership import Membership
+from clusterkit.core.ring.membership import Membership
 
 from .membership_judge import Judge, Op
 

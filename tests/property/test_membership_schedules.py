@@ -13,7 +13,7 @@ from random import Random
 
 import pytest
 
-from clusterkit.core.ring_membership import Membership
+from clusterkit.core.ring.membership import Membership
 from tests.marks import some_long
 
 from .membership_model import ModelNode, Rules

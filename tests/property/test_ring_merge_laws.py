@@ -6,9 +6,9 @@ from random import Random
 
 from hypothesis import given, strategies as st
 
-from clusterkit.core.ring_membership import Membership
-from clusterkit.core.ring_registers import Entry, Record, Registers, Stamp
-from clusterkit.core.ring_state import MARKS, Kind, Message, RingState
+from clusterkit.core.ring.membership import Membership
+from clusterkit.core.ring.registers import Entry, Record, Registers, Stamp
+from clusterkit.core.ring.state import MARKS, Kind, Message, RingState
 from clusterkit.core.vector_clock import VectorClock
 
 NOW = 1000.0

@@ -6,9 +6,9 @@ from random import Random
 
 from hypothesis import given, strategies as st
 
-from clusterkit.core import ring_effects as effects
-from clusterkit.core.ring_membership import Membership
-from clusterkit.core.ring_registers import (
+from clusterkit.core.ring import effects
+from clusterkit.core.ring.membership import Membership
+from clusterkit.core.ring.registers import (
     MAX_JUMP,
     MAX_TIME,
     Entry,
@@ -16,7 +16,7 @@ from clusterkit.core.ring_registers import (
     Registers,
     Stamp,
 )
-from clusterkit.core.ring_state import MARKS, Kind, Message, RingState
+from clusterkit.core.ring.state import MARKS, Kind, Message, RingState
 from clusterkit.core.validation import U64
 from clusterkit.core.vector_clock import VectorClock
 from clusterkit.wire.codec import Codec

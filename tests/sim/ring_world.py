@@ -15,8 +15,8 @@ from random import Random
 import trio
 
 from clusterkit.cluster.ring.state_file import decode
-from clusterkit.core.ring_membership import Membership
-from clusterkit.core.ring_step import Step
+from clusterkit.core.ring.membership import Membership
+from clusterkit.core.ring.step import Step
 from clusterkit.errors import ClusterError
 from clusterkit.testing.sim import PORT
 

@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from clusterkit import Entity, call, cast
-from clusterkit.cluster.entities.autosave import INTERVAL
+from clusterkit.entities.autosave import INTERVAL
 from clusterkit.errors import NotSaved, RemoteFault
 from clusterkit.testing import simulated
 

@@ -6,8 +6,8 @@ import pytest
 import trio
 
 from clusterkit import Entity, GenServer, cast
-from clusterkit.cluster.node import cut_off
 from clusterkit.events import Dropped
+from clusterkit.node.node import cut_off
 from clusterkit.testing import simulated
 
 from .rings import listening

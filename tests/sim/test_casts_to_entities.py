@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from clusterkit import Config, Entity, call, cast
-from clusterkit.cluster.entities import waiting_list
+from clusterkit.entities import waiting_list
 from clusterkit.errors import MailboxFull, RemoteFault
 from clusterkit.testing import simulate
 from tests.marks import some_long

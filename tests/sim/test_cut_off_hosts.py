@@ -137,7 +137,7 @@ async def test_it_gives_up_only_kinds_that_need_the_store_and_have_another_host(
 
 @pytest.mark.long
 @once
-async def test_a_connection_that_comes_and_goes_moves_the_keys_seldom(sim):
+async def test_a_connection_that_comes_and_goes_moves_the_keys_throttle(sim):
     web, a, _ = await hosts(sim, "ab", store=STORE)
     async with listening(web, HostsChanged) as changes:
         for _ in range(6):

@@ -3,9 +3,9 @@
 import pytest
 import trio
 
-from clusterkit.cluster.creation import create_cluster
 from clusterkit.cluster.platform import Platform
 from clusterkit.errors import NameTaken, NodeDown, RingError
+from clusterkit.node.creation import create_cluster
 from clusterkit.testing import simulate
 
 from .rings import form

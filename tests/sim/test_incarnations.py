@@ -8,8 +8,8 @@ from dataclasses import replace
 import pytest
 import trio
 
-from clusterkit.cluster.creation import create_cluster
 from clusterkit.errors import NameTaken
+from clusterkit.node.creation import create_cluster
 from clusterkit.testing import simulate
 
 from .rings import form, members, until

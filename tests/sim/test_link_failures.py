@@ -8,10 +8,10 @@ import pytest
 import trio
 
 from clusterkit import GenServer, call, cast
-from clusterkit.cluster.creation import create_cluster
 from clusterkit.config import Config
 from clusterkit.errors import ActorDown, CallTimeout, MailboxFull, NodeDown
 from clusterkit.events import LinkDown, LinkUp, Refused, Undelivered
+from clusterkit.node.creation import create_cluster
 from clusterkit.testing.sim import PORT, simulate
 
 from .ledger import Ledger

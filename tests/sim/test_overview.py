@@ -7,11 +7,11 @@ import pytest
 import trio
 
 from clusterkit import Config, Entity, GenServer, Rejected, Supervisor, call, cast
-from clusterkit.cluster.overview.overview import overview_of
-from clusterkit.cluster.overview.plain import from_plain, to_plain
-from clusterkit.cluster.overview.snapshot import Snapshot
-from clusterkit.cluster.overview.tracer import LEASE, MAX_TRACES, PER_SECOND
 from clusterkit.errors import BadArguments, ClusterError, NodeDown, RemoteFault
+from clusterkit.node.overview.overview import overview_of
+from clusterkit.node.overview.plain import from_plain, to_plain
+from clusterkit.node.overview.snapshot import Snapshot
+from clusterkit.node.overview.tracer import LEASE, MAX_TRACES, PER_SECOND
 from clusterkit.testing.sim import simulate
 
 from .rings import form, until

@@ -8,9 +8,9 @@ import pytest
 import trio
 
 from clusterkit import Config
-from clusterkit.cluster.shutdown import LEFT_BY
 from clusterkit.discovery import Beacons
 from clusterkit.names import Address, NodeInfo
+from clusterkit.node.shutdown import LEFT_BY
 from clusterkit.testing.sim import simulate
 
 from .rings import Listed, at, members, until

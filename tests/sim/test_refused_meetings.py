@@ -8,7 +8,6 @@ from dataclasses import replace
 import pytest
 import trio
 
-from clusterkit.cluster.creation import create_cluster
 from clusterkit.errors import (
     CallTimeout,
     ClusterError,
@@ -18,6 +17,7 @@ from clusterkit.errors import (
     WrongNode,
     WrongRing,
 )
+from clusterkit.node.creation import create_cluster
 from clusterkit.testing.sim import PORT, simulate
 
 from .rings import at, form, members, quiet, until

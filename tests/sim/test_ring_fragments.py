@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from clusterkit import Config
-from clusterkit.core import ring_effects as effects
+from clusterkit.core.ring import effects
 from clusterkit.events import ActorRestarted
 from clusterkit.testing.sim import simulate
 

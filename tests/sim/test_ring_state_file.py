@@ -9,11 +9,11 @@ from dataclasses import replace
 import pytest
 import trio
 
-from clusterkit.cluster.creation import create_cluster
 from clusterkit.config import Config
 from clusterkit.errors import StateError, StateInUse
 from clusterkit.events import Removed, RingChanged
 from clusterkit.names import Address
+from clusterkit.node.creation import create_cluster
 from clusterkit.testing.sim import simulate
 
 from .rings import at, causes, form, links, listening, members, quiet, until

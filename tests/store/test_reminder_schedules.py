@@ -9,9 +9,9 @@ import trio
 from hypothesis import given, strategies as st
 
 from clusterkit import Reminder
-from clusterkit.cluster.entities.reminders.arguments import checked_timing
-from clusterkit.cluster.entities.reminders.rows import rows_of, schedule_of
-from clusterkit.cluster.entities.reminders.schedule import Schedule
+from clusterkit.entities.reminders.arguments import checked_timing
+from clusterkit.entities.reminders.rows import rows_of, schedule_of
+from clusterkit.entities.reminders.schedule import Schedule
 from clusterkit.errors import ConfigError, Rejected
 from tests.marks import some_long
 from tests.store.alarms import LONG_AGO, World, logged, once
@@ -248,7 +248,7 @@ async def test_a_clock_that_is_behind_for_a_while_makes_no_reminder_early(sim):
 async def test_reminders_from_a_time_that_has_not_come_on_a_real_store(
     store_url, monkeypatch
 ):
-    monkeypatch.setattr("clusterkit.cluster.entities.reminders.clock_watch.PAUSE", 0.05)
+    monkeypatch.setattr("clusterkit.entities.reminders.clock_watch.PAUSE", 0.05)
     world = World()
     async with node_with(store_url, entities=world.kinds) as node:
         ahead = int((datetime.now(UTC).timestamp() + YEAR) * 1e6)

@@ -82,7 +82,7 @@ async def test_an_old_host_keeps_cancels_and_replaces_cron_reminders(
     from tests.store.alarms import logged
     from tests.waiting import until
 
-    monkeypatch.setattr("clusterkit.cluster.entities.reminders.schedule.LEASE", 1.0)
+    monkeypatch.setattr("clusterkit.entities.reminders.schedule.LEASE", 1.0)
     async with host("first", store_url, Unready) as node:
         for name in ("kept", "cancelled", "replaced"):
             await node.call("bell/k", "set", name, **YEARLY)

@@ -9,8 +9,8 @@ import pytest
 import trio
 
 from clusterkit import Reminder
-from clusterkit.cluster.entities.reminders import schedule
-from clusterkit.cluster.entities.reminders.arguments import checked_name, checked_timing
+from clusterkit.entities.reminders import schedule
+from clusterkit.entities.reminders.arguments import checked_name, checked_timing
 from clusterkit.errors import BadArguments, ConfigError, NotSaved, RemoteFault
 from clusterkit.testing import simulate
 from tests.store.alarms import LONG_AGO, STORE, Deaf, World, once, sleeping

@@ -23,7 +23,6 @@ from clusterkit.actors.statistics import ActorStatistics
 from clusterkit.cluster.cookies.keyring import Keyring
 from clusterkit.cluster.event_bus import Events
 from clusterkit.cluster.membership.members import Members
-from clusterkit.cluster.node_statistics import NodeStatistics
 from clusterkit.cluster.ring.gossip_ring import GossipRing
 from clusterkit.cluster.services.channels import Channels
 from clusterkit.cluster.services.masters import Masters
@@ -37,6 +36,7 @@ from clusterkit.locks.lock import Lock
 from clusterkit.locks.status import Claimant, LockStatus
 from clusterkit.net.kernel import Kernel
 from clusterkit.net.peer import LinkStatistics
+from clusterkit.node.node_statistics import NodeStatistics
 from clusterkit.store.store import Store, StoreStatistics
 from clusterkit.store.table import Table
 
@@ -298,7 +298,10 @@ def test_the_top_level_has_only_the_expected_files():
     ("pattern", "modules"),
     [
         (r"\bsignature\(|get_annotations\(|_current_frames", {"introspection.py"}),
-        (r"\.f_locals", {"actors/stuck.py"}),  # of a task of its own thread
+        (
+            r"\.f_locals",
+            {"runtime/process/stuck_handlers.py"},
+        ),  # of a task of its own thread
         (r"os\.f(data)?sync", {"net/disk.py"}),
     ],
 )

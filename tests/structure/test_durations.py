@@ -5,8 +5,8 @@ import inspect
 from dataclasses import fields, is_dataclass
 
 from clusterkit import Config, Entity, GenServer
-from clusterkit.aio import parts as aio_parts
-from clusterkit.blocking import parts as blocking_parts
+from clusterkit.aio import facades as aio_parts
+from clusterkit.blocking import facades as blocking_parts
 from clusterkit.config import NOT_TIMES
 from clusterkit.metrics import Metrics
 from tests.structure.test_conventions import CLASSES, FUNCTIONS

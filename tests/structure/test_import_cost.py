@@ -60,11 +60,11 @@ print(*sys.modules)
 """
 
 FOR_A_NODE = (
-    "clusterkit.actors.argument_check",
-    "clusterkit.actors.runtime",
-    "clusterkit.cluster.assembly",
-    "clusterkit.cluster.commands.server",
-    "clusterkit.core.ring_membership",
+    "clusterkit.actors.typecheck.handlers",
+    "clusterkit.runtime.runtime",
+    "clusterkit.node.assembly",
+    "clusterkit.node.commands.server",
+    "clusterkit.core.ring.membership",
     "clusterkit.locks.jobs",
     "clusterkit.locks.locks",
     "clusterkit.net.kernel",

@@ -27,8 +27,8 @@ from clusterkit import (
     load_settings,
     register,
 )
-from clusterkit.cluster.node_statistics import NodeStatistics
 from clusterkit.core import Entry, rounds
+from clusterkit.node.node_statistics import NodeStatistics
 from clusterkit.testing import ClusterSimulation, MemoryDisk, MemoryNetwork, simulate
 
 if TYPE_CHECKING:

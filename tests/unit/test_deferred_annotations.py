@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, TypedDict
 import pytest
 
 from clusterkit import Entity, GenServer, Middleware, call, cast, stream
-from clusterkit.actors.misfits import ArgumentTypes
+from clusterkit.actors.typecheck.arguments import ArgumentTypes
 from clusterkit.locks.jobs import check_task
 from clusterkit.settings.middleware import made_middleware
 from clusterkit.testing import on_trio, simulated

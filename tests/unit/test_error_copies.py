@@ -11,8 +11,8 @@ from dataclasses import dataclass
 import pytest
 
 import clusterkit
-from clusterkit.actors import rejection_classes
 from clusterkit.errors import NodeDown, NotAllReached, Rejected, RemoteFault
+from clusterkit.runtime import rejection_classes
 
 
 def pickled(protocol):

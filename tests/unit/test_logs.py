@@ -6,7 +6,7 @@ import logging
 
 import pytest
 
-from clusterkit.logs import Seldom, log
+from clusterkit.logs import LogThrottle, log
 
 
 class Clock:
@@ -23,7 +23,7 @@ def clock():
 
 
 def test_the_first_line_of_a_kind_is_due_at_once_and_the_next_after_a_pause(clock):
-    seldom = Seldom(clock, silence=60.0)
+    seldom = LogThrottle(clock, silence=60.0)
     assert seldom.due("a", "b") == {}
     assert [seldom.due("a", "b") for _ in range(3)] == [None] * 3
     clock.now = 60.0
@@ -32,12 +32,12 @@ def test_the_first_line_of_a_kind_is_due_at_once_and_the_next_after_a_pause(cloc
 
 
 def test_kinds_are_limited_independently(clock):
-    seldom = Seldom(clock)
+    seldom = LogThrottle(clock)
     assert seldom.due("a") == seldom.due("b") == {}
 
 
 def test_lines_of_untracked_kinds_are_counted_together(clock):
-    seldom = Seldom(clock, silence=60.0, most=10)
+    seldom = LogThrottle(clock, silence=60.0, most=10)
     due = [seldom.due(str(i)) for i in range(1000)]
     assert due == [{}] * 10 + [None] * 990
     clock.now = 60.0
@@ -46,7 +46,7 @@ def test_lines_of_untracked_kinds_are_counted_together(clock):
 
 
 def test_a_kind_whose_pause_is_over_makes_room(clock):
-    seldom = Seldom(clock, silence=60.0, most=2)
+    seldom = LogThrottle(clock, silence=60.0, most=2)
     for name in "ab":
         seldom.due(name)
         clock.now += 40.0
@@ -57,9 +57,9 @@ def test_a_kind_whose_pause_is_over_makes_room(clock):
 
 
 def test_the_repr_shows_the_number_of_kinds(clock):
-    seldom = Seldom(clock)
+    seldom = LogThrottle(clock)
     seldom.due("a")
-    assert repr(seldom) == "<Seldom kinds=1>"
+    assert repr(seldom) == "<LogThrottle kinds=1>"
 
 
 def test_errors_are_on_stderr_unless_the_program_has_a_handler(monkeypatch, capsys):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from prompt_toolkit.utils import get_cwidth
 
-from clusterkit.cli.tables import NOTHING
+from clusterkit.cli.output.tables import NOTHING
 
 
 def width_of(text: str) -> int:

@@ -12,16 +12,16 @@ from clusterkit.cli.live import screen
 from clusterkit.cli.live.board import Board
 from clusterkit.cli.live.feeds import RETRY_AFTER, ActorsFeed, ClusterFeed
 from clusterkit.cli.live.trace import trace
-from clusterkit.cli.output import OK, Failure
-from clusterkit.cli.persistent_connection import PersistentConnection
-from clusterkit.cluster.commands.spec import View
-from clusterkit.cluster.exception_groups import collapsed_groups
+from clusterkit.cli.output.printer import OK, Failure
+from clusterkit.cli.prompt.persistent_connection import PersistentConnection
 from clusterkit.errors import ClusterError
+from clusterkit.node.commands.spec import View
+from clusterkit.node.exception_groups import collapsed_groups
 
 if TYPE_CHECKING:
     from clusterkit.cli.client import Destination
-    from clusterkit.cli.output import Output
-    from clusterkit.cli.parser import Request
+    from clusterkit.cli.output.printer import Output
+    from clusterkit.cli.parsing.parser import Request
 
 
 async def from_shell(request: Request, to: Destination, output: Output) -> int:

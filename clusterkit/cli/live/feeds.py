@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 import trio
 
 from clusterkit.cli.live.page import actors_page, cluster_page
-from clusterkit.cluster.overview.plain import from_plain
-from clusterkit.cluster.overview.snapshot import Snapshot
 from clusterkit.errors import ProtocolError
+from clusterkit.node.overview.plain import from_plain
+from clusterkit.node.overview.snapshot import Snapshot
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from clusterkit.cli.live.cells import cut, width_of
-from clusterkit.cli.tables import NOTHING
-from clusterkit.text import escaped
+from clusterkit.cli.output.tables import NOTHING
+from clusterkit.text.lines import escaped
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

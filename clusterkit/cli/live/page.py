@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from clusterkit.cli.live.cells import amount, duration
 from clusterkit.cli.live.grid import Column
-from clusterkit.cli.tables import NOTHING
+from clusterkit.cli.output.tables import NOTHING
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from clusterkit.cluster.overview.snapshot import ActorRow, MemberRow, Snapshot
+    from clusterkit.node.overview.snapshot import ActorRow, MemberRow, Snapshot
 
 NODE_COLUMNS: Final = (
     Column("NODE", 0, is_number=False),

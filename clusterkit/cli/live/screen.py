@@ -19,8 +19,8 @@ from prompt_toolkit.input import create_input
 from prompt_toolkit.output import ColorDepth, create_output
 from prompt_toolkit.styles import Style
 
-from clusterkit.cli.output import discard
-from clusterkit.cluster.exception_groups import collapsed_groups
+from clusterkit.cli.output.printer import discard
+from clusterkit.node.exception_groups import collapsed_groups
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable

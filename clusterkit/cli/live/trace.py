@@ -10,15 +10,15 @@ import trio
 
 from clusterkit.cli.live.cells import duration
 from clusterkit.cli.live.feeds import checked
-from clusterkit.cli.output import Failure
-from clusterkit.cluster.overview.plain import to_plain
-from clusterkit.cluster.overview.trace_rows import TraceBatch
+from clusterkit.cli.output.printer import Failure
 from clusterkit.errors import ClusterError
+from clusterkit.node.overview.plain import to_plain
+from clusterkit.node.overview.trace_rows import TraceBatch
 
 if TYPE_CHECKING:
     from clusterkit.cli.live.feeds import Ask
-    from clusterkit.cli.output import Output
-    from clusterkit.cluster.overview.trace_rows import TracedMessage
+    from clusterkit.cli.output.printer import Output
+    from clusterkit.node.overview.trace_rows import TracedMessage
 
 POLL: Final = 0.2
 MAX_TIME: Final = 2**36

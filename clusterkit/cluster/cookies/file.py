@@ -24,7 +24,7 @@ from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
 from clusterkit.logs import log
 from clusterkit.net.disk import read_regular, sync, sync_folder
-from clusterkit.text import lines_of
+from clusterkit.text.lines import lines_of
 from clusterkit.wire.seal import checked_cookie
 
 if TYPE_CHECKING:

@@ -26,10 +26,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
     from random import Random
 
-    from clusterkit.actors.runtime import Runtime
     from clusterkit.cluster.event_bus import EventBus
     from clusterkit.cluster.gossip.background import Background
     from clusterkit.cluster.gossip.neighbourhood import Neighbourhood
+    from clusterkit.runtime.runtime import Runtime
 
 logger = logging.getLogger("clusterkit.cluster")
 

@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 
 import trio
 
-from clusterkit.actors.crash_barrier import is_crash
 from clusterkit.actors.plain_functions import result_of
 from clusterkit.cluster.joining.address_check import check_address
 from clusterkit.cluster.joining.candidates import HEARD_AGAIN, Candidates
@@ -25,11 +24,12 @@ from clusterkit.discovery.source import Surroundings, name_of
 from clusterkit.errors import ClusterError, NameTaken, WrongRing
 from clusterkit.events import Discovered
 from clusterkit.frozen import frozen
-from clusterkit.logs import Seldom, log
+from clusterkit.logs import LogThrottle, log
 from clusterkit.names import Address, NodeInfo
 from clusterkit.net.client import look_up
 from clusterkit.net.host_lookup import host_lookups
 from clusterkit.net.node_identity import identify_node
+from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.wire.seal import stretch
 
 if TYPE_CHECKING:
@@ -124,7 +124,7 @@ class AutoJoin:
         self._platform = platform
         self._publish = publish
         self._candidates = Candidates(platform.rng)
-        self._seldom = Seldom(trio.current_time)
+        self._throttle = LogThrottle(trio.current_time)
         self._dials = 0
         self._news = trio.Event()
         self._scope = trio.CancelScope()
@@ -187,7 +187,7 @@ class AutoJoin:
         kernel, platform, gossip = self._kernel, self._platform, self._gossip
 
         def say(event: str, /, **fields: Any) -> None:
-            due = self._seldom.due(source, event)
+            due = self._throttle.due(source, event)
             if due is not None:
                 shown = {"source": source, **fields, **due}
                 log(logger, logging.WARNING, event, **shown)
@@ -401,7 +401,7 @@ class AutoJoin:
         candidate.node = NodeInfo(who.name, *candidate.where)
 
     def _log_name_taken(self, candidate: Candidate) -> None:
-        due = self._seldom.due("name_taken")
+        due = self._throttle.due("name_taken")
         if due is not None:
             remedy = "restart this node with another name"
             fields = {"peer": candidate.where, "remedy": remedy, **due}

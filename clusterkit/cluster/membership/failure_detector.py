@@ -22,13 +22,13 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from random import Random
 
-    from clusterkit.actors.runtime import Runtime
     from clusterkit.cluster.gossip.background import Background
     from clusterkit.cluster.gossip.neighbourhood import Neighbourhood
     from clusterkit.cluster.membership.reasons import Reasons
     from clusterkit.cluster.membership.sync import MembershipSync
     from clusterkit.core.silence_detector import SilenceDetector
     from clusterkit.core.swim import SwimState
+    from clusterkit.runtime.runtime import Runtime
 
 TICK: Final = 0.25
 """Seconds between two checks of all monitored members."""

@@ -22,7 +22,6 @@ from clusterkit.names import check_name, check_timeout
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from clusterkit.actors.runtime import Runtime
     from clusterkit.cluster.gossip.anti_entropy import AntiEntropy
     from clusterkit.cluster.gossip.neighbourhood import Neighbourhood
     from clusterkit.cluster.membership.reasons import Reasons
@@ -31,6 +30,7 @@ if TYPE_CHECKING:
     from clusterkit.config import Policy
     from clusterkit.core.silence_detector import SilenceDetector
     from clusterkit.core.swim import SwimState
+    from clusterkit.runtime.runtime import Runtime
 
 P = ParamSpec("P")
 R = TypeVar("R")

@@ -20,10 +20,10 @@ from clusterkit.logs import log
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from clusterkit.actors.runtime import Runtime
     from clusterkit.cluster.gossip.neighbourhood import Neighbourhood
     from clusterkit.cluster.ring.gossip_ring import GossipRing
     from clusterkit.core.swim import SwimState, Turn
+    from clusterkit.runtime.runtime import Runtime
 
 logger = logging.getLogger("clusterkit.cluster")
 

@@ -34,11 +34,11 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
     from random import Random
 
-    from clusterkit.actors.runtime import Runtime
     from clusterkit.cluster.gossip.background import Background
     from clusterkit.cluster.gossip.neighbourhood import Neighbourhood
     from clusterkit.core.swim import SwimState
     from clusterkit.events import Event
+    from clusterkit.runtime.runtime import Runtime
 
 logger = logging.getLogger("clusterkit.cluster")
 

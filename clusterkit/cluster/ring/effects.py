@@ -20,7 +20,8 @@ import trio
 from clusterkit.cluster.ring.fragments import RingSender
 from clusterkit.cluster.ring.handoff import Handoff
 from clusterkit.cluster.ring.stray_links import StrayLinks
-from clusterkit.core import HashRing, ring_effects as effects
+from clusterkit.core import HashRing
+from clusterkit.core.ring import effects
 from clusterkit.errors import StateError
 from clusterkit.events import Left, Removed, RingChanged, RingConflict, RingEntry
 from clusterkit.logs import log
@@ -32,8 +33,8 @@ if TYPE_CHECKING:
     from clusterkit.cluster.ring.hooks import ProcessHooks
     from clusterkit.cluster.ring.state_file import RingStateFile
     from clusterkit.config import Config
-    from clusterkit.core.ring_membership import Membership
-    from clusterkit.core.ring_registers import Entry
+    from clusterkit.core.ring.membership import Membership
+    from clusterkit.core.ring.registers import Entry
     from clusterkit.events import Event
     from clusterkit.names import NodeInfo
     from clusterkit.net.kernel import Kernel

@@ -21,7 +21,7 @@ from clusterkit.wire.frame import array_header
 if TYPE_CHECKING:
     from collections import Counter
 
-    from clusterkit.core.ring_membership import Membership
+    from clusterkit.core.ring.membership import Membership
     from clusterkit.net.kernel import Kernel
     from clusterkit.net.link import Link
 

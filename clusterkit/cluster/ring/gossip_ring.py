@@ -13,30 +13,30 @@ import trio
 
 from clusterkit.actors.handlers import cast
 from clusterkit.actors.server import GenServer
-from clusterkit.cluster.options import checked_seeds
 from clusterkit.cluster.ring.effects import with_persist
 from clusterkit.cluster.ring.fragments import Fragments
 from clusterkit.cluster.ring.meetings import Meetings
 from clusterkit.cluster.ring.member_addresses import as_listed
 from clusterkit.cluster.ring.partings import Partings
 from clusterkit.core.hash_ring_validation import check_number
-from clusterkit.core.ring_state import is_join, is_only_if_wanted
+from clusterkit.core.ring.state import is_join, is_only_if_wanted
 from clusterkit.errors import AlreadyInRing, ConfigError, NotInRing
 from clusterkit.events import LinkUp
 from clusterkit.names import Duration, check_name, check_timeout, node_info
+from clusterkit.node.options import checked_seeds
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from clusterkit.actors.runtime import Runtime
     from clusterkit.cluster.platform import Platform
     from clusterkit.cluster.ring.effects import Job, RingEffects
     from clusterkit.cluster.ring.hooks import Hook, ProcessHooks
     from clusterkit.config import Policy
     from clusterkit.core import HashRing, VectorClock
-    from clusterkit.core.ring_effects import Effect
-    from clusterkit.core.ring_membership import Membership
+    from clusterkit.core.ring.effects import Effect
+    from clusterkit.core.ring.membership import Membership
     from clusterkit.names import NodeInfo
+    from clusterkit.runtime.runtime import Runtime
 
 
 class GossipRing(GenServer):

@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from clusterkit.core.ring_state import Message
+from clusterkit.core.ring.state import Message
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
     from typing import Any
 
-    from clusterkit.core.ring_effects import HandOver
-    from clusterkit.core.ring_membership import Membership
+    from clusterkit.core.ring.effects import HandOver
+    from clusterkit.core.ring.membership import Membership
     from clusterkit.net.kernel import Kernel
 
 CANDIDATE_TIME: Final = 1.0

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from clusterkit.actors.crash_barrier import is_crash
 from clusterkit.actors.plain_functions import result_of
 from clusterkit.logs import log
+from clusterkit.runtime.crash_barrier import is_crash
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

@@ -37,11 +37,11 @@ from clusterkit.net.node_identity import identify_node
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable
 
-    from clusterkit.actors.runtime import Runtime
     from clusterkit.cluster.ring.effects import RingEffects
-    from clusterkit.core.ring_membership import Membership
+    from clusterkit.core.ring.membership import Membership
     from clusterkit.names import NodeInfo
     from clusterkit.net.link import Link
+    from clusterkit.runtime.runtime import Runtime
 
 logger = logging.getLogger("clusterkit.cluster")
 

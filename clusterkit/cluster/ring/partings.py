@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from clusterkit.core.ring_effects import RemovedFromRing
+from clusterkit.core.ring.effects import RemovedFromRing
 
 if TYPE_CHECKING:
-    from clusterkit.actors.runtime import Runtime
-    from clusterkit.core.ring_effects import Effect
-    from clusterkit.core.ring_membership import Membership
+    from clusterkit.core.ring.effects import Effect
+    from clusterkit.core.ring.membership import Membership
+    from clusterkit.runtime.runtime import Runtime
 
 NEW: Final = 5.0
 """Seconds after its start in which a process may be removed in place of the one before

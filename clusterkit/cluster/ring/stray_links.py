@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
     from clusterkit.config import Config
-    from clusterkit.core.ring_membership import Membership
+    from clusterkit.core.ring.membership import Membership
     from clusterkit.net.kernel import Kernel
     from clusterkit.net.link import Link
 

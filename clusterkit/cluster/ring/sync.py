@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.cluster.ring.effects import RingEffects
-    from clusterkit.core.ring_membership import Membership
+    from clusterkit.core.ring.membership import Membership
 
 
 class RingSync:

@@ -27,9 +27,9 @@ from clusterkit.errors import ClusterError, DecodeError
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from clusterkit.actors.runtime import Runtime
     from clusterkit.cluster.state.store import StateStore
     from clusterkit.core.swim import SwimState
+    from clusterkit.runtime.runtime import Runtime
 
     Changed = Callable[[str, str, Any], None]
 

@@ -26,18 +26,18 @@ from clusterkit.cluster.services.subscriptions import (
 from clusterkit.core.channel_pattern import check_channel, check_pattern, matches
 from clusterkit.core.election import read_epoch
 from clusterkit.errors import ClusterError, ConfigError
-from clusterkit.logs import Seldom, log
+from clusterkit.logs import LogThrottle, log
 from clusterkit.wire.stream_values import decode_value, encode_value
 from clusterkit.wire.validation import Undecodable
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator
 
-    from clusterkit.actors.runtime import Runtime
     from clusterkit.cluster.services.announcements import Announcements
     from clusterkit.cluster.services.masters import Masters
     from clusterkit.config import Policy
     from clusterkit.core.election import Epoch
+    from clusterkit.runtime.runtime import Runtime
     from clusterkit.wire.codec import Codec
 
 __all__ = ["ChannelMessage", "Channels"]
@@ -110,7 +110,7 @@ class Channels(GenServer):
         self._overruled: dict[
             tuple[str, str], None
         ] = {}  # not delivered, for its epoch
-        self._seldom = Seldom(runtime.now, silence=10.0)
+        self._throttle = LogThrottle(runtime.now, silence=10.0)
         announcements.follow(JOINED, self._follow_joined)
         announcements.follow(KEPT, self._follow_kept)
         masters.follow(self._check_kept)
@@ -372,7 +372,7 @@ class Channels(GenServer):
             self._runtime.cast_nowait(node, CHANNELS, "message", args, {})
         except ClusterError as error:
             self._not_sent += 1
-            due = self._seldom.due("not_sent", node)
+            due = self._throttle.due("not_sent", node)
             if due is not None:
                 fields = {"peer": node, "channel": args[0], "error": error, **due}
                 log(logger, logging.WARNING, "channel_message_not_sent", **fields)
@@ -381,7 +381,7 @@ class Channels(GenServer):
 
     def _count_dropped(self, channel: str, dropped: int) -> None:
         self._dropped += 1
-        due = self._seldom.due("dropped", channel)
+        due = self._throttle.due("dropped", channel)
         if due is not None:
             fields = {"channel": channel, "dropped": dropped, **due}
             fields["remedy"] = "make its handler faster"

@@ -27,14 +27,14 @@ from clusterkit.core.election import (
 )
 from clusterkit.errors import ClusterError, ConfigError, NodeDown
 from clusterkit.events import Demotion, MasterDown, MasterUp, Promotion
-from clusterkit.logs import Seldom, log
+from clusterkit.logs import LogThrottle, log
 from clusterkit.names import Duration, check_timeout
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from clusterkit.actors.runtime import Runtime
     from clusterkit.cluster.services.announcements import Announcements
+    from clusterkit.runtime.runtime import Runtime
 
 __all__ = ["Epoch", "Masters"]
 
@@ -91,7 +91,7 @@ class Masters:
         self._own: Candidate | None = None
         self._promotion: trio.CancelScope | None = None
         self._pause: trio.CancelScope | None = None
-        self._disagreeing = Seldom(runtime.now, silence=60.0)
+        self._disagreeing = LogThrottle(runtime.now, silence=60.0)
         self._changed: Callable[[], None] = lambda: None
         announcements.follow(KEY, self._follow)
 

@@ -11,17 +11,17 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import trio
 
-from clusterkit.actors.crash_barrier import is_crash
-from clusterkit.actors.faults import text_of
 from clusterkit.actors.plain_functions import result_of
 from clusterkit.events import ServiceFailed
 from clusterkit.frozen import frozen
 from clusterkit.logs import log
+from clusterkit.runtime.crash_barrier import is_crash
+from clusterkit.runtime.faults import text_of
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from clusterkit.actors.runtime import Runtime
+    from clusterkit.runtime.runtime import Runtime
 
 logger = logging.getLogger("clusterkit.cluster")
 

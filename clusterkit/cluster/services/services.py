@@ -26,9 +26,9 @@ from clusterkit.logs import log
 from clusterkit.names import check_name
 
 if TYPE_CHECKING:
-    from clusterkit.actors.runtime import Runtime
     from clusterkit.cluster.services.announcements import Announcements
     from clusterkit.cluster.services.providers import SetUp
+    from clusterkit.runtime.runtime import Runtime
 
 __all__ = ["Service", "Services"]
 

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeAlias
 
 import trio
 
-from clusterkit.actors.crash_barrier import is_crash
 from clusterkit.actors.plain_functions import result_of
 from clusterkit.core.channel_pattern import matches
 from clusterkit.frozen import frozen
 from clusterkit.logs import log
+from clusterkit.runtime.crash_barrier import is_crash
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

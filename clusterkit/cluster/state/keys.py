@@ -11,9 +11,9 @@ from clusterkit.errors import ConfigError
 from clusterkit.names import check_timeout
 
 if TYPE_CHECKING:
-    from clusterkit.actors.thread_guard import ThreadGuard
     from clusterkit.cluster.state.store import StateStore
     from clusterkit.names import Duration
+    from clusterkit.runtime.thread_guard import ThreadGuard
 
 MARK: Final = "_"
 """First character of the keys that clusterkit itself writes."""

@@ -17,10 +17,10 @@ from clusterkit.cluster.state.reconciliation import MAX_NODES, Answers, plain
 from clusterkit.core.state_validation import read_parts
 
 if TYPE_CHECKING:
-    from clusterkit.actors.runtime import Runtime
     from clusterkit.cluster.gossip.neighbourhood import Neighbourhood
     from clusterkit.cluster.state.store import StateStore
     from clusterkit.config import Policy
+    from clusterkit.runtime.runtime import Runtime
 
 
 class NodeState(StateKeys, MemberActor):

@@ -23,7 +23,7 @@ from clusterkit.core.state_validation import (
 from clusterkit.core.validation import MAX_INCARNATION
 from clusterkit.errors import ConfigError, DecodeError, MessageTooLarge
 from clusterkit.events import StateDeleted, StateUpdated
-from clusterkit.logs import Seldom, log
+from clusterkit.logs import LogThrottle, log
 from clusterkit.wire.stream_values import decode_value, encode_value
 from clusterkit.wire.validation import Undecodable
 
@@ -92,7 +92,7 @@ class StateStore:
         self._expires_at: dict[str, float] = {}
         self._deletions: deque[tuple[float, int]] = deque()
         self._listeners: list[Callable[[str, str], None]] = []
-        self._unreadable = Seldom(now, silence=60.0)
+        self._unreadable = LogThrottle(now, silence=60.0)
 
     def __repr__(self) -> str:
         return f"<StateStore of {self._name}: {len(list(self.known.names()))} nodes>"

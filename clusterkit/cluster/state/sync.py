@@ -18,11 +18,11 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
     from random import Random
 
-    from clusterkit.actors.runtime import Runtime
     from clusterkit.cluster.gossip.background import Background
     from clusterkit.cluster.gossip.neighbourhood import Neighbourhood
     from clusterkit.cluster.state.store import StateStore
     from clusterkit.core.replica import Part, Summary
+    from clusterkit.runtime.runtime import Runtime
 
 
 class StateSync:

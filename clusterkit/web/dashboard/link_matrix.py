@@ -7,7 +7,7 @@ from math import ceil, sqrt
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from clusterkit.cluster.overview.snapshot import LinkRow, Snapshot
+    from clusterkit.node.overview.snapshot import LinkRow, Snapshot
     from clusterkit.web.dashboard.choices import Choices
 
 MAX_SIDE: Final = 50

@@ -10,11 +10,11 @@ import re
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from clusterkit.cluster.overview.snapshot import Crash, EventRow
+from clusterkit.node.overview.snapshot import Crash, EventRow
 from clusterkit.web.health import LIVING
 
 if TYPE_CHECKING:
-    from clusterkit.cluster.overview.snapshot import ActorRow, MemberRow, Snapshot
+    from clusterkit.node.overview.snapshot import ActorRow, MemberRow, Snapshot
 
 _SUBJECT: Final = re.compile(r"(?:peer|name|kind)=[\w.-]+(?= |$)")
 """The first field of an event, if it is a plain name. An entity's name has a slash."""

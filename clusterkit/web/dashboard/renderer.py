@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import trio
 
-from clusterkit.text import escaped
+from clusterkit.text.lines import escaped
 from clusterkit.web.dashboard.choices import MAX_TEXT
 from clusterkit.web.dashboard.link_matrix import LinkMatrix
 from clusterkit.web.dashboard.notation import FILTERS
@@ -21,8 +21,8 @@ from clusterkit.web.dashboard.tables import FEW, Tables
 if TYPE_CHECKING:
     from jinja2 import Environment
 
-    from clusterkit.cluster.node import ClusterNode
-    from clusterkit.cluster.overview.snapshot import Snapshot
+    from clusterkit.node.node import ClusterNode
+    from clusterkit.node.overview.snapshot import Snapshot
     from clusterkit.web.dashboard.choices import Choices
 
 MAX_KEPT: Final = 32

@@ -11,16 +11,16 @@ from itertools import groupby
 from math import cos, sin, tau
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from clusterkit.cluster.commands.ring_shares import WHOLE, place
 from clusterkit.core.hash_ring_index import node_points, point_of, point_text
 from clusterkit.errors import RingError
+from clusterkit.node.commands.ring_shares import WHOLE, place
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
 
-    from clusterkit.cluster.node import ClusterNode
-    from clusterkit.cluster.overview.snapshot import MemberRow
     from clusterkit.core import HashRing
+    from clusterkit.node.node import ClusterNode
+    from clusterkit.node.overview.snapshot import MemberRow
 
 SLICES: Final = 720
 """Parts of the band, each about a pixel wide. A ring may have far more positions."""

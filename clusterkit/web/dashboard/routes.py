@@ -17,9 +17,9 @@ import trio
 from starlette.responses import RedirectResponse, Response
 from starlette.routing import Route
 
-from clusterkit.cluster.overview.actions import ACTIONS
-from clusterkit.cluster.overview.overview import overview_of
 from clusterkit.errors import ClusterError
+from clusterkit.node.overview.actions import ACTIONS
+from clusterkit.node.overview.overview import overview_of
 from clusterkit.web.bearer_auth import HEADER, offers_secret
 from clusterkit.web.dashboard.choices import Choices
 from clusterkit.web.dashboard.renderer import Renderer, View
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from starlette.requests import Request
     from starlette.types import ASGIApp, Receive, Scope, Send
 
-    from clusterkit.cluster.node import ClusterNode
+    from clusterkit.node.node import ClusterNode
     from clusterkit.web.bearer_auth import BearerAuth
 
 MAX_ACTION: Final = 4096

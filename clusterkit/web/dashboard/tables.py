@@ -6,7 +6,7 @@ from collections import defaultdict
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:
-    from clusterkit.cluster.overview.snapshot import (
+    from clusterkit.node.overview.snapshot import (
         ActorRow,
         Crash,
         EventRow,

@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit import events
-from clusterkit.cluster.overview.event_log import MAX_EVENTS, EventLog, latest_events
-from clusterkit.cluster.overview.member_rows import AWAY
-from clusterkit.cluster.overview.overview import overview_of
+from clusterkit.node.overview.event_log import MAX_EVENTS, EventLog, latest_events
+from clusterkit.node.overview.member_rows import AWAY
+from clusterkit.node.overview.overview import overview_of
 
 if TYPE_CHECKING:
     from clusterkit.cluster.membership.members import Member
-    from clusterkit.cluster.node import ClusterNode
-    from clusterkit.cluster.overview.snapshot import EventRow, MemberRow, Snapshot
+    from clusterkit.node.node import ClusterNode
+    from clusterkit.node.overview.snapshot import EventRow, MemberRow, Snapshot
 
 LOOK: Final = 1.0
 """Seconds for which news is collected into one snapshot."""

@@ -11,11 +11,11 @@ from clusterkit.cli.destination import (
     chosen_tls,
     destination,
 )
-from clusterkit.cli.parser import parse
+from clusterkit.cli.parsing.parser import parse
 from clusterkit.errors import ConfigError
 from clusterkit.names import Address
 from clusterkit.net.tcp import TcpTransport
-from clusterkit.net.tls import TlsTransport
+from clusterkit.net.tls.transport import TlsTransport
 from tests.certificates import files
 
 

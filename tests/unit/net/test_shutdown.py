@@ -8,12 +8,12 @@ import pytest
 import trio
 
 from clusterkit import GenServer, call, cast
-from clusterkit.cluster.shutdown import ACTORS_ENDED_BY
 from clusterkit.errors import (
     ActorDown,
     NodeDown,
 )
 from clusterkit.events import LinkDown
+from clusterkit.node.shutdown import ACTORS_ENDED_BY
 from clusterkit.testing import MemoryNetwork
 from tests.unit.nodes import abandon, alone, hearing, on_network, virtual
 from tests.unit.servers import Sink

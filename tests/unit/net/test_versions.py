@@ -9,7 +9,6 @@ from random import Random
 import pytest
 import trio
 
-from clusterkit.actors.backpressure import Backpressure
 from clusterkit.actors.server import GenServer
 from clusterkit.errors import (
     CallTimeout,
@@ -17,6 +16,7 @@ from clusterkit.errors import (
     VersionRefused,
 )
 from clusterkit.net.refusal import REMEDIES
+from clusterkit.runtime.process.backpressure import Backpressure
 from clusterkit.testing import MemoryNetwork
 from clusterkit.wire import messages as m
 from clusterkit.wire.greetings import Challenge, Hello, Proof, Welcome

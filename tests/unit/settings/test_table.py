@@ -9,7 +9,7 @@ from math import inf
 import pytest
 
 from clusterkit import Config, create_cluster
-from clusterkit.cli.command_table import run_options
+from clusterkit.cli.parsing.command_table import run_options
 from clusterkit.errors import ConfigError
 from clusterkit.settings.table import ROWS, VARIABLES
 

@@ -7,7 +7,7 @@ from hypothesis import given, strategies as st
 
 from clusterkit.errors import ConfigError
 from clusterkit.settings.toml_file import MAX_BYTES, read_toml
-from clusterkit.text import MOST_NAMED
+from clusterkit.text.lines import MOST_NAMED
 
 FILE = '''\
 # A comment, and a line that looks like [config] and a = 1.

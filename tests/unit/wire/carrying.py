@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from clusterkit.wire import messages as m
+from clusterkit.wire.class_codecs import Findings
 from clusterkit.wire.codec import Codec
-from clusterkit.wire.conversions import Findings
 from clusterkit.wire.frame import array_header
 from clusterkit.wire.stored_values import decode_stored, encode_stored
 

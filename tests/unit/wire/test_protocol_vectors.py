@@ -19,7 +19,7 @@ import pytest
 
 from clusterkit import NodeInfo
 from clusterkit.actors.ref import ActorRef, take_ref
-from clusterkit.core.ring_registers import Entry, Record, Registers, Stamp
+from clusterkit.core.ring.registers import Entry, Record, Registers, Stamp
 from clusterkit.wire import extensions, messages as m, registration
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.conversation import Conversations

@@ -12,10 +12,10 @@ import trio
 from anyio.from_thread import start_blocking_portal
 
 from clusterkit import Entity, GenServer, Supervisor, call, web
-from clusterkit.cluster.overview.overview import overview_of
 from clusterkit.core.replica import Part
 from clusterkit.core.swim import Claim
 from clusterkit.errors import ClusterError
+from clusterkit.node.overview.overview import overview_of
 from clusterkit.testing import simulate
 
 SECRET = "an operator's sécret"

@@ -11,7 +11,7 @@ from starlette.applications import Starlette
 from starlette.routing import Mount
 
 from clusterkit import web
-from clusterkit.cluster.overview.snapshot import Crash
+from clusterkit.node.overview.snapshot import Crash
 from clusterkit.web.dashboard import stream
 from tests.cluster.nodes import running
 from tests.waiting import until

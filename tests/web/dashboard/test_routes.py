@@ -12,7 +12,7 @@ from starlette.responses import PlainTextResponse
 from starlette.routing import Mount
 
 from clusterkit import load_settings, web
-from clusterkit.cli.run_http import served
+from clusterkit.cli.run.http import served
 from clusterkit.core import HashRing
 from clusterkit.web.dashboard import renderer, stream
 from tests.cluster.nodes import running

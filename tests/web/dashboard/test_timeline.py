@@ -2,7 +2,7 @@
 
 import trio
 
-from clusterkit.cluster.overview import overview
+from clusterkit.node.overview import overview
 from clusterkit.testing import simulate
 from clusterkit.web.dashboard.choices import Choices
 from clusterkit.web.dashboard.tables import Tables

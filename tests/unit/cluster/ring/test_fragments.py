@@ -9,7 +9,7 @@ import pytest
 
 from clusterkit.cluster.ring import fragments
 from clusterkit.cluster.ring.fragments import Fragments, RingSender
-from clusterkit.core.ring_membership import Membership
+from clusterkit.core.ring.membership import Membership
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.frame import array_header

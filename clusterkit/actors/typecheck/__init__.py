@@ -1,0 +1,1 @@
+"""Checks of a message's arguments against the annotations of its handler."""

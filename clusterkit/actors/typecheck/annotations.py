@@ -1,0 +1,169 @@
+"""Compiles an annotation into one of the tests in `value_check`.
+
+The tests are lenient, since what programs write and what they send differs in ways that
+do no harm. Types are compared by kind: where `int` is written, any number fits. What
+cannot be resolved or understood takes any value.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from decimal import Decimal
+from enum import Enum, Flag
+from itertools import chain
+from numbers import Number
+from types import SimpleNamespace, UnionType
+from typing import (
+    Annotated,
+    Any,
+    Final,
+    Literal,
+    NewType,
+    TypeVar,
+    Union,
+    Unpack,
+    get_args,
+    get_origin,
+    get_type_hints,
+    is_typeddict,
+)
+
+from clusterkit.actors.typecheck.values import (
+    AnyOf,
+    Fields,
+    Items,
+    OfEnum,
+    OfType,
+    Pairs,
+    Test,
+    annotation_text,
+    shortened,
+)
+
+_KINDS: Final[tuple[tuple[type, ...], ...]] = (
+    (int, float, bool, Decimal, Number),
+    (list, tuple, set, frozenset),
+    (bytes, bytearray, memoryview),
+    (str,),
+    (dict,),
+)
+"""Types that stand for each other."""
+
+_LIBRARY: Final = frozenset({"builtins", "collections", "collections.abc"})
+"""Modules whose classes have the types of their items as arguments."""
+
+MAX_DEPTH: Final = 5
+"""Levels of an annotation that are looked at; an alias may contain itself."""
+
+
+def compile_test(annotation: object, names: dict[str, Any]) -> Test | None:
+    """Return the test for an annotation; None if any value fits.
+
+    Args:
+        annotation: The annotation, or its text.
+        names: The global names of the module that it was written in.
+    """
+    text = annotation if isinstance(annotation, str) else annotation_text(annotation)
+    alone = SimpleNamespace(__annotations__={"it": annotation})
+    try:
+        # Alone, because `get_type_hints` fails for all if one cannot be resolved.
+        return _test(get_type_hints(alone, names)["it"], shortened(text), 0)
+    except Exception:  # noqa: BLE001 - an annotation may be anything, and raise anything
+        return None
+
+
+def with_default(test: Test | None, default: object) -> Test | None:
+    """Return a test that also takes any value of the kind of a parameter's default."""
+    kind = type(default)
+    if test is None or kind is object:
+        return test
+    return _any_of([test, OfType(test.expected, _classes(kind))], test.expected)
+
+
+def _test(annotation: Any, text: str, depth: int) -> Test | None:
+    annotation = _plain(annotation)
+    origin, args = get_origin(annotation), get_args(annotation)
+    if origin in (Union, UnionType):
+        return _any_of([_test_inside(arg, depth) for arg in args], text)
+    if origin is Literal:
+        kinds = dict.fromkeys(map(type, args))
+        return _any_of([_test_of_class(kind, text) for kind in kinds], text)
+    cls = origin or annotation
+    if not isinstance(cls, type) or _takes_all(cls):
+        return None
+    if args and cls.__module__ in _LIBRARY and issubclass(cls, Iterable):
+        return _test_of_container(cls, args, text, depth)
+    return _test_of_class(cls, text)
+
+
+def _test_inside(annotation: Any, depth: int) -> Test | None:
+    if depth >= MAX_DEPTH:
+        return None
+    return _test(annotation, shortened(annotation_text(annotation)), depth + 1)
+
+
+def _takes_all(cls: type) -> bool:
+    return cls in (object, Any) or getattr(cls, "_is_protocol", False)
+
+
+def _test_of_class(cls: type, text: str) -> Test:
+    if is_typeddict(cls):
+        return OfType(text, (dict,))
+    if issubclass(cls, Flag):  # the value of a combination is not that of a member
+        return OfType(text, (cls, str, *_classes(int)))
+    if issubclass(cls, Enum):
+        return OfEnum(text, cls)
+    return OfType(text, _classes(cls))
+
+
+def _test_of_container(cls: type, args: Any, text: str, depth: int) -> Test:
+    container = OfType(text, _classes(cls))
+    if any(get_origin(a) is Unpack or getattr(a, "__unpacked__", False) for a in args):
+        return container
+    tests = [_test_inside(arg, depth) for arg in args]
+    if issubclass(cls, Mapping):
+        return Pairs(container, *tests) if len(tests) == 2 else container
+    if cls is tuple and len(args) > 1 and args[-1] is not Ellipsis:
+        return Fields(container, tests)
+    return container if tests[0] is None else Items(container, tests[0])
+
+
+def _any_of(tests: list[Test | None], text: str) -> Test | None:
+    """Return a test that takes what fits one of several; None if one takes all."""
+    known = [test for test in tests if test is not None]
+    if len(known) < len(tests):
+        return None
+    plain = [test.classes for test in known if isinstance(test, OfType)]
+    if len(plain) == len(known):
+        return OfType(text, tuple(dict.fromkeys(chain(*plain))))
+    return AnyOf(text, known)
+
+
+def _plain(annotation: Any) -> Any:
+    """Return what an alias, a `NewType`, a `TypeVar` or `Annotated` stands for."""
+    for _ in range(MAX_DEPTH):
+        if get_origin(annotation) is Annotated:
+            annotation = get_args(annotation)[0]
+        elif isinstance(annotation, TypeVar):
+            annotation = annotation.__bound__ or Any
+        elif isinstance(annotation, NewType):
+            annotation = annotation.__supertype__
+        elif hasattr(annotation, "__value__"):
+            annotation = annotation.__value__
+        else:
+            return annotation
+    return Any
+
+
+def _classes(cls: type) -> tuple[type, ...]:
+    """Return a class and all types that stand for it.
+
+    The base classes and the subclasses of a type count, too: any list fits `Sequence`,
+    and text fits a subclass of `str`, which cannot be sent.
+    """
+    kinds = [
+        kind
+        for kind in _KINDS
+        if any(issubclass(cls, each) or issubclass(each, cls) for each in kind)
+    ]
+    return tuple(dict.fromkeys((cls, *chain(*kinds))))

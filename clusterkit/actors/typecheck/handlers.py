@@ -1,0 +1,100 @@
+"""Handlers that check the types of their arguments, for `Config.check_arguments`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from clusterkit.actors.handlers import Handler, own_handlers
+from clusterkit.actors.typecheck.arguments import ArgumentTypes
+from clusterkit.actors.typecheck.values import MAX_KNOWN
+from clusterkit.errors import BadArguments
+from clusterkit.trio_internals import DONE
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from clusterkit.actors.server import GenServer
+
+
+class CheckedHandler(Handler):
+    """A handler that refuses arguments which do not fit its annotations.
+
+    Args:
+        handler: The handler without the check.
+    """
+
+    __slots__ = ("_types", "_unchecked")
+
+    def __init__(self, handler: Handler) -> None:
+        super().__init__(
+            handler.function,
+            handler.event,
+            is_call=handler.is_call,
+            concurrent=handler.concurrent,
+            cancellable=handler.cancellable,
+            time_limit=handler.time_limit,
+            bound=handler.bound,
+            is_stream=handler.is_stream,
+        )
+        self._unchecked = handler
+        self._types = ArgumentTypes(handler)
+        self.function = self._checked()
+
+    async def run(
+        self, server: GenServer, args: list[Any], kwargs: dict[str, Any]
+    ) -> Any:
+        """Run the function for an actor; `check` was called before."""
+        return await self._unchecked.run(server, args, kwargs)
+
+    def check(self, args: Sequence[Any], kwargs: Mapping[str, Any] | None) -> None:
+        """Check arguments against the signature and the annotations.
+
+        Raises:
+            BadArguments: They do not fit. The text says why.
+        """
+        super().check(args, kwargs)
+        misfit = self._types.misfit(args, kwargs or {})
+        if misfit is not None:
+            raise BadArguments(misfit)
+
+    def _checked(self) -> Any:
+        """Return a function for the fast path of the message loop.
+
+        It remembers the types that fit, so that most messages cost it one look-up.
+        """
+        function, types, known = self.function, self._types, set[tuple[type, ...]]()
+
+        def run(server: GenServer, *args: Any) -> Any:
+            kinds = tuple(map(type, args))
+            if kinds not in known:
+                misfit = types.misfit(args, {})
+                if misfit is not None:
+                    self._refuse(server, BadArguments(misfit))
+                    return None if self.is_plain else DONE
+                if types.plain and len(known) < MAX_KNOWN:
+                    known.add(kinds)
+            return function(server, *args)
+
+        return run
+
+    def _refuse(self, server: GenServer, error: BadArguments) -> None:
+        """Answer a call with the error; count and log a cast."""
+        if self.is_call:
+            raise error
+        server._clusterkit_process.drop_cast(self.event, server.caller.node, error)  # noqa: SLF001
+
+
+def checked(handler: Handler) -> Handler:
+    """Return a handler that checks the types of its arguments; the same each time."""
+    if isinstance(handler, CheckedHandler):
+        return handler
+    if handler.checked is None:
+        handler.checked = CheckedHandler(handler)
+    return handler.checked
+
+
+def check_arguments(server: GenServer) -> None:
+    """Let an actor refuse arguments that do not fit the annotations of its handlers."""
+    vars(server)["_clusterkit_checks"] = True
+    table = own_handlers(server)
+    table.update({event: checked(handler) for event, handler in table.items()})

@@ -1,0 +1,94 @@
+"""Execute one command and print its result; the node executes it, or this process."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from clusterkit.cli.client import open_client
+from clusterkit.cli.commands.bench import bench
+from clusterkit.cli.commands.member_addresses import with_addresses
+from clusterkit.cli.output.help_pages import overview, overview_json, page, page_json
+from clusterkit.cli.output.printer import OK, result_line
+from clusterkit.cli.parsing.command_table import COMMANDS
+from clusterkit.cli.parsing.parser import look_up
+from clusterkit.errors import ClusterError
+from clusterkit.node.commands.spec import View
+
+if TYPE_CHECKING:
+    from clusterkit.cli.client import Client, Destination
+    from clusterkit.cli.output.printer import Output
+    from clusterkit.cli.parsing.parser import Request
+    from clusterkit.node.commands.spec import Command
+
+
+async def perform_once(request: Request, to: Destination, output: Output) -> int:
+    """Connect to the node, execute one command, and print its result.
+
+    Returns:
+        The exit status.
+    """
+    try:
+        async with open_client(to) as client:
+            await perform(request, _row(request), client, to.timeout, output)
+    except ClusterError as error:
+        return output.error(error)
+    return OK
+
+
+async def perform(
+    request: Request, command: Command, client: Client, timeout: float, output: Output
+) -> None:
+    """Have the node execute a command, and print the result.
+
+    Args:
+        request: The parsed command line.
+        command: The command's row of the table.
+        client: The connection to the node.
+        timeout: Seconds for each request to the node.
+        output: Prints the result.
+
+    Raises:
+        ClusterError: The node refused, or did not answer.
+    """
+    if command.view is View.EVENTS:
+        async for event in client.watch():
+            output.event(event)
+        return
+    if command.view is View.BENCH:
+        output.result(request, await bench(request.values, client, timeout, output))
+        return
+    values = await with_addresses(command, request.values, client, timeout)
+    data = False if values is None else await client.ask(command, values, timeout)
+    beside = {}
+    if not output.as_json:
+        for name in command.beside:
+            beside[name] = await client.ask(COMMANDS[name], {}, timeout)
+    output.result(request, data, beside)
+
+
+def perform_here(request: Request, output: Output, *, at_prompt: bool = False) -> None:
+    """Execute `help` or `exit`, which need no node.
+
+    Raises:
+        UsageError: `help` names a command that does not exist.
+    """
+    if _row(request).name == "exit":
+        if not at_prompt:
+            output.result(request, None)
+        return
+    # Without --json help is text even in a pipe: people read it in a pager.
+    as_json = output.as_json if at_prompt else bool(request.options.get("json"))
+    name, width = request.values.get("command"), output.width
+    if name is None:
+        text = overview(at_prompt=at_prompt, width=width)
+        data = overview_json(at_prompt=at_prompt)
+        output.text(result_line(data) if as_json else text)
+        return
+    command = look_up(name, COMMANDS)
+    text = page(command, at_prompt=at_prompt, width=width)
+    output.text(result_line(page_json(command)) if as_json else text)
+
+
+def _row(request: Request) -> Command:
+    assert request.command is not None  # noqa: S101 - only a prompt has no command
+    return request.command

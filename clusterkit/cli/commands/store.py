@@ -1,0 +1,70 @@
+"""`cluster-cli store`: print the SQL for a store's tables, or check a store."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import trio
+
+from clusterkit.cli.errors import UsageError
+from clusterkit.cli.output.printer import OK, result_line
+from clusterkit.cli.run.settings import run_settings
+from clusterkit.store.check import check
+from clusterkit.store.dialect import Dialect
+from clusterkit.store.location import parse_location
+from clusterkit.store.schema import script
+
+if TYPE_CHECKING:
+    from clusterkit.cli.output.printer import Output
+    from clusterkit.cli.parsing.parser import Request
+
+
+def carry_out_store(request: Request, output: Output) -> int:
+    """Execute `store sql` or `store check`; return the exit status.
+
+    Raises:
+        ConfigError: There are mistakes in the settings.
+        UsageError: `check` was given no store.
+        StoreError: A node could not start with the store.
+    """
+    values = dict(request.values)
+    if "store" in values:  # here, so that an error names no option that was not typed
+        values["store"] = parse_location(values["store"])
+    settings = run_settings(values, output.note)
+    location = settings["store"]
+    if values["action"] == "sql":
+        location = location or parse_location("postgresql://")
+        sql = script(Dialect(location.engine, location.prefix, location.schema))
+        # Also into a pipe, where psql reads it.
+        output.text(result_line(sql) if request.options["json"] else sql)
+        return OK
+    if location is None:
+        raise UsageError(
+            "no store is set; give its path or URL, CLUSTERKIT_STORE, or --config"
+        )
+    found = trio.run(check, location, settings["config.store_timeout"])
+    for warning in found["warnings"]:
+        output.note(warning)
+    tables = f"format {found['format']}, id {found['id']}"
+    if found["id"] is None:
+        tables = "no tables yet; the first node creates them"
+    text = f"ok {location}: {tables}"
+    if found["connections"] is not None:
+        text += f"\n{_connections(**found['connections'])}"
+    output.text(result_line(found) if output.as_json else text)
+    return OK
+
+
+def _connections(
+    *, pooler: bool, limit: int, per_node: dict[str, int], nodes: dict[str, int]
+) -> str:
+    use = f"connections: a node has {per_node['idle']} at rest and {per_node['busy']} at most"
+    if pooler:
+        return (
+            f"{use}; the pooler has to accept that many for each node, and may open "
+            f"{limit} to the server"
+        )
+    return (
+        f"{use}; the server allows {limit}, without a pooler enough for {nodes['idle']} "
+        f"nodes at rest or {nodes['busy']} busy ones"
+    )

@@ -1,0 +1,356 @@
+"""Results as text for people: tables, pictures and single words.
+
+There is one function for each `View` of the command table. All are pure: they take the
+data and return the text, without a newline at its end. `render` escapes the data before
+they get it, so their widths are right and the only control characters are their own.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import field, replace
+from typing import TYPE_CHECKING, Any, Final
+
+from clusterkit.cli.output.bench_picture import bench_picture
+from clusterkit.cli.output.entity_tables import entity_tables
+from clusterkit.cli.output.ring_picture import BAR, WIDTH, bar, draw, marks
+from clusterkit.cli.output.tables import NOTHING, Style, fits, table
+from clusterkit.frozen import frozen
+from clusterkit.names import NodeInfo
+from clusterkit.node.commands.spec import View
+from clusterkit.text.lines import escaped
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+_MIN_BAR: Final = 8
+"""Bars are drawn only if this many columns are left for them."""
+
+
+_STATES: Final = {"left": "stopped"}
+"""Words for people in place of a member's state. A node that has left the ring is not
+listed; a member that is `left` has only shut down."""
+
+
+@frozen(kw_only=True)
+class Result:
+    """The result of a command, and how to show it.
+
+    Attributes:
+        data: The result.
+        beside: Results of other queries that the text needs, by name.
+        options: The command's options that are about the text.
+        style: What the terminal can show.
+    """
+
+    data: Any
+    beside: Mapping[str, Any] = field(default_factory=dict)
+    options: Mapping[str, Any] = field(default_factory=dict)
+    style: Style = field(default_factory=Style)
+
+
+def render(view: View, result: Result) -> str:
+    """Return a result as text, in the command's `View`.
+
+    A node that has left its ring still lists itself. Shown as a table, that would look
+    like a ring of one node, which holds all keys.
+    """
+    data = _PREPARED[view](result.data) if view in _PREPARED else result.data
+    result = replace(result, data=_escaped(data), beside=_escaped(result.beside))
+    ring = result.data if view is View.RING else result.beside.get("ring")
+    if ring and ring[0].get("ring") == "":  # earlier releases do not say it
+        return f"{ring[0]['id']} is in no ring; to enter one, `join` it and `meet` a member"
+    return _VIEWS[view](result)
+
+
+def render_event(event: Mapping[str, Any], style: Style) -> str:
+    """Return an event as one line."""
+    fields = [
+        escaped(f"{key}={_field(value)}")
+        for key, value in event.items()
+        if key not in {"event", "time"} and value is not None
+    ]
+    time, name = escaped(event["time"]), escaped(event["event"])
+    return " ".join([time, style.bold(name), *fields])
+
+
+def _escaped(data: Any) -> Any:
+    if isinstance(data, dict):
+        return {_escaped(key): _escaped(value) for key, value in data.items()}
+    if isinstance(data, (list, tuple)):
+        return [_escaped(each) for each in data]
+    return escaped(data) if isinstance(data, str) else data
+
+
+def _json(value: Any) -> str:
+    return json.dumps(value, ensure_ascii=False)
+
+
+def _word(result: Result) -> str:
+    return str(result.data)
+
+
+def _node(result: Result) -> str:
+    return str(NodeInfo.from_json(result.data))
+
+
+def _owners(result: Result) -> str:
+    return ", ".join(node["id"] for node in result.data)
+
+
+def _weights(result: Result) -> str:
+    rows = [[name, str(weight)] for name, weight in result.data.items()]
+    return table(["NAME", "WEIGHT"], rows, result.style, numbers=["WEIGHT"])
+
+
+def _nodes(result: Result) -> str:
+    shares = {row["id"]: row for row in result.beside.get("ring", ())}
+    links = {link["node"]: link for link in result.beside.get("links", ())}
+    rows = []
+    for node in result.data:
+        share, link = shares.get(node["id"]), links.get(node["id"])
+        rows.append(
+            [
+                node["id"],
+                str(NodeInfo.from_json(node).address),
+                link["state"] if link else NOTHING,
+                str(share["weight"]) if share else NOTHING,
+                _percent(share["share"]) if share else NOTHING,
+                str(link["outbox"]) if link else NOTHING,
+            ]
+        )
+    headers = ["NAME", "ADDRESS", "LINK", "WEIGHT", "SHARE", "OUTBOX"]
+    return table(headers, rows, result.style, numbers=["WEIGHT", "SHARE", "OUTBOX"])
+
+
+def _tree(result: Result) -> str:
+    weights: dict[NodeInfo, int] = {}
+    for position in result.data["tree"]:
+        node = NodeInfo.from_json(position["value"])
+        weights[node] = weights.get(node, 0) + 1
+    positions = _many(len(result.data["tree"]), "position")
+    summary = (
+        f"{_many(len(weights), 'node')}, {positions}, "
+        f"rfactor {result.data['rfactor']}, pfactor {result.data['pfactor']}"
+    )
+    if result.options.get("points"):
+        points = [[p["key"], p["value"]["id"]] for p in result.data["tree"]]
+        return f"{summary}\n{table(['POSITION', 'NODE'], points, result.style)}"
+    rows = [[n.id, str(n.address), str(weights[n])] for n in sorted(weights)]
+    columns = ["NAME", "ADDRESS", "WEIGHT"]
+    return f"{summary}\n{table(columns, rows, result.style, numbers=['WEIGHT'])}"
+
+
+def _links(result: Result) -> str:
+    if not result.data:
+        return "no links"
+    rows = [
+        [
+            link["node"],
+            link["address"] or NOTHING,
+            link["state"],
+            str(link["outbox"]),
+            str(link["outbox_bytes"]),
+            str(link["unacked"]),
+            NOTHING if link["last_seen"] is None else f"{link['last_seen']:.1f} s ago",
+        ]
+        for link in result.data
+    ]
+    numbers = ["OUTBOX", "BYTES", "UNACKED"]
+    headers = ["NODE", "ADDRESS", "STATE", *numbers, "LAST SEEN"]
+    return table(headers, rows, result.style, numbers=numbers)
+
+
+def _actors(result: Result) -> str:
+    numbers = ["MAILBOX", "HANDLED", "DROPPED", "RESTARTS"]
+    rows = [
+        [row["name"], row["type"], row["state"]]
+        + [str(row.get(number.lower(), NOTHING)) for number in numbers]
+        for row in result.data
+    ]
+    return table(
+        ["NAME", "TYPE", "STATE", *numbers], rows, result.style, numbers=numbers
+    )
+
+
+def _with_errors_in_a_line(rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    return [row | {"error": " ".join((row.get("error") or "").split())} for row in rows]
+
+
+def _tree_of_actors(result: Result) -> str:
+    depths: dict[str, int] = {}
+    rows = []
+    for row in result.data:
+        depth = depths[row["name"]] = depths.get(row.get("supervisor", ""), -1) + 1
+        state = row["state"]
+        if row.get("pause"):
+            state = f"waits {row['pause']:.1f} s"
+        name = "  " * depth + row["name"]
+        restarts = str(row["restarts"])
+        crash = row["error"] or NOTHING
+        rows.append([name, row["type"], state, restarts, crash])
+    columns = ["NAME", "TYPE", "STATE", "RESTARTS", "LAST CRASH"]
+    if fits(columns, rows, result.style):
+        return table(columns, rows, result.style, numbers=["RESTARTS"])
+    # Most errors are too long for a column. Below the table they leave the tree intact.
+    short = [row[:-1] for row in rows]
+    tree = table(columns[:-1], short, result.style, numbers=["RESTARTS"])
+    crashes = [f"{row[0].strip()}: {row[-1]}" for row in rows if row[-1] != NOTHING]
+    below = ["", result.style.bold(columns[-1]), *crashes] if crashes else []
+    return "\n".join([tree, *below])
+
+
+def _cookies(result: Result) -> str:
+    rows = [
+        [row["node"], *_accepted(row), row["error"] or row["file"] or NOTHING]
+        for row in result.data
+    ]
+    return table(["NODE", "DIALS", "ALSO ACCEPTS", "FILE"], rows, result.style)
+
+
+def _accepted(row: Mapping[str, Any]) -> list[str]:
+    first, *others = row["accepts"] or [NOTHING]
+    return [first, ", ".join(others) or NOTHING]
+
+
+def _ring(result: Result) -> str:
+    if not result.data:
+        return "the ring is empty"
+    weights = {row["id"]: row["weight"] for row in result.data}
+    mark, widest = marks(weights), max(map(len, weights))
+    lines = [
+        f"{mark[row['id']]} {row['id'].ljust(widest)}  {row['weight']:>6}  "
+        f"{_percent(row['share']):>7}"
+        for row in result.data
+    ]
+    room = result.style.room(max(map(len, lines)) + 2)
+    if room >= _MIN_BAR:
+        whole = int(min(room, BAR))
+        bars = [bar(row["share"], whole) for row in result.data]
+        lines = [f"{line}  {drawn}" for line, drawn in zip(lines, bars, strict=True)]
+    painted = [result.style.paint(line, number) for number, line in enumerate(lines)]
+    if result.style.room() < WIDTH:
+        return "\n".join(painted)
+    return "\n".join([draw(weights, result.style.paint), "", *painted])
+
+
+def _percent(share: float) -> str:
+    return f"{share:.1%}".replace("%", " %")
+
+
+def _many(n: int, what: str) -> str:
+    return f"{n} {what}{'' if n == 1 else 's'}"
+
+
+def _field(value: Any) -> str:
+    if isinstance(value, list) and all(
+        isinstance(v, dict) and "id" in v for v in value
+    ):
+        return ",".join(v["id"] for v in value) or NOTHING
+    return value if isinstance(value, str) and value else json.dumps(value)
+
+
+def _members(result: Result) -> str:
+    rows = [
+        [
+            row["id"],
+            str(NodeInfo.from_json(row).address),
+            _STATES.get(row["state"], row["state"]),
+            _time(row["since"]),
+            NOTHING if row["phi"] is None else f"{row['phi']:.1f}",
+        ]
+        for row in result.data
+    ]
+    headers = ["NAME", "ADDRESS", "STATE", "FOR", "PHI"]
+    return table(headers, rows, result.style, numbers=["FOR", "PHI"])
+
+
+def _why(result: Result) -> str:
+    rows = [
+        [node, f"{_time(row['age'])} ago", _seen(row)]
+        for node, seen in result.data.items()
+        for row in seen
+    ]
+    if not rows:
+        return "no observations of this member"
+    return table(["NODE", "WHEN", "WHAT"], rows, result.style, numbers=["WHEN"])
+
+
+def _seen(row: Mapping[str, Any]) -> str:
+    if row["what"] == "silent":
+        phi = "" if row["phi"] is None else f" (phi {row['phi']:.1f})"
+        through = ", ".join(row["through"]) or "no member, since there is no other"
+        return f"silent for {row['silence']:.1f} s{phi}; probed through {through}"
+    by = ", ".join(row["suspected_by"])
+    suspected = f", suspected by {by}" if by else ""
+    what = _STATES.get(row["what"], row["what"])
+    return f"{what}, reported by {row['told_by']}{suspected}"
+
+
+def _state_rows(data: Mapping[str, Mapping[str, Any]]) -> list[list[str]]:
+    return [
+        [node, key, _json(value)]
+        for node, keys in data.items()
+        for key, value in keys.items()
+    ]
+
+
+def _state(result: Result) -> str:
+    rows = result.data
+    return table(["NODE", "KEY", "VALUE"], rows, result.style) if rows else "no keys"
+
+
+def _settings(result: Result) -> str:
+    headers = ["SETTING", "VALUE", "ORIGIN"][: 3 if result.options.get("origin") else 2]
+    rows = [
+        [row["name"], _setting(row["value"]), row["origin"]][: len(headers)]
+        for row in result.data
+    ]
+    return table(headers, rows, result.style)
+
+
+def _setting(value: Any) -> str:
+    if isinstance(value, dict):
+        return _setting([f"{name}={place}" for name, place in value.items()])
+    if isinstance(value, list):
+        return ", ".join(value) or NOTHING
+    return NOTHING if value is None else str(value)
+
+
+def _time(seconds: float) -> str:
+    if seconds < 60:
+        return f"{seconds:.1f} s"
+    minutes, hours = int(seconds) // 60, int(seconds) // 3600
+    if hours >= 48:
+        return f"{hours // 24} d {hours % 24} h"
+    return f"{hours} h {minutes % 60} min" if hours else f"{minutes} min"
+
+
+_PREPARED: Final[dict[View, Callable[[Any], Any]]] = {
+    View.VALUE: _json,
+    View.STATE: _state_rows,
+    View.TREE_OF_ACTORS: _with_errors_in_a_line,
+}
+"""What views do with the data before it is escaped, such as writing values as JSON."""
+
+_VIEWS: Final[dict[View, Callable[[Result], str]]] = {
+    View.DONE: lambda _: "ok",
+    View.VALUE: _word,
+    View.WORD: _word,
+    View.TREE: _tree,
+    View.NODES: _nodes,
+    View.NODE: _node,
+    View.OWNERS: _owners,
+    View.WEIGHTS: _weights,
+    View.LINKS: _links,
+    View.ACTORS: _actors,
+    View.TREE_OF_ACTORS: _tree_of_actors,
+    View.ENTITIES: lambda result: entity_tables(result.data, result.style),
+    View.COOKIES: _cookies,
+    View.MEMBERS: _members,
+    View.WHY: _why,
+    View.STATE: _state,
+    View.SETTINGS: _settings,
+    View.RING: _ring,
+    View.BENCH: lambda result: bench_picture(result.data, result.style),
+}

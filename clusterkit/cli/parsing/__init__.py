@@ -1,0 +1,1 @@
+"""From a command line or a typed line to a `Request`."""

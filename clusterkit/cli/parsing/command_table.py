@@ -1,0 +1,415 @@
+"""The table of all commands of `cluster-cli`, and the options that they share.
+
+The commands that a node carries out are in `cluster.commands.table`; those that need no
+node (`help`, `run`, `cookie`, …) are here. Parsing, help, completion and the reference
+page all follow from the table.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from functools import cache
+from typing import TYPE_CHECKING, Final
+
+from clusterkit.node.commands import table as node_commands
+from clusterkit.node.commands.spec import (
+    Argument,
+    Command,
+    Kind,
+    Option,
+    View,
+    Where,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from clusterkit.settings.table import Row
+
+DEFAULT_HOST: Final = "127.0.0.1"
+DEFAULT_PORT: Final = 7022
+DEFAULT_TIMEOUT: Final = 5.0
+
+_KEY: Final = Option(
+    flags=("-a", "--key"),
+    name="key",
+    help="The cookie itself. Other users can read it in the list of processes: prefer "
+    "--cookie-file.",
+    kind=Kind.COOKIE,
+)
+
+OUTPUT_OPTIONS: Final = (
+    Option(
+        flags=("--json",),
+        name="json",
+        help="Print one line of JSON, as is the default when stdout is not a terminal.",
+    ),
+)
+TIME_OPTIONS: Final = (
+    Option(
+        flags=("--timeout",),
+        name="timeout",
+        help="How long connecting may take, and how long the answer.",
+        kind=Kind.SECONDS,
+        default=DEFAULT_TIMEOUT,
+    ),
+)
+CONNECTION_OPTIONS: Final = (
+    Option(
+        flags=("-I", "--instance"),
+        name="instance",
+        help="The name that the node must have; by default any.",
+        kind=Kind.NODE,
+    ),
+    Option(
+        flags=("-H", "--hostname"),
+        name="hostname",
+        help="The host of the node.",
+        kind=Kind.HOST,
+        default=DEFAULT_HOST,
+    ),
+    Option(
+        flags=("-p", "--port"),
+        name="node_port",
+        help="The port of the node.",
+        kind=Kind.PORT,
+        default=DEFAULT_PORT,
+    ),
+    _KEY,
+    Option(
+        flags=("--cookie-file",),
+        name="cookie_file",
+        help="The file that holds the cookie. By default the cookie is read from the "
+        "variable CLUSTERKIT_COOKIE, then from the file that CLUSTERKIT_COOKIE_FILE "
+        "names, then from `~/.clusterkit.cookie`.",
+        kind=Kind.PATH,
+    ),
+    Option(
+        flags=("--tls-cert",),
+        name="tls_cert",
+        help="The file with the certificate that encrypts the connection; by default "
+        "CLUSTERKIT_TLS_CERT. TLS needs all three files.",
+        kind=Kind.PATH,
+    ),
+    Option(
+        flags=("--tls-key",),
+        name="tls_key",
+        help="The file with the certificate's private key; by default "
+        "CLUSTERKIT_TLS_KEY.",
+        kind=Kind.PATH,
+    ),
+    Option(
+        flags=("--tls-ca",),
+        name="tls_ca",
+        help="The file with the CA that signed the certificates of all nodes; by "
+        "default CLUSTERKIT_TLS_CA.",
+        kind=Kind.PATH,
+    ),
+    Option(
+        flags=("--tls-hostnames",),
+        name="tls_hostnames",
+        help="Check that the node's certificate names its host.",
+    ),
+    *TIME_OPTIONS,
+)
+"""How to reach the node; they may stand before or after the command."""
+
+_RUN_OPTIONS: Final = {
+    "config": Option(
+        flags=("--config",),
+        name="config",
+        help="The file of settings to read; by default the one that CLUSTERKIT_CONFIG "
+        "names, and no file without it.",
+        kind=Kind.PATH,
+    ),
+    "key": _KEY,
+}
+"""The options of `run` that are not settings."""
+
+_RUN_ORDER: Final = (
+    *("config", "host", "port", "advertise", "ring", "state", "store", "on_exit"),
+    *("rfactor", "pfactor", "actors", "entities", "middleware", "meet"),
+    *("discover", "dns", "srv", "seed_file", "master_list"),
+    *("log_format", "http", "operator_secret_file", "key", "cookie_file"),
+    *("tls_cert", "tls_key", "tls_ca", "tls_hostnames"),
+)
+"""The options of `run`, in the order in which help shows them."""
+
+
+@cache
+def run_options() -> tuple[Option, ...]:
+    """Return the options of `run`: one for each setting that has a flag, and more.
+
+    `config show` has the same.
+    """
+    from clusterkit.settings.table import ROWS
+
+    return tuple(
+        _RUN_OPTIONS.get(name) or _setting_option(ROWS[name]) for name in _RUN_ORDER
+    )
+
+
+def _setting_option(row: Row) -> Option:
+    from clusterkit.settings.value_type import PLACES, TEXTS
+
+    return Option(
+        flags=row.flags,
+        name=row.name,
+        help=row.help,
+        kind=row.word,
+        default=row.default or None,  # help does not show an empty list, or false
+        repeats=row.kind in (TEXTS, PLACES),
+    )
+
+
+LOCAL: Final = (
+    Command(
+        name="help",
+        help="Show all commands, or one command with its options.",
+        data="with --json only: the command as an object, or a list of all",
+        example=("help insert", "insert [-f|--force] …"),
+        arguments=(
+            Argument(
+                name="command",
+                kind=Kind.COMMAND,
+                help="The command to describe.",
+                times="perhaps",
+            ),
+        ),
+        view=View.HELP,
+        where=Where.HERE,
+    ),
+    Command(
+        name="exit",
+        help="Leave the prompt; Ctrl-D does the same.",
+        example=("exit", ""),
+        view=View.DONE,
+        where=Where.HERE,
+    ),
+    Command(
+        name="run",
+        help="Run a node in the foreground until SIGTERM or Ctrl-C.",
+        data="none; it prints two lines, `ready <id>@<host>:<port> ring=<ring>`, with "
+        "` http=<url>` if it serves HTTP, and `stopped <id>`",
+        example=("run foo --meet bar@127.0.0.1:7023", "ready foo@127.0.0.1:7022 …"),
+        arguments=(
+            Argument(
+                name="name",
+                kind=Kind.NODE,
+                help="The node's name; by default that of the file of settings or of "
+                "CLUSTERKIT_NAME.",
+                times="perhaps",
+            ),
+        ),
+        details="It prints `ready` once it accepts connections, and `stopped` at the "
+        "end. The first signal shuts the node down in good order; it stays a member of "
+        "its ring unless --on-exit says otherwise. A second signal ends it at once, "
+        "with status 1. Each setting comes from its option, else from its variable "
+        "CLUSTERKIT_…, else from the file of settings.",
+        changes="nothing in a running cluster, unless --meet or discovery finds one",
+        view=View.WORD,
+        where=Where.SHELL,
+    ),
+    Command(
+        name="demo",
+        help="Start three nodes on this machine and show what a cluster does.",
+        options=(
+            Option(
+                flags=("--ui",),
+                name="ui",
+                help="Show it in a browser: print the address of the dashboard, and "
+                "let a node die and come back until Ctrl-C.",
+            ),
+        ),
+        data="none; it prints the same text as on a terminal, and `demo: ok` as the "
+        "last line",
+        example=("demo", "demo: ok"),
+        details="It takes a few seconds. Three processes on loopback meet, and call "
+        "and cast to each other's actors; one is killed and comes back. On a terminal "
+        "you can then try commands on the cluster yourself. Leaving the prompt stops "
+        "the nodes and deletes their files.",
+        view=View.STORY,
+        where=Where.SHELL,
+    ),
+    Command(
+        name="config",
+        help="Show the settings that `run` would use, or check a file of settings.",
+        data='for `show` `[{"name", "value", "origin"}]`, without secrets; for `check` '
+        "`null`",
+        example=("config show --origin", "port  7022  clusterkit.toml:3"),
+        arguments=(
+            Argument(
+                name="action",
+                kind=Kind.WORD,
+                help="Show all settings, or check a file together with the variables "
+                "CLUSTERKIT_… that are set.",
+                words=("show", "check"),
+            ),
+            Argument(
+                name="what",
+                kind=Kind.PATH,
+                help="check: the file. show: the node's name.",
+                times="perhaps",
+            ),
+        ),
+        options=(
+            Option(
+                flags=("--origin",),
+                name="origin",
+                help="Show where each setting comes from: default, file and line, "
+                "variable, or option.",
+                for_view=True,
+            ),
+        ),
+        details="`check` does all that `run` does before its node listens: it also "
+        "reads the files that the settings name, and imports actors and entities. "
+        "All mistakes "
+        "in the file and the variables are reported at once, with exit status 2. "
+        "Cookies and passwords are never shown. It does not connect to the store; "
+        "`store check` does.",
+        view=View.SETTINGS,
+        where=Where.SHELL,
+    ),
+    Command(
+        name="store",
+        help="Print the SQL that creates a store, or check a store.",
+        data='for `sql` the SQL, as JSON only with --json; for `check` `{"store", '
+        '"format", "id", "warnings", "connections"}`, with null for format and id if it '
+        'has no tables. `connections` is null for SQLite, and else `{"pooler", "limit", '
+        '"per_node", "nodes"}`; the last two are `{"idle", "busy"}`, and `nodes` is null '
+        "behind a pooler",
+        example=("store check app.db", "ok app.db: format 1, id 5f0c…"),
+        arguments=(
+            Argument(
+                name="action",
+                kind=Kind.WORD,
+                help="Print the SQL for an administrator, or try what a node does with "
+                "its store at the start.",
+                words=("sql", "check"),
+            ),
+            Argument(
+                name="store",
+                kind=Kind.STORE,
+                help="The store; by default that of CLUSTERKIT_STORE or of the file of "
+                "settings. Without any, `sql` prints the tables for PostgreSQL.",
+                times="perhaps",
+            ),
+        ),
+        options=(
+            _RUN_OPTIONS["config"],
+            Option(
+                flags=("--store",),
+                name="store",
+                help="The store, as for `run`.",
+                kind=Kind.STORE,
+            ),
+        ),
+        details="`sql` connects to nothing. `check` connects, checks the format and the "
+        "right to write, and warns of server settings that can lose saves. It creates no "
+        "tables. Its exit status is 3 if the store cannot be reached.",
+        view=View.STORE,
+        where=Where.SHELL,
+    ),
+    Command(
+        name="cookie",
+        help="Make a cookie file, or take the next step of a cookie rotation.",
+        data='for `new` the path of the file; for `rotate` `{"file", "step", "of", '
+        '"done", "waiting", "next"}`: the members that have taken the step, those that '
+        "have not, and what to do next",
+        example=(
+            "cookie rotate --all",
+            "step 1 of 3: the new cookie is accepted by bar, foo",
+        ),
+        arguments=(
+            Argument(
+                name="action",
+                kind=Kind.WORD,
+                help="Make a new file, or replace the cookie step by step while the "
+                "cluster runs.",
+                words=("new", "rotate"),
+            ),
+            Argument(
+                name="path",
+                kind=Kind.PATH,
+                help="The cookie file; by default that of `--cookie-file`, or "
+                "`~/.clusterkit.cookie`.",
+                times="perhaps",
+            ),
+        ),
+        options=(
+            Option(
+                flags=("-f", "--force"),
+                name="force",
+                help="new: replace an existing file, which cuts off the nodes that use "
+                "it. rotate: do not wait for members that have not taken the last "
+                "step.",
+            ),
+            Option(
+                flags=("--all",),
+                name="all",
+                help="rotate: have every member read its file again, not only this "
+                "node.",
+            ),
+        ),
+        details="A rotation has three steps: all nodes accept the new cookie, all dial "
+        "with it, all drop the old one. Each `rotate` writes one step into the file, "
+        "has the node read it, and prints what to do next. It refuses while a member "
+        "has not taken the step before. Cookies are never sent: copy the file to other "
+        "machines yourself.",
+        changes="the cookie file, and the cookies that nodes accept",
+        view=View.WORD,
+        where=Where.BOTH,
+    ),
+    Command(
+        name="completion",
+        help="Print the file that lets a shell complete commands and options.",
+        data="the script, as JSON only with --json",
+        example=("completion bash", "_cluster_cli() { …"),
+        arguments=(
+            Argument(
+                name="shell",
+                kind=Kind.WORD,
+                help="The shell.",
+                words=("bash", "zsh", "fish"),
+            ),
+        ),
+        details="Save it as `~/.local/share/bash-completion/completions/cluster-cli`, as "
+        "`_cluster-cli` in a folder of zsh's `fpath`, or as "
+        "`~/.config/fish/completions/cluster-cli.fish`.",
+        view=View.SCRIPT,
+        where=Where.SHELL,
+    ),
+)
+"""The commands that need no node; `run` and `config` without the options of a node."""
+
+
+class CommandTable(Mapping[str, Command]):
+    """Commands by name, in the order in which help shows them.
+
+    `run` and `config` get the options of a node when they are looked up: these come
+    from the table of settings, which the other commands need not load.
+    """
+
+    def __init__(self, rows: Iterable[Command]) -> None:
+        self._rows = {row.name: row for row in rows}
+
+    def __getitem__(self, name: str) -> Command:
+        row = self._rows[name]
+        if name not in {"run", "config"}:
+            return row
+        return replace(row, options=(*row.options, *run_options()))
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._rows)
+
+    def __len__(self) -> int:
+        return len(self._rows)
+
+    @property
+    def at_prompt(self) -> dict[str, Command]:
+        """The commands that may be typed at the prompt."""
+        return {name: row for name, row in self._rows.items() if row.where.at_prompt}
+
+
+COMMANDS: Final = CommandTable((*node_commands.COMMANDS.values(), *LOCAL))

@@ -1,0 +1,136 @@
+"""Parse the words of a command line into values, by their `Kind`."""
+
+from __future__ import annotations
+
+import json
+from math import inf
+from typing import TYPE_CHECKING, Any, Final
+
+from clusterkit.cli.errors import UsageError
+from clusterkit.errors import ConfigError
+from clusterkit.names import (
+    OWNER,
+    NodeInfo,
+    check_actor_name,
+    check_host,
+    check_name,
+    check_port,
+    split_target,
+)
+from clusterkit.node.commands.spec import Kind
+from clusterkit.text.syntax_hints import json_mistake
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+_BEGINS_JSON: Final = '{["'
+
+
+def read(kind: Kind, word: str) -> Any:
+    """Return the value of a word.
+
+    Raises:
+        UsageError: The word is not a valid `kind`.
+    """
+    reader = _READERS.get(kind)
+    if reader is None:
+        return word
+    try:
+        return reader(word)
+    except (ConfigError, ValueError) as error:
+        raise UsageError(str(error)) from error
+
+
+def _node(word: str) -> str:
+    return check_name(word, "node id")
+
+
+def _ring(word: str) -> str:
+    return check_name(word, "ring name")
+
+
+def _kind(word: str) -> str:
+    return check_name(word, "kind")
+
+
+def _host(word: str) -> str:
+    return check_host(word.removeprefix("[").removesuffix("]"))
+
+
+def _port(word: str, lowest: int = 1) -> int:
+    return check_port(int(word) if _is_whole(word) else word, lowest=lowest)
+
+
+def _any_port(word: str) -> int:
+    return _port(word, lowest=0)
+
+
+def _count(word: str, lowest: int = 1) -> int:
+    if _is_whole(word) and int(word) >= lowest:
+        return int(word)
+    raise ConfigError(f"{word!r} is not a whole number from {lowest}")
+
+
+def _whole(word: str) -> int:
+    return _count(word, lowest=0)
+
+
+def _seconds(word: str) -> float:
+    try:
+        seconds = float(word)
+    except ValueError:
+        seconds = 0.0
+    if not 0 < seconds < inf:
+        raise ConfigError(f"{word!r} is not a number of seconds above 0")
+    return seconds
+
+
+def _target(word: str) -> str:
+    name, node = split_target(word)
+    if node == OWNER and "/" in name:
+        return word
+    check_actor_name(name)
+    if node is not None and "@" not in node:
+        check_name(node, "node id")
+    elif node is not None:
+        NodeInfo.parse(node)
+    return word
+
+
+def _address(word: str) -> str:
+    return str(NodeInfo.parse(word))
+
+
+def _json(word: str) -> Any:
+    """Parse JSON; a word that does not begin like an object, list or text is text."""
+    try:
+        return json.loads(word, parse_constant=_no_constant)
+    except (ValueError, RecursionError) as error:
+        if word[:1] and word[0] in _BEGINS_JSON:
+            raise ConfigError(f"{word} is not JSON: {json_mistake(error)}") from None
+        return word
+
+
+def _no_constant(word: str) -> None:
+    raise ValueError(f"JSON has no {word}")
+
+
+def _is_whole(word: str) -> bool:
+    return word.isascii() and word.isdigit()
+
+
+_READERS: Final[dict[Kind, Callable[[str], Any]]] = {
+    Kind.NODE: _node,
+    Kind.RING: _ring,
+    Kind.ENTITY_KIND: _kind,
+    Kind.HOST: _host,
+    Kind.PORT: _port,
+    Kind.ANY_PORT: _any_port,
+    Kind.WEIGHT: _count,
+    Kind.COUNT: _count,
+    Kind.WHOLE: _whole,
+    Kind.SECONDS: _seconds,
+    Kind.TARGET: _target,
+    Kind.ADDRESS: _address,
+    Kind.JSON: _json,
+}

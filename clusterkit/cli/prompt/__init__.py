@@ -1,0 +1,1 @@
+"""Commands line by line: at the interactive prompt, or from a pipe."""

@@ -1,0 +1,70 @@
+"""Execute typed lines one by one over a persistent connection."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from clusterkit.cli.commands.execution import perform, perform_here
+from clusterkit.cli.output.help_pages import page
+from clusterkit.cli.output.printer import OK, Output
+from clusterkit.cli.parsing.parser import parse_line
+from clusterkit.cli.parsing.tokenizer import split
+from clusterkit.errors import ClusterError
+from clusterkit.node.commands.spec import Where
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from clusterkit.cli.prompt.persistent_connection import PersistentConnection
+
+
+class Interpreter:
+    """Executes typed lines.
+
+    Args:
+        kept: The connection to the node.
+        as_json: Whether to print JSON even without `--json` in a line.
+
+    Attributes:
+        over: Whether `exit` was typed.
+    """
+
+    def __init__(self, kept: PersistentConnection, *, as_json: bool) -> None:
+        self._kept = kept
+        self._as_json = as_json
+        self.over = False
+
+    async def run(self, line: str) -> int:
+        """Execute a line and print its result; ignore empty lines and comments (`#`).
+
+        Returns:
+            The exit status that the line would have as a one-shot command.
+        """
+        output = Output(as_json=self._as_json, at_prompt=True)
+        try:
+            words = split(line) if not line.lstrip().startswith("#") else []
+            if words:
+                await self._run_words(words)
+        except ClusterError as error:
+            return output.error(error)
+        return OK
+
+    async def _run_words(self, words: Sequence[str]) -> None:
+        request = parse_line(words)
+        command, options = request.command, request.options
+        assert command is not None  # noqa: S101 - `words` is not empty
+        output = Output(
+            as_json=self._as_json or bool(options.get("json")), at_prompt=True
+        )
+        if request.page:
+            output.text(page(command, at_prompt=True, width=output.width))
+        elif command.where is Where.HERE:
+            perform_here(request, output, at_prompt=True)
+            self.over = command.name == "exit"
+        elif request.is_live:
+            from clusterkit.cli.live.execution import from_prompt
+
+            await from_prompt(request, self._kept, output)
+        else:
+            timeout = options["timeout"] or self._kept.to.timeout
+            await perform(request, command, self._kept.client, timeout, output)

@@ -1,0 +1,1 @@
+"""`cluster-cli run`: a node in the foreground."""

@@ -1,0 +1,201 @@
+"""`cluster-cli run`: run a node in the foreground."""
+
+from __future__ import annotations
+
+import errno
+import gc
+from contextlib import contextmanager, nullcontext
+from functools import partial
+from typing import TYPE_CHECKING, Any, NoReturn
+
+import trio
+
+from clusterkit.cli.destination import chosen_cookies
+from clusterkit.cli.errors import StartLater
+from clusterkit.cli.output.printer import OK
+from clusterkit.cli.run.actors import (
+    actor_error,
+    load_actors,
+    load_entities,
+    load_middleware,
+)
+from clusterkit.cli.run.http import import_server, operator_secret, served
+from clusterkit.cli.run.log_lines import log_to_stderr
+from clusterkit.cli.run.settings import default_state, made_folder, run_settings
+from clusterkit.cluster.joining.listen_address import chosen_host
+from clusterkit.errors import ClusterError, ConfigError, StateInUse
+from clusterkit.names import Address
+from clusterkit.node import early_signals
+from clusterkit.node.creation import create_cluster, not_started
+from clusterkit.node.exception_groups import collapsed_groups
+from clusterkit.settings.precedence import require_name
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Mapping
+    from contextlib import AbstractContextManager
+    from pathlib import Path
+
+    from clusterkit.cli.output.printer import Output
+    from clusterkit.node.node import ClusterNode
+    from clusterkit.settings.values import Settings
+
+
+async def run_node(values: Mapping[str, Any], output: Output) -> int:
+    """Run a node until a signal ends it; return the exit status.
+
+    Args:
+        values: The arguments and options of `run`.
+        output: Prints the `ready` and `stopped` lines.
+
+    Raises:
+        StartLater: A cookie or certificate does not exist yet, or is not valid yet.
+        ClusterError: The node could not be started, or another node has its name.
+        SystemExit: A second signal arrived during the shutdown.
+    """
+    try:
+        return await _run(values, output)
+    except ConfigError as error:
+        if error.may_pass:
+            raise StartLater(str(error)) from error
+        raise
+
+
+async def _run(values: Mapping[str, Any], output: Output) -> int:
+    settings = run_settings(values, output.note)
+    name = require_name(settings)
+    try:
+        with _ending(_raise_ended):  # importing the actors may take a while
+            options = create_options(settings, values.get("key"), output)
+    except _Ended:
+        return OK
+    secret = operator_secret(settings)
+    import_server(settings)
+    as_json = settings["log_format"] == "json"
+    all_loggers = as_json or bool(settings["middleware"])  # theirs may have trace ids
+    with (
+        log_to_stderr(as_json=as_json, all_loggers=all_loggers),
+        _cancelled_by_signal(),
+    ):
+        try:
+            with collapsed_groups():
+                async with (
+                    create_cluster(**options) as node,
+                    served(node, settings["http"], secret, ui=settings["ui"]) as url,
+                ):
+                    await _serve(node, options["ring"], url, output)
+        except Exception as error:
+            host = chosen_host(options["host"], options.get("discover", ()))
+            bind = Address(host, options["port"])
+            expected = _expected_error(error, bind, settings)
+            if expected is None:
+                raise
+            raise expected from error
+    output.text(f"stopped {name}")
+    return OK
+
+
+def create_options(
+    settings: Settings,
+    key: str | None,
+    output: Output,
+    made: Callable[[Path], Path] = made_folder,
+) -> dict[str, Any]:
+    """Return the arguments for `create_cluster`.
+
+    Args:
+        settings: The settings of the node.
+        key: The cookie given with `-a`, if any.
+        output: Prints warnings.
+        made: Makes the folder of the default state file.
+
+    Raises:
+        ConfigError: A setting is not allowed.
+        ActorRefused: An actor's class does not exist, or is not an actor.
+    """
+    ring, named = settings["ring"], settings["actors"]
+    return settings.plain_options | {
+        "host": settings["host"],
+        "port": settings["port"],
+        "cookie": _cookie(settings, key, output),
+        "ring": ring,
+        "actors": load_actors(named),
+        "entities": load_entities(settings["entities"]),
+        "middleware": load_middleware(settings["middleware"]),
+        "state": settings["state"] or made(default_state(settings)),
+    }
+
+
+def _cookie(
+    settings: Settings, key: str | None, output: Output
+) -> bytes | Path | list[bytes]:
+    given = settings.cookie if key is None else None
+    if isinstance(given, bytes):
+        return given
+    found = chosen_cookies({"key": key, "cookie_file": given}, output.note)
+    return found.file or found.cookies
+
+
+def _expected_error(
+    error: Exception, bind: Address, settings: Settings
+) -> ClusterError | None:
+    """Return the error to show for a failed start; None if it is an unexpected one."""
+    notes = getattr(error, "__notes__", ())
+    for name, place in settings["actors"].items():
+        if not_started(name) in notes:
+            return actor_error(name, place, error)
+    if isinstance(error, StateInUse) and settings["state"] is None:
+        # The default file belongs to one node name and ring.
+        number = "" if error.process is None else f", as process {error.process}"
+        return StateInUse(
+            f"{settings['name']} runs already{number}; stop it, or choose another name"
+        )
+    if isinstance(error, OSError) and error.filename == str(bind):
+        taken = error.errno in {errno.EADDRINUSE, errno.EACCES}
+        remedy = "another port with --port" if taken else "another address with --host"
+        reason = error.strerror or str(error)
+        return ClusterError(f"cannot listen at {bind}: {reason}; choose {remedy}")
+    return None
+
+
+class _Ended(BaseException):
+    """A signal has ended the program before its node runs.
+
+    It is not `SystemExit`, which means a mistake when the module of an actor raises it.
+    """
+
+
+def _raise_ended() -> NoReturn:
+    raise _Ended
+
+
+def _ending(end: Callable[[], object]) -> AbstractContextManager[None]:
+    """Call `end` at a SIGTERM that comes before `serve_forever` handles it."""
+    early = early_signals.held
+    return nullcontext() if early is None else early.ending(end)
+
+
+@contextmanager
+def _cancelled_by_signal() -> Iterator[None]:
+    """Cancel the block at a SIGTERM that comes before `serve_forever` handles it."""
+    scope = trio.CancelScope()
+    soon = trio.lowlevel.current_trio_token().run_sync_soon
+    try:
+        with scope, _ending(partial(soon, scope.cancel)):
+            yield
+    finally:
+        early_signals.release()
+
+
+async def _serve(node: ClusterNode, ring: str, url: str | None, output: Output) -> None:
+    async with trio.open_nursery() as nursery:
+        # Signals are handled before `ready` is printed, so that a script may send one
+        # as soon as it reads the line.
+        await nursery.start(node.serve_forever)
+        # Most objects that exist now live until the end. Excluding them from garbage
+        # collections saves a receiver under load a fifth of its time. Objects frozen
+        # at start-up are unfrozen first, so that garbage among them is collected.
+        gc.unfreeze()
+        gc.collect()
+        gc.freeze()
+        http = "" if url is None else f" http={url}"
+        output.text(f"ready {node.address} ring={ring}{http}")

@@ -1,0 +1,224 @@
+"""An activation: all that one host has of one key, from its first message until it is gone.
+
+    asking ──► starting ──► running ──► closing ──► moving ──► gone
+                  ▲                        │
+                  └─── resting, saving ◄───┘
+
+Messages wait in its mailbox in every state. Between two runs it decides anew where the
+key belongs. A message at the wrong host makes an activation that is moving at once. A
+resting one keeps a value for the next message, after a failed start or during a shutdown.
+On a full host an activation is *waiting* before it asks; see `waiting_list`. It is *saving*
+until the store has the value of its last run; see `last_save`.
+"""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+from math import inf
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from clusterkit.actors.reminder import REMIND
+from clusterkit.entities.entity_process import EntityProcess
+from clusterkit.entities.handover import hand_over
+from clusterkit.entities.last_save import repeat_last_save
+from clusterkit.entities.lookup import Search
+from clusterkit.errors import Moved
+from clusterkit.runtime.process.loop import INFO
+from clusterkit.runtime.send.entity_router import LOCATE
+from clusterkit.wire import messages as m
+
+if TYPE_CHECKING:
+    from clusterkit.actors.handlers import Handler
+    from clusterkit.entities.host import EntityHost
+    from clusterkit.entities.kind import Kind
+    from clusterkit.entities.last_save import LastSave
+
+_MERGE: Final = object()
+"""The internal message that gives `merge` its turn."""
+
+FUTILE_RUNS: Final = 10
+FUTILE_PAUSE: Final = 1.0
+"""After so many runs in a row that leave as many messages as the one before, the next
+waits so many seconds, or for a new message. `init` may send the cast that crashes it."""
+
+
+class Activation(EntityProcess):
+    """One key on one host.
+
+    Args:
+        host: The host of this node's entities.
+        kind: The entity's kind.
+        name: `kind/key`.
+
+    Attributes:
+        has_key: Whether this node holds the key: no other had it, or it was given here.
+        heir: A host that has asked for the key; it gets the key instead of the owner.
+        is_in_init: Whether the entity is being started, even if it is closing already.
+        counted: Its `handled` at the last sweep for idle entities, plus internal messages.
+        used_at: The first sweep after its last call or cast.
+    """
+
+    __slots__ = (
+        "_futile",
+        "_resumes",
+        "counted",
+        "has_key",
+        "heir",
+        "is_in_init",
+        "used_at",
+    )
+
+    def __init__(self, host: EntityHost, kind: Kind, name: str) -> None:
+        super().__init__(host, kind, name)
+        self.state = "asking"
+        self.has_key = self.is_in_init = False
+        self.heir: str | None = None
+        self.counted = 0
+        self.used_at = host.runtime.now()
+        self._resumes = False  # whether it starts even without a message
+        self._futile = (
+            0,
+            0,
+        )  # messages that the last runs have left, and how many runs
+
+    @property
+    def is_running(self) -> bool:
+        """Whether there is an instance of the entity."""
+        return self.state in ("starting", "running", "closing")
+
+    def destination(self) -> str | None:
+        """Return the node where the key belongs; None if its kind has no host."""
+        return self.heir or self.runtime.router.owner(self.name)
+
+    def is_foreign(self) -> bool:
+        """Return whether the key belongs to another node."""
+        return self.destination() not in (None, self.runtime.name)
+
+    def is_waiting(self) -> bool:
+        """Return whether it only waits for the next message."""
+        return self.state in ("running", "resting") and self.mailbox.is_parked
+
+    def is_called(self) -> bool:
+        """Return whether a call or cast is being handled."""
+        is_handling = self.current is not None and self.current[0][m.KIND] != INFO
+        return is_handling or self.has_open_calls()
+
+    def is_idle(self) -> bool:
+        """Return whether it has nothing to do."""
+        has_work = self.mailbox.queue or self.has_open_calls()
+        return self.has_key and self.is_waiting() and not has_work
+
+    def close(self, reason: str) -> None:
+        """Stop the entity after its current message."""
+        if self.state in ("starting", "running"):
+            self.state = "closing"
+            self.exit(self.exit_reason or reason)
+        elif self.state != "closing":
+            if reason == "idle":
+                self.values = ()
+            self.mailbox.wake()
+
+    def receive(self, values: list[bytes]) -> None:
+        """Take in the encoded values that another host had of this key."""
+        self.values += tuple(values)
+        self.has_key = True
+        self.host.waiting.discard(self)  # a value is taken in beyond `max_entities`
+        if self.is_running:
+            self.tell(_MERGE)
+        else:
+            self._resumes = True
+            self.mailbox.wake()
+
+    def receive_last_save(self, save: LastSave) -> None:
+        """Take over the save that another host could not make."""
+        self.last_save, self.has_key = save, True
+        self.host.waiting.discard(self)
+        self.close("stale")  # if it runs, it has loaded an older value
+
+    async def wait(self, deadline: float) -> None:
+        """Wait for a message or `mailbox.wake`, while the entity does not run."""
+        with nullcontext() if deadline == inf else trio.move_on_at(deadline):
+            await self.mailbox.park(trio.lowlevel.current_task())
+
+    async def _begin(self) -> str | None:
+        if await self._settle():
+            self._resumes, self.exit_reason = False, None
+            self.open_nurseries = 0
+            self.is_in_init = True
+            failure = await super()._begin()
+            self.is_in_init = False
+            return failure
+        self.state, self.has_key = "gone", False
+        return "gone"
+
+    async def _settle(self) -> bool:
+        """Fetch the key or pass it on; return whether the entity shall run here."""
+        await repeat_last_save(self)
+        while not self.host.has_ended:
+            node, mailbox = self.destination(), self.mailbox
+            if node is not None and node != self.runtime.name:
+                self.state = "moving"
+                if await hand_over(self, node):
+                    return False
+            elif self.has_key and (mailbox.queue or (self.values and self._resumes)):
+                return True
+            elif mailbox.queue and self in self.host.waiting:
+                self.state = "waiting"
+                self._refuse_for_no_room()
+                await self.wait(inf)
+            elif mailbox.queue and node is not None:
+                self.state = "asking"
+                await Search(self).run()
+            else:
+                if mailbox.queue:
+                    self.refuse_calls(Moved())
+                if not mailbox.queue and not self.values:
+                    return False
+                self.state = "resting"
+                await self.wait(inf)
+            await repeat_last_save(self)
+        if self.mailbox.queue:
+            self._refuse_all(Moved())
+        return False
+
+    def _refuse_for_no_room(self) -> None:
+        for record, origin, *_ in self.mailbox.queue:
+            if record[m.KIND] in m.ASKS:
+                counts = self.runtime.drop_counts
+                counts.refuse("mailbox_full", peer=origin.name, actor=self.name)
+        self.refuse_calls(self.host.no_room(self.name))
+
+    async def _renew(self, reason: str) -> bool:
+        if self.state == "gone":
+            self.host.remove(self)
+            return False
+        self._resumes = reason == "moved"  # for the case that the key stays after all
+        left = len(self.mailbox.queue)
+        runs = self._futile[1] + 1 if left == self._futile[0] else 0
+        self._futile = left, runs
+        if left and runs >= FUTILE_RUNS:
+            self.state = "resting"
+            await self.wait(self.runtime.now() + FUTILE_PAUSE)
+        elif left:  # each of these messages may crash the entity again
+            await trio.lowlevel.checkpoint()
+        return True
+
+    async def _handle_other(self, record: list[Any], origin: Any) -> None:
+        if record[m.KIND] == INFO:
+            self.counted += 1  # or a periodic timer would keep it for ever
+            if record[1] is _MERGE:
+                self.mailbox.mark -= 1  # see `put_internal`
+                self.merge_values()
+                return
+        await super()._handle_other(record, origin)
+
+    async def _run_call(
+        self, handler: Handler | None, record: list[Any], origin: Any
+    ) -> Any:
+        if record[m.EVENT] == LOCATE:
+            return self.runtime.name
+        if record[m.EVENT] == REMIND:
+            return await self.host.reminders.handle(self, record[m.ARGS])
+        return await super()._run_call(handler, record, origin)

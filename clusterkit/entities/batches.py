@@ -1,0 +1,157 @@
+"""Sends the `take` or `give` of many keys to a host in parcels, one call at a time.
+
+What is queued while a parcel travels goes into the next. A call for each key would exceed
+the receiver's `inbound_calls` when thousands of keys move.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from enum import Enum, auto
+from itertools import count
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from clusterkit.cluster.reserved_names import ENTITIES
+from clusterkit.entities.protocol import MAX_BYTES, MAX_KEYS
+from clusterkit.errors import (
+    CallTimeout,
+    ClusterError,
+    LinkError,
+    MailboxFull,
+    MessageTooLarge,
+    OutboxFull,
+)
+from clusterkit.runtime.send.entity_router import has_not_run
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.entities.directory import Directory
+    from clusterkit.runtime.runtime import Runtime
+
+OVERHEAD: Final = 280
+"""Bytes of an item beside its values and casts, at most: mostly the entity's name."""
+
+RETRY: Final = 0.1
+"""Seconds between two tries to reach a host."""
+
+TIMEOUT: Final = 5.0
+"""Seconds for the answer to a parcel, however short `call_timeout` is."""
+
+_PASSING: Final = (LinkError, CallTimeout, MailboxFull, OutboxFull)
+
+
+class NoAnswer(Enum):
+    """Why an item has no answer from the host."""
+
+    PENDING = auto()
+    NOT_SENT = auto()
+    UNKNOWN = auto()
+    TOO_LARGE = auto()
+
+
+class Request:
+    """One item of a parcel, and its answer.
+
+    Args:
+        item: What is sent.
+        wake: Called when `answer` is no longer `PENDING`.
+        size: Bytes of the item beyond `OVERHEAD`.
+    """
+
+    __slots__ = ("answer", "item", "size", "wake")
+
+    def __init__(self, item: Any, wake: Callable[[], None], size: int = 0) -> None:
+        self.item = item
+        self.wake = wake
+        self.size = size + OVERHEAD
+        self.answer: Any = NoAnswer.PENDING
+
+
+class Parcels:
+    """The queues of one host's requests to the others.
+
+    Args:
+        runtime: Calls the hosts.
+        directory: Knows which of them are gone.
+    """
+
+    def __init__(self, runtime: Runtime, directory: Directory) -> None:
+        self._runtime = runtime
+        self._directory = directory
+        self._queues: dict[tuple[str, str], deque[Request]] = {}
+        # Random, so that a receipt for a former process matches no parcel of this one.
+        self._numbers = count(runtime.kernel.rng.getrandbits(48))
+
+    def __repr__(self) -> str:
+        return f"<Parcels queued={sum(map(len, self._queues.values()))}>"
+
+    def room(self, node: str) -> int:
+        """Return the bytes that a parcel to a node should not exceed."""
+        limit = self._runtime.config.max_message
+        link = self._runtime.kernel.peers.get(node)
+        return min(MAX_BYTES, min(limit, link.max_message if link else limit) // 2)
+
+    def send(self, node: str, event: str, request: Request) -> Request:
+        """Queue a request for the next parcel of `take` or `give`; return it."""
+        queue = self._queues.get((node, event))
+        if queue is None:
+            queue = self._queues[node, event] = deque()
+            self._runtime.spawn(self._empty, queue, node, event)
+        queue.append(request)
+        return request
+
+    async def _empty(self, queue: deque[Request], node: str, event: str) -> None:
+        while queue:
+            parcel = [queue.popleft()]
+            room = self.room(node) - parcel[0].size
+            while queue and len(parcel) < MAX_KEYS and queue[0].size <= room:
+                room -= queue[0].size
+                parcel.append(queue.popleft())
+            answers = await self._deliver(node, event, [r.item for r in parcel])
+            if type(answers) is not list or len(answers) != len(parcel):
+                failure = answers if isinstance(answers, NoAnswer) else NoAnswer.UNKNOWN
+                answers = [failure] * len(parcel)
+            for request, answer in zip(parcel, answers, strict=True):
+                request.answer = answer
+                request.wake()
+        del self._queues[node, event]
+
+    async def _deliver(self, node: str, event: str, items: list[Any]) -> Any:
+        """Send a parcel; return its answers, or why there are none."""
+        number, room = next(self._numbers), self.room(node)
+        try:
+            if event == "take":
+                return await self._call(node, event, items)
+            return await self._call(node, event, items, number)
+        except MessageTooLarge:  # the node's limit is known only once it is connected
+            is_final = len(items) == 1 and self.room(node) == room
+            return NoAnswer.TOO_LARGE if is_final else NoAnswer.NOT_SENT
+        except ClusterError as error:
+            if has_not_run(error) or isinstance(error, (MailboxFull, OutboxFull)):
+                return NoAnswer.NOT_SENT
+        return (
+            await self._receipt(node, number) if event == "give" else NoAnswer.UNKNOWN
+        )
+
+    async def _receipt(self, node: str, number: int) -> Any:
+        """Return the answers to a `give` that were lost, if the node still has them.
+
+        Until that is known the values go to no other host, or there would be two of each.
+        """
+        while not self._directory.is_gone(node):
+            try:
+                return await self._call(node, "receipt", number)
+            except ClusterError as error:
+                if (
+                    not isinstance(error, _PASSING)
+                    or node not in self._directory.holders
+                ):
+                    break
+            await trio.sleep(RETRY)
+        return NoAnswer.UNKNOWN
+
+    async def _call(self, node: str, event: str, *args: Any) -> Any:
+        return await self._runtime.call(node, ENTITIES, event, args, {}, TIMEOUT)

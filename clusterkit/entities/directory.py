@@ -1,0 +1,244 @@
+"""The directory of hosts: which members host which kinds, and which may hold a key.
+
+Every node has one, and gives its router a `Placement` from it. Only hosts announce
+anything, so a cluster without entities pays nothing.
+
+A *holder* is a live member that hosts a kind. It takes no keys while it is offline or on
+its way out, but it may still have some. A holder is *settled* when it has no keys left
+that belong to others. It announces that with the digest of its placement.
+
+A host that is *cut off* from the store announces fewer kinds, which earlier releases
+understand, too. It counts as a holder of every kind meanwhile.
+"""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from clusterkit.cluster.readiness import ENDING, STATUS
+from clusterkit.cluster.services.announcements import GONE
+from clusterkit.core.placement import DIGEST_BYTES, Host, Placement
+from clusterkit.entities.kind import MAX_KINDS
+from clusterkit.events import HostsChanged
+from clusterkit.logs import log
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from clusterkit.cluster.ring.gossip_ring import GossipRing
+    from clusterkit.cluster.services.announcements import Announcements
+    from clusterkit.core.swim import SwimState
+    from clusterkit.runtime.runtime import Runtime
+
+logger = logging.getLogger("clusterkit.entities")
+
+HOSTS: Final = "_hosts"
+"""Announces the kinds that a node hosts."""
+
+SETTLED: Final = "_settled"
+"""Announces the digest of the placement in which a host is settled."""
+
+LEAVING: Final = "_leaving"
+"""Announces whether a host hands over its keys in order to leave the ring."""
+
+SAVES: Final = "_saves"
+"""Announces that a host has a store."""
+
+CUT_OFF: Final = "_cut_off"
+"""Announces whether a host with a store has given up kinds. Earlier releases lack it."""
+
+UNSETTLED: Final = bytes(DIGEST_BYTES)
+"""As long as a digest, so that there is room for that in a full `node.state`."""
+
+FRESH: Final = 1.0
+"""Seconds for which no holder counts as settled in a new placement. A placement can
+change and change back before the first change is announced."""
+
+MAX_FORMER: Final = 1024
+"""Former holders that are remembered."""
+
+
+class Directory:
+    """What one node knows of the hosts in its ring.
+
+    Args:
+        announcements: Those of all live members.
+        liveness: Which members are alive.
+        gossip: The ring.
+        runtime: Has the router.
+
+    Attributes:
+        holders: The kinds of each holder, this node included.
+        changes: How often the hosts have changed, here or in the view of others.
+    """
+
+    def __init__(
+        self,
+        announcements: Announcements,
+        liveness: SwimState,
+        gossip: GossipRing,
+        runtime: Runtime,
+    ) -> None:
+        self.holders: dict[str, tuple[str, ...]] = {}
+        self.changes = 0
+        self._changed = trio.lowlevel.ParkingLot()
+        self._own_claim = liveness.own
+        self._announcements = announcements
+        self._liveness = liveness
+        self._gossip = gossip
+        self._runtime = runtime
+        self._said: dict[str, dict[str, Any]] = {
+            key: {} for key in (STATUS, LEAVING, SETTLED, SAVES, CUT_OFF)
+        }
+        self._former: dict[str, None] = {}
+        self._last_of: set[str] | None = None
+        self._digest = UNSETTLED
+        self._fresh_until = -inf
+        self._unsettled: dict[tuple[str, bool], tuple[str, ...]] = {}
+        announcements.follow(HOSTS, self._on_hosts)
+        for key in self._said:
+            announcements.follow(key, partial(self._on_said, key))
+
+    def __repr__(self) -> str:
+        return f"<Directory of {len(self.holders)} holders>"
+
+    def announce_kinds(self, kinds: Iterable[str], *, has_store: bool) -> None:
+        """Make this node a host."""
+        if has_store:
+            self._announcements.announce(SAVES, has_store)
+            self._announce_cut_off(is_cut_off=False)
+        self.announce_leaving(leaving=False)
+        self.announce_settled(settled=False)
+        self._announcements.announce(HOSTS, sorted(kinds))
+
+    def announce_kept(self, kinds: Iterable[str], *, is_cut_off: bool) -> None:
+        """Say which kinds this host takes now, and whether it has given up others.
+
+        Raises:
+            MessageTooLarge: `node.state` has no room for more kinds than before.
+        """
+        if is_cut_off:  # first, so that the next owners ask this host for their keys
+            self._announce_cut_off(is_cut_off=True)
+        self._announcements.announce(HOSTS, sorted(kinds), use_reserve=True)
+        self._announce_cut_off(is_cut_off=is_cut_off)
+
+    def _announce_cut_off(self, *, is_cut_off: bool) -> None:
+        self._announcements.announce(CUT_OFF, is_cut_off, use_reserve=True)
+
+    def announce_settled(self, *, settled: bool) -> None:
+        """Say whether this node is settled in its present placement."""
+        digest = self._digest if settled else UNSETTLED
+        self._announcements.announce(SETTLED, digest, use_reserve=True)
+
+    def announce_leaving(self, *, leaving: bool) -> None:
+        """Say whether this node is about to leave the ring."""
+        self._announcements.announce(LEAVING, leaving, use_reserve=True)
+
+    def unsettled(self, kind: str) -> tuple[str, ...]:
+        """Return the other holders that may have keys which belong to this node."""
+        is_fresh = self._runtime.now() < self._fresh_until
+        found = self._unsettled.get((kind, is_fresh))
+        if found is None:
+            found = self._unsettled[kind, is_fresh] = tuple(
+                node
+                for node, kinds in self.holders.items()
+                if (kind in kinds or self._said[CUT_OFF].get(node))
+                and node != self._runtime.name
+                and (is_fresh or self._said[SETTLED].get(node) != self._digest)
+            )
+        return found
+
+    def holders_with_store(self, kind: str) -> list[str]:
+        """Return the holders of a kind that have a store."""
+        return [n for n in self._said[SAVES] if kind in self.holders.get(n, ())]
+
+    def can_stand_in(self, node: str | None) -> bool:
+        """Return whether a host can probe the store for another, and take its saves."""
+        return node in self._said[CUT_OFF]
+
+    def is_gone(self, node: str) -> bool:
+        """Return whether a node is dead or has left; False if it is not known yet."""
+        if self._liveness.since(node) is None:
+            return node in self._former
+        return node in self._liveness.absent
+
+    def is_last_host(self, kind: str) -> bool:
+        """Return whether this node shuts down, and no other holds keys of a kind."""
+        return kind in (self._last_of or ())
+
+    async def changed(self) -> None:
+        """Wait until `changes` grows."""
+        await self._changed.park()
+
+    def refresh(self) -> None:
+        """Give the router a new placement if the hosts have changed."""
+        router = self._runtime.router
+        if not self.holders and not router.placement.hosts:
+            return
+        self._unsettled.clear()
+        placement = Placement((*self._open_hosts(), *self._as_last_host()))
+        is_new = router.place(placement)
+        # A node that refutes its death sees the same hosts, but others had its keys.
+        if is_new or self._own_claim != self._liveness.own:
+            self._own_claim = self._liveness.own
+            self.changes += 1
+            self._changed.unpark_all()
+        if is_new:
+            self._digest = placement.digest()
+            self._fresh_until = self._runtime.now() + FRESH
+            names = tuple(host.node.id for host in placement.hosts)
+            log(logger, logging.INFO, "hosts_changed", hosts=",".join(names))
+            self._runtime.notify(HostsChanged(names))
+
+    def _open_hosts(self) -> Iterable[Host]:
+        ring, said = self._gossip.ring, self._said
+        for name, kinds in self.holders.items() if self._gossip.name else ():
+            node, weight = ring.get(name), ring.weight(name)
+            is_open = name not in said[STATUS] and not said[LEAVING].get(name)
+            if is_open and node is not None and weight is not None:
+                yield Host(node, weight, self._liveness.claim(name).incarnation, kinds)
+
+    def _as_last_host(self) -> Iterable[Host]:
+        """Yield this node while it shuts down, for the kinds that only it has.
+
+        Its own actors can then use these entities until they have stopped.
+        """
+        name = self._runtime.name
+        if self._last_of is None:
+            if self._said[STATUS].get(name) != ENDING:
+                return
+            self._last_of = set(self.holders.get(name, ()) if self._gossip.name else ())
+        for other, kinds in self.holders.items():
+            if other != name:
+                self._last_of.difference_update(kinds)
+        if self._last_of:
+            yield Host(self._runtime.node.info, 1, 0, tuple(sorted(self._last_of)))
+
+    def _on_hosts(self, node: str, rest: str, kinds: Any) -> None:
+        if rest:
+            return
+        if type(kinds) is list and all(type(kind) is str for kind in kinds):
+            self.holders[node] = tuple(sorted(set(kinds[:MAX_KINDS])))
+            self._former.pop(node, None)
+        elif self.holders.pop(node, None) is not None:
+            self._former[node] = None
+            if len(self._former) > MAX_FORMER:
+                del self._former[next(iter(self._former))]
+        self.refresh()
+
+    def _on_said(self, key: str, node: str, rest: str, value: Any) -> None:
+        if rest:
+            return
+        if value is GONE:
+            self._said[key].pop(node, None)
+        else:
+            self._said[key][node] = value
+        if key == SETTLED:
+            self._unsettled.clear()
+        elif node in self.holders:
+            self.refresh()

@@ -1,0 +1,176 @@
+"""The drain of a host: it gets rid of its entities before it leaves or shuts down.
+
+The rebalancer moves the keys that other hosts take. The drain waits for that, since a node
+outside of the ring reaches nobody, and stops the entities that no host takes.
+"""
+
+from __future__ import annotations
+
+import logging
+from contextlib import asynccontextmanager
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.entities.rebalancer import (
+    BATCH_SECONDS,
+    LOOKS_AGAIN,
+    YIELD_EVERY,
+)
+from clusterkit.logs import log
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Callable
+
+    from clusterkit.entities.activation import Activation
+    from clusterkit.entities.host import EntityHost
+    from clusterkit.entities.kind import Kind
+
+logger = logging.getLogger("clusterkit.entities")
+
+LINGER: Final = 0.25
+"""Seconds without a message after which a host that has handed over its keys goes. Casts
+may still be on their way to it, or the news of a host that has just started."""
+
+LEAVE_SHARE: Final = 0.25
+"""Share of `drain_timeout` for the handover before `gossip.leave`."""
+
+MAILBOX_SHARE: Final = 0.5
+"""Share of a drain in which entities without a next host handle their messages."""
+
+
+class Drain:
+    """Empties one host.
+
+    Args:
+        host: The host.
+    """
+
+    def __init__(self, host: EntityHost) -> None:
+        self._host = host
+        self._runtime = host.runtime
+
+    def __repr__(self) -> str:
+        return f"<Drain of {self._host!r}>"
+
+    @asynccontextmanager
+    async def leaving(self) -> AsyncIterator[None]:
+        """Hand over the keys before the block, in which the node leaves its ring."""
+        runtime, directory = self._runtime, self._host.directory
+        directory.announce_leaving(leaving=True)
+        try:
+            if runtime.ending is None:
+                with trio.move_on_after(runtime.config.drain_timeout * LEAVE_SHARE):
+                    await self._until_handed_over()
+            yield
+        finally:
+            directory.announce_leaving(leaving=False)
+
+    async def hand_over(self, deadline: float) -> None:
+        """Wait until the other hosts have the keys, and stop the entities that are left.
+
+        Call it when the node has announced its shutdown, and is still in the ring.
+        """
+        with trio.move_on_at(deadline):
+            await self._stop_the_rest(deadline)
+            await self._until_handed_over()
+
+    async def finish(self, deadline: float) -> None:
+        """End all entities, and log the values that end with this node.
+
+        Call it after the node's actors have stopped, which may have started some again.
+        """
+        host = self._host
+        with trio.move_on_at(deadline):
+            await self._stop_the_rest(deadline)
+        host.has_ended = True
+        for kind in host.kinds.values():
+            self._log_left(kind)
+        for activation in host.activations():
+            activation.drop_last_save()
+        with trio.move_on_at(deadline):  # cancelling many tasks at once takes longer
+            await self._close([a for a in host.activations() if a.is_waiting()])
+
+    async def _until_handed_over(self) -> None:
+        host, quiet_since = self._host, -inf
+        if len(self._runtime.node.members.alive()) > 1:
+            host.last_stray = self._runtime.now()
+            while quiet_since < host.last_stray:
+                quiet_since = host.last_stray
+                await trio.sleep_until(quiet_since + LINGER)
+                while leaving := await self._select(lambda a: a.is_foreign()):
+                    await _wait_while(leaving, lambda a: a.is_foreign())
+
+    async def _stop_the_rest(self, deadline: float) -> None:
+        """Stop the entities that no other host takes, after their queued messages."""
+        with trio.move_on_after(
+            max(0.0, deadline - self._runtime.now()) * MAILBOX_SHARE
+        ):
+            while busy := await self._select(_is_busy):
+                await _wait_while(busy, _is_busy)
+        staying = await self._select(lambda a: a.is_running and not a.is_foreign())
+        await self._close(staying)
+        await _wait_while(staying, _is_closing)
+        await _wait_while(await self._select(_has_last_save), _has_last_save)
+
+    async def _close(self, activations: list[Activation]) -> None:
+        """Stop entities in batches, so that the store and the event loop keep up."""
+        for start in range(0, len(activations), YIELD_EVERY):
+            batch = activations[start : start + YIELD_EVERY]
+            for activation in batch:
+                activation.close("shutdown")
+            with trio.move_on_after(BATCH_SECONDS):
+                await _wait_while(batch, _is_closing)
+
+    async def _select(self, holds: Callable[[Activation], bool]) -> list[Activation]:
+        found = []
+        for index, activation in enumerate(list(self._host.activations()), 1):
+            if holds(activation):
+                found.append(activation)
+            if index % YIELD_EVERY == 0:
+                await trio.lowlevel.checkpoint()
+        return found
+
+    def _log_left(self, kind: Kind) -> None:
+        left = kind.activations.values()
+        n = sum(
+            bool(a.values or a.last_save) or (a.is_running and kind.has_value)
+            for a in left
+        )
+        if kind.is_stored:
+            level, why = (
+                logging.ERROR,
+                "drain_timeout was too short to save their changes",
+            )
+        elif self._host.directory.is_last_host(kind.name):
+            level, why = logging.WARNING, "there is no other host, and no store"
+        else:
+            level, why = logging.WARNING, "no host took them in half of drain_timeout"
+        if n:
+            log(logger, level, "entities_lost", kind=kind.name, n=n, reason=why)
+
+
+async def _wait_while(
+    left: list[Activation], holds: Callable[[Activation], bool]
+) -> None:
+    """Wait until each activation is gone, or something has ceased to hold for it."""
+    pause = LOOKS_AGAIN
+    while left:
+        await trio.sleep(pause)
+        pause = min(2 * pause, BATCH_SECONDS)
+        while left and (left[-1].state == "gone" or not holds(left[-1])):
+            left.pop()
+
+
+def _is_busy(activation: Activation) -> bool:
+    is_done = activation.state == "saving" and not activation.mailbox.queue
+    return not (is_done or activation.is_waiting() or activation.is_foreign())
+
+
+def _has_last_save(activation: Activation) -> bool:
+    return activation.last_save is not None
+
+
+def _is_closing(activation: Activation) -> bool:
+    return activation.state in ("closing", "saving")

@@ -1,0 +1,107 @@
+"""`Dumper`: encodes what `dump` returns, and reports a `dump` that cannot be kept.
+
+A `Counter`, a `defaultdict` and their kin are encoded as the plain value. A spare instance
+of the class shows whether `load` can take that.
+"""
+
+from __future__ import annotations
+
+import logging
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.errors import EncodeError
+from clusterkit.logs import LogThrottle, log
+from clusterkit.runtime.crash_barrier import is_crash
+from clusterkit.runtime.faults import describe
+
+if TYPE_CHECKING:
+    from clusterkit.entities.entity_process import EntityProcess
+
+logger = logging.getLogger("clusterkit.entities")
+
+_CONVERT: Final = "let load convert it, as in self.counts = Counter(value)"
+
+
+class Dumper:
+    """Takes the values of the entities of one kind.
+
+    Attributes:
+        is_checked: Whether `try_dump` has seen a value, or has reported an error.
+    """
+
+    def __init__(self) -> None:
+        self.is_checked = False
+        self._accepted: set[str] = set()  # classes whose plain values `load` takes
+        self._throttle = LogThrottle(trio.current_time)
+
+    def __repr__(self) -> str:
+        return f"<Dumper checked={self.is_checked}>"
+
+    def dump(self, process: EntityProcess) -> bytes | None:
+        """Return the encoded value of a running entity; None if it has none.
+
+        Raises:
+            EncodeError: The value cannot be encoded, or `load` cannot take it.
+            Exception: Whatever `dump` raised.
+        """
+        value = process.entity.dump()
+        if value is None:
+            return None
+        data, classes = process.host.store.encode_plain(value)
+        if not self._accepted.issuperset(classes):
+            self._try_load(process, data, classes)
+            self._accepted.update(classes)
+        return data
+
+    def try_dump(self, process: EntityProcess) -> tuple[bool, bytes | None]:
+        """Return whether `dump` succeeds, and its result; log a failure."""
+        try:
+            data = self.dump(process)
+        except BaseException as error:  # the crash barrier
+            if not is_crash(error):
+                raise
+            self.is_checked = True
+            if (due := self._throttle.due("failed")) is not None:
+                remedy = (
+                    "correct dump or load; until then the entity's changes get lost"
+                )
+                fields = {"error": describe(error), "remedy": remedy, **due}
+                log(
+                    logger,
+                    logging.ERROR,
+                    "dump_failed",
+                    error,
+                    entity=process.name,
+                    **fields,
+                )
+            return False, None
+        self.is_checked |= data is not None
+        return True, data
+
+    def _try_load(
+        self, process: EntityProcess, data: bytes, classes: list[str]
+    ) -> None:
+        """Load a value in which these classes have become plain, into a spare instance."""
+        try:
+            spare = process.kind.factory()
+            object.__setattr__(spare, "_clusterkit_process", process)  # for its key
+            spare.load(process.decode(data))
+        except Exception as error:
+            raise EncodeError(
+                f"dump returns a {' and a '.join(classes)}, and load cannot take the "
+                f"plain value ({describe(error)}); {_CONVERT}"
+            ) from error
+        restored = classes
+        with suppress(Exception):  # `dump` may need `init`, which must not run here
+            _, restored = process.host.store.encode_plain(spare.dump())
+        if plain := [name for name in classes if name not in restored]:
+            # The value is kept all the same, so a corrected `load` finds all of it.
+            error_text = (
+                f"dump returns a {' and a '.join(plain)}, and after load the entity has "
+                "the plain value instead"
+            )
+            fields = {"entity": process.name, "error": error_text, "remedy": _CONVERT}
+            log(logger, logging.ERROR, "load_changes_type", **fields)

@@ -1,0 +1,372 @@
+"""One run of an entity: it is created, loads its value, answers, saves and ends.
+
+It differs from the run of a named actor in two ways. Messages that wait when it ends are
+kept for the next run, here or elsewhere. And it knows its own open calls, so ending
+thousands of entities does not search those of the whole node for each.
+
+Its subclass `Activation` decides where and when the entity runs.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, cast as typed
+
+from clusterkit.actors.entity import Entity
+from clusterkit.actors.plain_functions import result_of
+from clusterkit.actors.typecheck.handlers import check_arguments
+from clusterkit.entities.last_save import LastSave
+from clusterkit.entities.stored_value import StoredValue
+from clusterkit.errors import (
+    ActorDown,
+    CallError,
+    ConfigError,
+    Moved,
+    NotSaved,
+    RemoteFault,
+    Stale,
+    StoreDown,
+    StoreError,
+    StoreFull,
+    StoreReadOnly,
+)
+from clusterkit.names import OWNER
+from clusterkit.runtime.crash_barrier import is_crash
+from clusterkit.runtime.faults import describe, text_of
+from clusterkit.runtime.process.crash_log import log_node_ended
+from clusterkit.runtime.process.loop import BETWEEN
+from clusterkit.runtime.process.mailbox import abandoned
+from clusterkit.runtime.process.process import Process
+from clusterkit.wire import messages as m
+
+if TYPE_CHECKING:
+    from clusterkit.actors.ref import ActorRef
+    from clusterkit.actors.server import GenServer
+    from clusterkit.entities.host import EntityHost
+    from clusterkit.entities.kind import Kind
+    from clusterkit.runtime.runtime import Runtime
+
+GRACE_SHARE: Final = 0.25
+"""Share of `drain_timeout` for which an entity that ends waits for concurrent handlers,
+streams and promised answers. Its key answers no calls meanwhile."""
+
+KEEPS_VALUE: Final = ("moved", "shutdown")
+"""Reasons after which an entity without a store keeps its value."""
+
+MIN_PRUNED: Final = 8
+"""Length of the list of open calls at which answered ones are removed."""
+
+
+class EntityProcess(Process):
+    """Runs an entity.
+
+    Args:
+        host: The host of this node's entities.
+        kind: The entity's kind.
+        name: `kind/key`.
+
+    Attributes:
+        values: Encoded values that the entity has not taken in yet. It loads the first
+            when it starts, and merges the others.
+        stored: Its row in the store, while it runs; None without one.
+        last_save: The value of an earlier run that the store has not taken yet.
+    """
+
+    __slots__ = (
+        "_inherited",
+        "_open",
+        "_prunes_at",
+        "host",
+        "kind",
+        "last_save",
+        "stored",
+        "values",
+    )
+
+    def __init__(self, host: EntityHost, kind: Kind, name: str) -> None:
+        self.host = host
+        self.kind = kind
+        super().__init__(host.runtime, kind.factory, kind.placeholder)
+        self.name = name
+        self.values: tuple[bytes, ...] = ()
+        self.stored: StoredValue | None = None
+        self.last_save: LastSave | None = None
+        self._inherited: LastSave | None = None  # what this run has begun with
+        self._open: list[tuple[list[Any], Any]] | None = None
+        self._prunes_at = MIN_PRUNED
+
+    @property
+    def ref(self) -> ActorRef[Any]:
+        """A reference to the entity, wherever it runs."""
+        return self.runtime.ref(self.name, OWNER)
+
+    @property
+    def key(self) -> str:
+        """The key. The host does not read `Entity.key`, which a class can break."""
+        return self.name.partition("/")[2]
+
+    @property
+    def entity(self) -> Entity:
+        """The instance that runs."""
+        return typed("Entity", self.server)
+
+    def report_lost(self, reason: str, error: BaseException | None = None) -> None:
+        """Publish and log that a value of this entity is dropped."""
+        self.host.report_lost(self.kind, self.name, reason, error)
+
+    def drop_last_save(self) -> None:
+        """Give up the last save, if there is one, and report its value as lost."""
+        save, self.last_save = self.last_save, None
+        if save is not None:
+            self.report_lost(save.why_lost())
+
+    # Start.
+
+    def _prepared(self, server: GenServer, runtime: Runtime) -> GenServer:
+        if server is self.kind.placeholder:
+            return server
+        if runtime.config.check_arguments:
+            check_arguments(server)
+        return super()._prepared(server, runtime)
+
+    async def _begin(self) -> str | None:
+        """Create the entity and run `load` and `init`; return why if that fails."""
+        self.state, values = "starting", self.values
+        try:
+            self.server = self._prepared(self.kind.factory(), self.runtime)
+            is_loaded = self.kind.is_stored and await self._load_stored()
+            if values and not is_loaded:
+                self.entity.load(self.decode(values[0]))
+            await result_of(self.server.init())
+            if self.stored is not None and self.stored.is_fenced:
+                raise NotSaved("init could not save")  # noqa: TRY301
+        except BaseException as error:  # the crash barrier
+            if not is_crash(error):
+                log_node_ended(self, "init", error)
+                raise
+            # After an outage the next start can succeed, so the casts wait for it.
+            refuse = self.refuse_calls if _is_outage(error) else self._refuse_all
+            refuse(RemoteFault(type(error).__name__, text_of(error)))
+            return self.report_crash(error, None)
+        if self.exit_reason == "normal":  # each start for these messages would end so
+            self._refuse_all(ActorDown("the entity has called exit() in init"))
+        if values and not is_loaded:
+            self.values = self.values[1:]
+        self.kind.started += 1
+        self.state = "running" if self.exit_reason is None else "closing"
+        self.merge_values()
+        if self.kind.has_value and not self.kind.dumper.is_checked:
+            # Report a bad `dump` now, and not only at the first move.
+            check = partial(self.kind.dumper.try_dump, self)
+            self.mailbox.put_internal([BETWEEN, check])
+        return None
+
+    async def _load_stored(self) -> bool:
+        """Load the value in the store; return whether there is one."""
+        version, data = await self.host.store.load_encoded(self.kind.name, self.key)
+        if (save := self.last_save) is not None:
+            if (row := save.row.continued(version, data)) is not None:
+                row.remember(data)
+                return self._inherit(LastSave(row, save.data))
+            save.error = Stale("another node has saved this key")
+            self.drop_last_save()
+        self.stored = StoredValue(version)
+        if data is not None:
+            self.entity.load(self.decode(data))
+        self.stored.remember(data)
+        # So a key that is only read gets no row, and no new version.
+        with suppress(Exception):  # `dump` may need `init`; a save reports other errors
+            self.stored.remember(self._dumped())
+        return data is not None
+
+    def _inherit(self, save: LastSave) -> bool:
+        """Load the value of a last save, which this run makes; as `_load_stored`."""
+        self.stored, self._inherited, self.last_save = save.row, save, None
+        if save.data is not None:
+            self.entity.load(self.decode(save.data))
+        return save.data is not None
+
+    def _refuse_all(self, error: CallError) -> None:
+        """Fail the calls that wait, and drop the casts."""
+        self.refuse_calls(error)
+        casts, _ = self.mailbox.clear()
+        self.runtime.drop_counts.drop("actor_ended", actor=self.name, n=casts)
+
+    # Values.
+
+    def merge_values(self) -> None:
+        """Let the entity take in the further values of its key."""
+        values, self.values = self.values, ()
+        for data in values:
+            if self.kind.cls.merge is Entity.merge:
+                self.report_lost("the key had two values, and its class has no merge")
+                continue
+            try:
+                self.entity.merge(self.decode(data))
+            except BaseException as error:  # a crash would lose both values
+                if not is_crash(error):
+                    raise
+                self.log_crash(error, "merge")
+                self.report_lost(f"merge failed: {describe(error)}")
+
+    def decode(self, data: bytes) -> Any:
+        """Return a value of this key, from its row or from another host."""
+        return self.host.store.decode(self.kind.name, self.key, data)
+
+    def _dumped(self) -> bytes | None:
+        return self.kind.dumper.dump(self)
+
+    async def save(self, entity: Entity) -> None:
+        """Save the value; see `Entity.save`."""
+        stored = self._row_of(entity)
+        try:
+            await stored.save(self.host.store, self.name, self._dumped)
+        except BaseException as error:
+            if not is_crash(error):
+                self._fence(stored, NotSaved("a save was cancelled"))
+                raise
+            if not isinstance(error, (StoreError, NotSaved)):
+                self.log_crash(error, "dump")
+            outcome = "stale" if isinstance(error, Stale) else "unknown"
+            failure = NotSaved(describe(error), outcome=outcome)
+            self._fence(stored, failure)
+            raise failure from error
+
+    async def save_changes(self) -> None:
+        """Save the value, if it is stored and has changed."""
+        if self.stored is not None and self.stored.differs_from(self._dumped()):
+            await self.save(self.entity)
+
+    def _row_of(self, entity: Entity) -> StoredValue:
+        self.runtime.thread.require()
+        if not self.kind.has_value:
+            raise ConfigError(f"to save, {type(entity).__name__} needs dump and load")
+        if not self.kind.is_stored:
+            raise ConfigError(
+                "this node has no store to save to; give it one, as in "
+                'create_cluster(store="app.db")'
+            )
+        if entity is not self.server or self.stored is None:
+            raise NotSaved("this entity has ended", outcome="stale")
+        return self.stored
+
+    def _fence(self, stored: StoredValue, error: NotSaved) -> None:
+        """End the entity after a failed save, and answer its callers before it can."""
+        if stored is not self.stored or not stored.is_fenced:
+            return
+        if self.current is not None and self.current[0][m.KIND] == m.CALL:
+            self.promise(self.current[0], self.current[1])
+        if len({id(record) for record, _ in self.open_calls()}) > 1:
+            # The save of one handler may have stored the changes of another.
+            error = NotSaved(*error.args)
+        self._fail_open_calls(error)
+        self.host.report_failure(self.kind, self.name, error)
+        self.state, self.drain_aborted = "closing", True
+        self.exit("stale")
+
+    # Open calls.
+
+    def promise(self, record: list[Any], origin: Any) -> None:
+        """Note a call or stream that is answered after its turn."""
+        if self._open is None or len(self._open) >= self._prunes_at:
+            self._open = self.open_calls()
+            self._prunes_at = max(MIN_PRUNED, 2 * len(self._open))
+        self._open.append((record, origin))
+
+    def open_calls(self) -> list[tuple[list[Any], Any]]:
+        """Return those calls that are not answered yet, each with its origin."""
+        return [call for call in self._open or () if not abandoned(*call)]
+
+    def has_open_calls(self) -> bool:
+        """Return whether a caller waits for an answer, or a concurrent handler runs."""
+        while self._open and abandoned(*self._open[-1]):
+            self._open.pop()
+        return bool(self._open or getattr(self, "concurrent_handlers", None))
+
+    def _fail_open_calls(self, error: CallError) -> None:
+        calls, self._open = self._open or (), None
+        for record, origin in calls:
+            if not abandoned(record, origin):
+                self.runtime.inbound_calls.fail(origin, record, error)
+                origin.wake()
+
+    # End.
+
+    def report_crash(
+        self, error: BaseException, record: list[Any] | None, origin: Any = None
+    ) -> str:
+        """Report a crash. A failure of the store does not count as one."""
+        is_fenced = self.stored is not None and self.stored.is_fenced
+        if is_fenced and isinstance(error, NotSaved):
+            return "stale"
+        if record is None and isinstance(error, StoreError):
+            self.host.report_failure(self.kind, self.name, error)
+            return type(error).__name__
+        self.kind.crashed += 1
+        return super().report_crash(error, record, origin)
+
+    def end_run(self) -> None:
+        """Keep the queued messages for the next run."""
+        self.state = "closing"
+
+    def _stopping(self) -> CallError:
+        return Moved()
+
+    def _grace(self) -> float:
+        return self.runtime.config.drain_timeout * GRACE_SHARE
+
+    def _must_drain(self) -> bool:
+        return self.crash is None and not self.drain_aborted and self.has_open_calls()
+
+    async def _terminate(self, reason: str) -> None:
+        """Run `terminate`, then keep the value for a last save or for the next run."""
+        await super()._terminate(reason)
+        stored = self.stored
+        if stored is not None:
+            # Otherwise the next run could load the row before it is written.
+            await stored.wait_for_saves()
+        if self.crash is not None or (stored is not None and stored.is_fenced):
+            return
+        try:
+            if stored is None:
+                data = self._dumped() if reason in KEEPS_VALUE else None
+                self.values = self.values if data is None else (data, *self.values)
+            else:
+                data, self._inherited = self._dumped(), None
+                if stored.differs_from(data):
+                    self._keep(LastSave(stored, data))
+        except BaseException as error:  # the crash barrier
+            if not is_crash(error):
+                raise
+            what = (
+                "value cannot travel"
+                if stored is None
+                else "last changes are not saved"
+            )
+            self.report_lost(f"its {what}: {describe(error)}", error)
+
+    def _keep(self, save: LastSave) -> None:
+        """Keep a last save. If another host has brought one meanwhile, one is lost."""
+        if (other := self.last_save) is not None:
+            self.report_lost("two hosts had changes of it that were not saved")
+            save = max(save, other, key=lambda s: s.row.version)
+        self.last_save = save
+
+    def _lose(self, lost: tuple[int, int], reason: str) -> None:
+        if self._open:
+            error = ActorDown(f"the entity stopped ({reason}) before it answered")
+            self._fail_open_calls(error)
+        self.release_senders()
+        inherited, self._inherited = self._inherited, None
+        if inherited is not None and not inherited.row.saves:  # this run has failed
+            self._keep(inherited)
+        self.server, self.stored = self.kind.placeholder, None
+        self.crash = self.window = None
+
+
+def _is_outage(error: BaseException) -> bool:
+    """Return whether a start has failed for a temporary problem of the store."""
+    if isinstance(error, NotSaved):
+        return error.__cause__ is None or _is_outage(error.__cause__)
+    return isinstance(error, (StoreDown, StoreFull, StoreReadOnly, Stale))

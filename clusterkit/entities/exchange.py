@@ -1,0 +1,164 @@
+"""The actor `_entities`: answers the `take` and `give` of other hosts.
+
+Neither of them waits. What cannot be done at once is answered with `wait`.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import TYPE_CHECKING, Any, ClassVar, Final
+
+from clusterkit.actors.handlers import call
+from clusterkit.actors.server import GenServer
+from clusterkit.cluster.gossip.member_actor import NotHeard
+from clusterkit.entities.last_save import LastSave
+from clusterkit.entities.protocol import MAX_KEYS, OK, WAIT, read_transfer
+from clusterkit.entities.stored_value import StoredValue
+from clusterkit.runtime.local_peer import LocalPeer
+from clusterkit.wire import messages as m
+from clusterkit.wire.stream_values import decode_value
+
+if TYPE_CHECKING:
+    from clusterkit.config import Policy
+    from clusterkit.entities.activation import Activation
+    from clusterkit.entities.host import EntityHost
+    from clusterkit.entities.protocol import Transfer
+
+MAX_RECEIPTS: Final = 1024
+"""Hosts whose last `give` is remembered."""
+
+
+class Exchange(GenServer):
+    """Hands out and takes in the keys of one host.
+
+    Args:
+        host: The host.
+    """
+
+    mailbox_policy: ClassVar[Policy | None] = "wait"
+
+    def __init__(self, host: EntityHost) -> None:
+        self._host = host
+        self._receipts: dict[str, tuple[object, list[str]]] = {}
+
+    @call
+    async def holders(self) -> list[str]:
+        """Return the nodes that host entities, as far as this one knows."""
+        return list(self._host.directory.holders)
+
+    @call
+    async def take(self, names: Any) -> list[Any]:
+        """Send off these entities to the caller; answer with leads for those not here."""
+        asker = self._sender_of(names)
+        return [self._take(name, asker) for name in names]
+
+    @call
+    async def give(self, items: Any, number: Any) -> list[str]:
+        """Take in the keys that this node owns; say for each whether it has."""
+        giver = self._sender_of(items)
+        transfers = map(read_transfer, items)
+        answers = [OK if t is not None and self._accept(t) else WAIT for t in transfers]
+        self._receipts.pop(giver, None)
+        self._receipts[giver] = number, answers
+        if len(self._receipts) > MAX_RECEIPTS:
+            del self._receipts[next(iter(self._receipts))]
+        return answers
+
+    @call
+    async def receipt(self, number: Any) -> list[str] | None:
+        """Return the answers to the caller's last `give` again, if it had this number."""
+        last, answers = self._receipts.get(self.caller.node, (None, None))
+        return answers if last == number else None
+
+    @call(concurrent=True)
+    async def reaches(self, store_id: Any) -> bool:
+        """Return whether the store with this id answers this host now."""
+        self._sender_of([])
+        store = self._host.store
+        if not store.is_configured or store.database().id != store_id:
+            return False
+        return not store.database().is_down and await store.database().probe()
+
+    def _sender_of(self, parcel: Any) -> str:
+        """Return the node that has sent a parcel. It need not be known as a member yet.
+
+        Raises:
+            NotHeard: It is a client or a tool, or the parcel is not valid.
+        """
+        if self.caller.origin.role != "member" or self.caller.node == self.node.name:
+            raise NotHeard("only other hosts may call this actor")
+        if type(parcel) is not list or len(parcel) > MAX_KEYS:
+            raise NotHeard(f"a parcel is a list of up to {MAX_KEYS} items")
+        return self.caller.node
+
+    def _take(self, name: Any, asker: str) -> Any:
+        host = self._host
+        kind = host.kind_of(name) if type(name) is str else None
+        if kind is None:
+            return {}
+        activation = kind.activations.get(name)
+        if activation is not None:
+            if activation.has_key:
+                # The asker gets it even if this node is the owner in its own view.
+                activation.heir = activation.heir or asker
+                activation.close("moved")
+                return WAIT
+            if activation.state == "asking" and host.runtime.name < asker:
+                return WAIT  # of two that ask each other, the first by name goes on
+        leads = host.trail.leads(name).items()
+        host.trail.add(name, asker)
+        return {n: i for n, i in leads if n != asker and not host.directory.is_gone(n)}
+
+    def _accept(self, transfer: Transfer) -> bool:
+        host, name = self._host, transfer.name
+        kind = host.kind_of(name)
+        is_owner = (
+            kind is not None and host.runtime.router.owner(name) == self.node.name
+        )
+        if kind is None or not is_owner or host.has_ended:
+            return False
+        activation = kind.activations.get(name)
+        has_value = bool(transfer.values or transfer.last_save)
+        if transfer.last_save and (
+            not kind.is_stored or (activation and activation.last_save)
+        ):
+            return False
+        if activation is None:
+            if host.make_room() or has_value:  # a value has no other place
+                activation = host.add(kind, name)
+            elif self._giver_stays():
+                return False
+            else:
+                activation = host.waiting.add(kind, name, sum(map(len, transfer.casts)))
+        elif activation.state in ("closing", "moving") or (
+            activation.mailbox.full and not has_value and self._giver_stays()
+        ):
+            return False
+        if transfer.values:
+            activation.receive(transfer.values)
+        if transfer.last_save:
+            version, value, doubts = transfer.last_save
+            row = StoredValue(version, tuple(doubts))
+            activation.receive_last_save(LastSave(row, value))
+        for data in transfer.casts:
+            self._deliver(activation, data)
+        return True
+
+    def _giver_stays(self) -> bool:
+        """Return whether the caller is still a host, and so can keep casts for later."""
+        hosts = self._host.runtime.router.placement.hosts
+        return any(host.node.id == self.caller.node for host in hosts)
+
+    def _deliver(self, activation: Activation, data: bytes) -> None:
+        runtime, origin = self._host.runtime, self.caller.origin
+        fields = decode_value(runtime.kernel.codec, data)
+        record = [m.CAST, activation.name, *(fields if type(fields) is list else ())]
+        if m.well_formed(record):
+            match record[m.KWARGS + 2 :]:  # middleware must see who has sent it first
+                case [str(name), "member" | "client" | "tool" as role, *_]:
+                    origin = LocalPeer(name, role)
+            activation.mailbox.put((record, origin, len(data), inf))
+        else:
+            runtime.drop_counts.drop(
+                "undecodable", peer=origin.name, actor=activation.name
+            )

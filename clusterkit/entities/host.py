@@ -1,0 +1,265 @@
+"""The host of a node's entities: creates their activations, and bounds their number."""
+
+from __future__ import annotations
+
+import logging
+from contextvars import copy_context
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.cluster.reserved_names import ENTITIES
+from clusterkit.entities.activation import Activation
+from clusterkit.entities.autosave import Autosave
+from clusterkit.entities.batches import Parcels
+from clusterkit.entities.drain import Drain
+from clusterkit.entities.exchange import Exchange
+from clusterkit.entities.forwarding import KEPT_FOR, Trail
+from clusterkit.entities.host_discovery import Census
+from clusterkit.entities.kind import Kind
+from clusterkit.entities.passivation import Passivation
+from clusterkit.entities.rebalancer import rebalance
+from clusterkit.entities.reminders.reminders import Reminders
+from clusterkit.entities.revalidation import revalidate
+from clusterkit.entities.store_watch import StoreWatch
+from clusterkit.entities.waiting_list import WaitingList
+from clusterkit.errors import MailboxFull, StoreDown
+from clusterkit.events import EntityLost
+from clusterkit.logs import LogThrottle, log
+from clusterkit.names import is_key
+from clusterkit.runtime.faults import describe
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+    from clusterkit.cluster.ring.gossip_ring import GossipRing
+    from clusterkit.entities.directory import Directory
+    from clusterkit.entities.kind import EntityFactory, EntityStatistics
+    from clusterkit.runtime.runtime import Runtime
+    from clusterkit.store.store import Store
+
+logger = logging.getLogger("clusterkit.entities")
+
+MAX_POSTPONED: Final = 1000
+"""A full host stops ending entities once so many wait for their last save, or
+`max_entities` if that is less. They stay in memory, so ending them makes no room."""
+
+
+class EntityHost:
+    """Runs the entities of one node.
+
+    Args:
+        factories: The class of each kind.
+        runtime: The node's actors.
+        directory: The hosts of the ring.
+        gossip: The ring.
+        store: The node's store, configured or not.
+
+    Attributes:
+        kinds: The kinds, by name.
+        census: Whether this node knows the other hosts yet.
+        parcels: Sends requests to them.
+        trail: Where keys have gone lately.
+        waiting: The entities that have no room to start.
+        reminders: Those of its entities.
+        store_watch: Gives up kinds while this host alone cannot reach the store.
+        postponed: The entities that wait to repeat their last save.
+        drain: Empties this host when the node leaves or shuts down.
+        last_stray: When the last message for a key of another host has arrived, or was
+            passed on.
+        has_ended: Whether no entity starts any more.
+    """
+
+    def __init__(
+        self,
+        factories: Mapping[str, EntityFactory],
+        runtime: Runtime,
+        directory: Directory,
+        gossip: GossipRing,
+        store: Store,
+    ) -> None:
+        self.runtime = runtime
+        self.directory = directory
+        self.store = store
+        self.kinds = {
+            name: Kind(name, factory, has_store=store.is_configured)
+            for name, factory in factories.items()
+        }
+        self.census = Census(runtime, directory, gossip)
+        self.parcels = Parcels(runtime, directory)
+        self.trail = Trail()
+        self.waiting = WaitingList(self)
+        self.reminders = Reminders(self)
+        needy = [
+            name
+            for name, kind in self.kinds.items()
+            if kind.is_stored or self.reminders.are_kept_for(name)
+        ]
+        self.store_watch = StoreWatch(self, needy)
+        self.postponed: set[str] = set()
+        self.has_ended = False
+        self._passivation = Passivation(self.kinds.values())
+        self._count = 0
+        self.last_stray = -inf
+        self._throttle = LogThrottle(runtime.now, silence=10.0)
+        self._seldom_postponed = LogThrottle(runtime.now)
+        # Entities get these context variables, not those of their first caller.
+        self._context = copy_context()
+        runtime.activate = self.activate
+        runtime.activate_for_cast = self.activate_for_cast
+        runtime.inbound.enlist = self.waiting.enlist
+        self.drain = Drain(self)
+        gossip.around_leave = self.drain.leaving
+
+    def __repr__(self) -> str:
+        return f"<EntityHost {list(self.kinds)} active={self._count}>"
+
+    async def start(self) -> None:
+        """Announce the kinds, and accept messages. They wait for the census."""
+        runtime = self.runtime
+        self.reminders.start()
+        await runtime.start(ENTITIES, partial(Exchange, self), reserved=True)
+        self.directory.announce_kinds(self.kinds, has_store=self.store.is_configured)
+        runtime.spawn(rebalance, self)
+        runtime.spawn(self._expire_trail)
+        for kind in self._passivation.kinds:
+            runtime.spawn(self._passivation.sweep, kind)
+        if any(kind.is_stored for kind in self.kinds.values()):
+            runtime.spawn(Autosave(self).run)
+        if self.store_watch.kinds:
+            runtime.spawn(self.store_watch.run)
+        for kind in self.kinds.values():
+            if kind.is_stored:
+                runtime.spawn(revalidate, self, kind)
+            elif kind.has_value:
+                runtime.spawn(self._report_missing_store, kind)
+
+    async def _report_missing_store(self, kind: Kind) -> None:
+        """Log once if other hosts have a store. Their keys would start empty here."""
+        while not (others := self.directory.holders_with_store(kind.name)):
+            await self.runtime.router.changed()
+        remedy = "this host cannot load what others save; give all hosts the same store"
+        fields = {"kind": kind.name, "peer": others[0], "remedy": remedy}
+        log(logger, logging.ERROR, "store_missing", **fields)
+
+    async def _expire_trail(self) -> None:
+        while True:
+            await trio.sleep(KEPT_FOR)
+            self.trail.expire()
+
+    def statistics(self) -> tuple[EntityStatistics, ...]:
+        """Return a snapshot of each kind."""
+        return tuple(kind.statistics() for kind in self.kinds.values())
+
+    def activations(self) -> Iterator[Activation]:
+        """Yield the activations of all kinds."""
+        for kind in self.kinds.values():
+            yield from kind.activations.values()
+
+    def kind_of(self, name: str) -> Kind | None:
+        """Return the kind of `kind/key`, if it is hosted here and the key is valid."""
+        kind, _, key = name.partition("/")
+        return self.kinds.get(kind) if is_key(key) else None
+
+    def activate(self, name: str) -> Activation | None:
+        """Return a new activation for a message; None if no entity here has this name.
+
+        Raises:
+            MailboxFull: This node has `max_entities`, and none of them can end.
+        """
+        kind, runtime = self.kind_of(name), self.runtime
+        if kind is None or self.has_ended:
+            return None
+        if runtime.router.owner(name) != runtime.name:
+            self.last_stray = runtime.now()
+        if not self.make_room():
+            raise self.no_room(name)
+        return self.add(kind, name)
+
+    def activate_for_cast(self, name: str) -> Activation | None:
+        """As `activate`, for a cast from this node; on a full host the entity waits.
+
+        Raises:
+            MailboxFull: The waiting list is full, too.
+        """
+        try:
+            return self.activate(name)
+        except MailboxFull:
+            if max(self.waiting.beyond_mark()) >= 0:
+                raise
+        return self.waiting.add(self.kinds[name.partition("/")[0]], name, 0)
+
+    def no_room(self, name: str) -> MailboxFull:
+        """Return the error for a message to an entity that has no room to start."""
+        runtime = self.runtime
+        remedy = "add hosts, give their classes an idle time, or raise max_entities"
+        if self.postponed:
+            remedy = "the store does not take their last saves"
+        return MailboxFull(
+            f"{runtime.name} has {runtime.config.max_entities} entities, and none of them "
+            f"can end; {remedy}",
+            to=name,
+        )
+
+    def make_room(self) -> bool:
+        """End an idle entity if this node is full; return whether another one fits."""
+        most = self.runtime.config.max_entities
+        if self._count - len(self.waiting) < most:
+            return True
+        may_end = len(self.postponed) < min(most, MAX_POSTPONED)
+        return may_end and self._passivation.evict()
+
+    def add(self, kind: Kind, name: str) -> Activation:
+        """Create an activation, and start its task."""
+        activation = kind.activations[name] = Activation(self, kind, name)
+        self._count += 1
+        self.runtime.registry.add_entity(activation)
+        self._context.run(self.runtime.spawn, activation.run, name=name)
+        return activation
+
+    def remove(self, activation: Activation) -> None:
+        """Forget an activation that is gone."""
+        del activation.kind.activations[activation.name]
+        activation.kind.handled += activation.handled
+        self._count -= 1
+        self.waiting.discard(activation)
+        self.runtime.registry.remove_entity(activation)
+
+    def outage(self) -> StoreDown | None:
+        """Return an error while the store is known to be down; the node probes it then."""
+        database = self.store.database()
+        if not database.is_down:
+            return None
+        return StoreDown(f"the store {database.location} does not answer", "not done")
+
+    def report_postponed(self, kind: Kind, name: str, error: Exception) -> None:
+        """Log that a save has failed, and is repeated."""
+        if (due := self._seldom_postponed.due(kind.name)) is not None:
+            fields = {"entity": name, "error": describe(error), **due}
+            log(logger, logging.WARNING, "entity_save_postponed", **fields)
+
+    def report_lost(
+        self, kind: Kind, name: str, reason: str, error: BaseException | None = None
+    ) -> None:
+        """Count, publish and log that a value is dropped, perhaps for an `error`."""
+        kind.lost += 1
+        self.runtime.notify(EntityLost(kind.name, name.partition("/")[2], reason))
+        if (due := self._throttle.due("lost", kind.name)) is not None:
+            log(
+                logger,
+                logging.ERROR,
+                "entity_lost",
+                error,
+                entity=name,
+                reason=reason,
+                **due,
+            )
+
+    def report_failure(self, kind: Kind, name: str, error: Exception) -> None:
+        """Count and log that an entity could not load or save."""
+        kind.crashed += 1
+        if (due := self._throttle.due("failed", kind.name)) is not None:
+            fields = {"entity": name, "error": describe(error), **due}
+            log(logger, logging.ERROR, "entity_store_failed", **fields)

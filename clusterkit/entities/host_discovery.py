@@ -1,0 +1,118 @@
+"""The census that a host takes before it starts entities: who else hosts some?
+
+A node that has just started, or has just met its first member, would otherwise own all
+keys, and start entities that already run elsewhere. Silence does not tell whether a
+member hosts nothing or was not heard yet, so each member is asked once.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.cluster.reserved_names import ENTITIES
+from clusterkit.errors import ClusterError, NoSuchActor
+
+if TYPE_CHECKING:
+    from clusterkit.cluster.ring.gossip_ring import GossipRing
+    from clusterkit.entities.directory import Directory
+    from clusterkit.runtime.runtime import Runtime
+
+PATIENCE: Final = 4.0
+"""Seconds after which a census ends without the missing answers. A call that waits for
+it is then still answered within the default `call_timeout`."""
+
+LOOKS_AGAIN: Final = 0.01
+ASKS_AGAIN: Final = 0.1
+
+
+class Census:
+    """Finds out whether this node knows all hosts of its ring.
+
+    Args:
+        runtime: Calls the members.
+        directory: The hosts that have announced themselves.
+        gossip: The ring.
+
+    Attributes:
+        complete: Set while this node knows the hosts. Another census replaces it.
+    """
+
+    def __init__(
+        self, runtime: Runtime, directory: Directory, gossip: GossipRing
+    ) -> None:
+        self.complete = trio.Event()
+        self._runtime = runtime
+        self._directory = directory
+        self._gossip = gossip
+        self._was_alone = True
+
+    def __repr__(self) -> str:
+        return f"<Census {'complete' if self.complete.is_set() else 'open'}>"
+
+    def begin(self, *, discovers: bool) -> None:
+        """Take the first census, now that the node seeks its seeds.
+
+        Args:
+            discovers: Whether it also looks for members by discovery.
+        """
+        self._runtime.spawn(self._take, discovers)
+
+    def refresh(self) -> None:
+        """Take another census if this node was alone, and is not any more."""
+        if self.complete.is_set():
+            was_alone, self._was_alone = self._was_alone, self._is_alone()
+            if was_alone and not self._was_alone:
+                self.complete = trio.Event()
+                self.begin(discovers=False)
+
+    def _is_alone(self) -> bool:
+        return self._gossip.ring.number_nodes() <= 1
+
+    async def _take(self, discovers: bool) -> None:  # noqa: FBT001
+        named: dict[str, list[str] | None] = {self._runtime.name: []}
+        with trio.move_on_after(PATIENCE) as scope:
+            async with trio.open_nursery() as nursery:
+                while True:
+                    for node in self._gossip.ring.nodes():
+                        if node.id not in named and not self._directory.is_gone(
+                            node.id
+                        ):
+                            named[node.id] = None
+                            nursery.start_soon(self._ask, node.id, named)
+                    # One seed is enough: the others may be dead.
+                    seeks = self._is_alone() and (discovers or self._gossip.seeking)
+                    if not seeks and self._knows_all(named):
+                        break
+                    await trio.sleep(LOOKS_AGAIN)
+                scope.cancel()
+        self._was_alone = self._is_alone()
+        self.complete.set()
+
+    def _knows_all(self, named: dict[str, list[str] | None]) -> bool:
+        """Return whether all members have answered, and their holders are known here."""
+        directory = self._directory
+        silent = [node for node, holders in named.items() if holders is None]
+        if not all(
+            directory.is_gone(n) or not self._gossip.is_member(n) for n in silent
+        ):
+            return False
+        holders = {holder for some in named.values() for holder in some or ()}
+        return all(map(directory.is_gone, holders - directory.holders.keys()))
+
+    async def _ask(self, node: str, named: dict[str, list[str] | None]) -> None:
+        while named[node] is None:
+            with suppress(ClusterError):  # it is asked again
+                named[node] = await self._holders_at(node)
+            await trio.sleep(ASKS_AGAIN)
+
+    async def _holders_at(self, node: str) -> list[str]:
+        try:
+            answer = await self._runtime.call(
+                node, ENTITIES, "holders", (), {}, PATIENCE
+            )
+        except NoSuchActor:  # it hosts nothing, or runs a release without entities
+            return []
+        return [n for n in answer if type(n) is str] if type(answer) is list else []

@@ -1,0 +1,162 @@
+"""Kinds of entities: the option `entities=`, and what a host keeps for each kind."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Mapping
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
+
+from clusterkit.actors.entity import Entity
+from clusterkit.actors.server import GenServer
+from clusterkit.entities.dumper import Dumper
+from clusterkit.errors import ConfigError
+from clusterkit.frozen import frozen
+from clusterkit.introspection import signature_of
+from clusterkit.names import check_name, to_seconds
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.entities.activation import Activation
+
+EntityFactory: TypeAlias = "Callable[[], Entity]"
+"""A value in `entities=`: an `Entity` class, or a `partial` of one."""
+
+IDLE: Final = 300.0
+"""Seconds after which an idle entity ends, unless its class says otherwise."""
+
+MAX_KINDS: Final = 200
+"""Kinds of one host. Their names must fit into one value of `node.state`."""
+
+
+@frozen(kw_only=True)
+class EntityStatistics:
+    """A snapshot of the entities of one kind on one node.
+
+    Attributes:
+        kind: The name of the kind.
+        type: The name of its class.
+        active: Entities that are on this node now.
+        mailbox: Messages that wait for them.
+        handled: Messages that entities of this kind have handled on this node.
+        started: How often one was started.
+        moved: How often one has left for another node.
+        crashed: How often one has crashed, or could not start or save.
+        lost: Values that were dropped; see `events.EntityLost`.
+    """
+
+    kind: str
+    type: str
+    active: int
+    mailbox: int
+    handled: int
+    started: int
+    moved: int
+    crashed: int
+    lost: int
+
+
+class Kind:
+    """One kind of entities on its host.
+
+    Args:
+        name: The name of the kind.
+        factory: Creates an entity.
+        has_store: Whether the node has a store.
+
+    Attributes:
+        cls: The class of the entities.
+        has_value: Whether the class has `dump`.
+        is_stored: Whether their values live in the store, and not in memory alone.
+        dumper: Encodes their values.
+        idle: Seconds after which an idle entity ends.
+        placeholder: Stands in for an entity that does not run, for its mailbox.
+        activations: The entities on this node, by `kind/key`.
+        waiting: How many of them are on the host's waiting list.
+        handled: Messages handled by entities that are gone. The other counters are
+            those of `EntityStatistics`.
+    """
+
+    def __init__(self, name: str, factory: EntityFactory, *, has_store: bool) -> None:
+        self.name = name
+        self.factory = factory
+        self.cls: type[Entity] = _class_of(factory)
+        self.has_value = self.cls.dump is not Entity.dump
+        self.is_stored = self.has_value and has_store
+        self.dumper = Dumper()
+        idle = to_seconds(self.cls.idle)
+        self.idle = idle or (inf if self.has_value and not has_store else IDLE)
+        self.placeholder = GenServer()
+        vars(self.placeholder).update(
+            mailbox=self.cls.mailbox, mailbox_policy=self.cls.mailbox_policy
+        )
+        self.activations: dict[str, Activation] = {}
+        self.waiting = 0
+        self.handled = self.started = self.moved = self.crashed = self.lost = 0
+
+    def __repr__(self) -> str:
+        return f"<Kind {self.name} active={len(self.activations)}>"
+
+    def statistics(self) -> EntityStatistics:
+        """Return a snapshot of the counters."""
+        active = self.activations.values()
+        return EntityStatistics(
+            kind=self.name,
+            type=self.cls.__name__,
+            active=len(active) - self.waiting,
+            mailbox=sum(len(activation.mailbox.queue) for activation in active),
+            handled=self.handled + sum(activation.handled for activation in active),
+            started=self.started,
+            moved=self.moved,
+            crashed=self.crashed,
+            lost=self.lost,
+        )
+
+
+def checked_entities(entities: object) -> dict[str, EntityFactory]:
+    """Return the kinds to host, by name.
+
+    Raises:
+        ConfigError: The option does not map names to classes of entities.
+    """
+    if entities is None:
+        return {}
+    if not isinstance(entities, Mapping):
+        raise ConfigError(
+            f"entities must map kinds to classes, as in {{'cart': Cart}}, not be "
+            f"{entities!r:.100}"
+        )
+    if len(entities) > MAX_KINDS:
+        raise ConfigError(f"a node can host {MAX_KINDS} kinds, not {len(entities)}")
+    for kind, factory in entities.items():
+        _check_factory(check_name(kind, "kind"), factory)
+    return dict(entities)
+
+
+def _check_factory(kind: str, factory: Any) -> None:
+    """Find at the start what would make each entity of a kind fail."""
+    cls = _class_of(factory)
+    if not (isinstance(cls, type) and issubclass(cls, Entity)):
+        raise ConfigError(
+            f"kind {kind!r} must be a subclass of clusterkit.Entity, or a partial of one, "
+            f"not {factory!r:.100}"
+        )
+    if (cls.dump is Entity.dump) != (cls.load is Entity.load):
+        raise ConfigError(f"{cls.__name__} needs both dump and load, or neither")
+    if inspect.isabstract(cls):
+        raise ConfigError(f"kind {kind!r} has an abstract class, {cls.__name__}")
+    try:
+        signature_of(factory).bind()
+    except (TypeError, ValueError) as error:
+        raise ConfigError(
+            f"{cls.__name__} cannot be created ({error}); give its arguments with "
+            "functools.partial, and read self.key in init()"
+        ) from None
+
+
+def _class_of(factory: object) -> Any:
+    while isinstance(factory, partial):
+        factory = factory.func
+    return factory

@@ -1,0 +1,100 @@
+"""Passivation: ends entities that are idle, and the longest idle ones on a full host.
+
+A message costs nothing here. A sweep compares each entity's count of messages with that
+of the sweep before.
+"""
+
+from __future__ import annotations
+
+from heapq import nsmallest
+from math import inf
+from operator import attrgetter
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.entities.rebalancer import YIELD_EVERY
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from clusterkit.entities.activation import Activation
+    from clusterkit.entities.kind import Kind
+
+SWEEPS: Final = 8
+"""Sweeps in a kind's idle time. An entity ends up to two sweeps late."""
+
+MIN_INTERVAL: Final = 0.01
+
+CANDIDATES: Final = 0.1
+"""Share of the entities that one search on a full host finds for eviction."""
+
+SEARCH_PAUSE: Final = 1e-5
+"""Seconds for each entity between two searches that find too few: a second at 100,000."""
+
+
+class Passivation:
+    """Ends the idle entities of one host.
+
+    Args:
+        kinds: The host's kinds.
+
+    Attributes:
+        kinds: Those whose entities end when they are idle.
+    """
+
+    def __init__(self, kinds: Iterable[Kind]) -> None:
+        self.kinds = [kind for kind in kinds if kind.idle < inf]
+        self._candidates: list[tuple[Kind, str, int]] = []
+        self._searches_at = -inf
+
+    def __repr__(self) -> str:
+        return f"<Passivation of {[kind.name for kind in self.kinds]}>"
+
+    async def sweep(self, kind: Kind) -> None:
+        """End the idle entities of a kind, until cancelled."""
+        while True:
+            await trio.sleep(max(kind.idle / SWEEPS, MIN_INTERVAL))
+            await _sweep_once(kind)
+
+    def evict(self) -> bool:
+        """End the entity that has been idle longest; return whether there was one."""
+        while self._candidates or self._find_candidates():
+            kind, name, handled = self._candidates.pop()
+            found = kind.activations.get(name)
+            if found is not None and found.handled == handled and found.is_idle():
+                found.close("idle")
+                return True
+        return False
+
+    def _find_candidates(self) -> bool:
+        now = trio.current_time()
+        if now < self._searches_at:
+            return False
+        active = [a for kind in self.kinds for a in kind.activations.values()]
+        idle = [activation for activation in active if _look_at(activation, now)]
+        wanted = int(len(active) * CANDIDATES) + 1
+        if len(idle) < wanted:
+            self._searches_at = now + len(active) * SEARCH_PAUSE
+        oldest = nsmallest(wanted, idle, key=attrgetter("used_at"))
+        self._candidates = [(a.kind, a.name, a.handled) for a in reversed(oldest)]
+        return bool(oldest)
+
+
+async def _sweep_once(kind: Kind) -> None:
+    now = trio.current_time()
+    for index, activation in enumerate(list(kind.activations.values()), 1):
+        if _look_at(activation, now) and now - activation.used_at >= kind.idle:
+            activation.close("idle")
+        if index % YIELD_EVERY == 0:
+            await trio.lowlevel.checkpoint()
+            now = trio.current_time()
+
+
+def _look_at(activation: Activation, now: float) -> bool:
+    """Note if an entity was used since the last look; return whether it is idle."""
+    is_idle = activation.is_idle()
+    if activation.handled > activation.counted or activation.is_called():
+        activation.counted = max(activation.counted, activation.handled)
+        activation.used_at = now
+    return is_idle

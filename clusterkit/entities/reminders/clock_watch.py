@@ -1,0 +1,110 @@
+"""`ClockWatch`: brings back the reminders that a clock which was ahead has sent far away.
+
+Finding them reads all reminders of a kind. So a host looks only after its start, and after
+it has seen the time jump.
+
+The store's clock alone cannot tell whether it was ahead or is behind now, and in the
+second case a correction would make reminders early. So the host's clock has to agree.
+"""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.entities.reminders import sql
+from clusterkit.entities.reminders.schedule import SECOND, corrected
+from clusterkit.errors import StoreError
+from clusterkit.logs import log
+from clusterkit.store.batch import BATCH
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Iterable
+
+    from clusterkit.entities.reminders.schedule import Schedule
+    from clusterkit.store.database import Database
+
+logger = logging.getLogger("clusterkit.entities")
+
+TOLERANCE: Final = 5 * SECOND
+"""A smaller step back only delays reminders by as much."""
+
+GAP: Final = 60 * SECOND
+"""After so long without a reading, the clock may have been ahead and back unseen."""
+
+PAUSE: Final = 5.0
+"""Seconds before the first search, and between two."""
+
+
+class ClockWatch:
+    """Watches the store's clock for the reminders of one kind.
+
+    Args:
+        database: The node's.
+        kind: The kind of the entities.
+        change_all: Applies changes in one transaction.
+    """
+
+    def __init__(
+        self,
+        database: Database,
+        kind: str,
+        change_all: Callable[[list[sql.Request]], Awaitable[object]],
+    ) -> None:
+        self._database = database
+        self._kind = kind
+        self._change_all = change_all
+        self._seen = 0
+        self._has_jumped = False
+
+    def __repr__(self) -> str:
+        return f"<ClockWatch {self._kind} has_jumped={self._has_jumped}>"
+
+    def see(self, now: int, written: Iterable[Schedule] = ()) -> None:
+        """Note the store's time, and schedules that the store has at that time."""
+        before, self._seen = self._seen, self._later_of(now)
+        # A hook that began while the clock was ahead may write after the search.
+        latest = max([before, *(-kept.stamp for kept in written)])
+        if latest > self._seen + TOLERANCE or self._seen > before + GAP:
+            self._has_jumped = True
+
+    async def run(self) -> None:
+        """Correct the reminders after each jump, until cancelled."""
+        while True:
+            await trio.sleep(PAUSE)
+            if self._has_jumped:
+                self._has_jumped = False
+                try:
+                    await self._correct()
+                except StoreError as error:
+                    self._has_jumped = True
+                    fields = {"kind": self._kind, "error": error}
+                    log(logger, logging.INFO, "reminders_not_corrected", **fields)
+
+    def _later_of(self, now: int) -> int:
+        return max(now, int(self._database.wall_clock() * SECOND))
+
+    async def _correct(self) -> None:
+        last = None
+        while True:
+            [(now,)] = await self._database.read("select {wall}")
+            latest = self._later_of(now) + TOLERANCE
+            work = partial(sql.ahead, self._kind, latest, BATCH)
+            ids, _ = await self._database.request(work, "read")
+            if not ids or ids == last:  # the same again if this host lacks their zone
+                return
+            change, last = partial(corrected, latest), ids
+            await self._change_all([sql.Request(which, change) for which in ids])
+            log(
+                logger,
+                logging.WARNING,
+                "reminder_clock_went_back",
+                kind=self._kind,
+                n=len(set(ids)),
+                entity=f"{self._kind}/{ids[0][0]}",
+                reminder=ids[0][1],
+                reason="the store's clock was ahead, so they count from now again",
+            )

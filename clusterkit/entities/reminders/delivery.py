@@ -1,0 +1,153 @@
+"""`Delivery`: one try of a reminder at its entity, from the read to the record.
+
+The time that is due stays in the store until the hook has returned, its changes are saved,
+and the entity's version is the store's. So no failure in between loses it, and neither does
+a stale entity that sees nothing to do.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING
+
+from clusterkit.actors.plain_functions import result_of
+from clusterkit.entities.reminders.schedule import ended, followed, handled
+from clusterkit.errors import NotSaved, Rejected, StoreError
+
+if TYPE_CHECKING:
+    from clusterkit.actors.entity import Entity
+    from clusterkit.entities.activation import Activation
+    from clusterkit.entities.reminders.schedule import Schedule, Timing
+    from clusterkit.entities.reminders.sql import Change, Result
+    from clusterkit.entities.reminders.table import ReminderTable
+
+
+class Delivery:
+    """A reminder that is due, in its turn at the entity.
+
+    Args:
+        activation: Runs the entity.
+        table: The reminders of its kind.
+        name: The reminder's name.
+        due: Its schedule.
+        now: The store's time at which that was read.
+
+    Attributes:
+        reminder: What the hook gets.
+    """
+
+    def __init__(
+        self,
+        activation: Activation,
+        table: ReminderTable,
+        name: str,
+        due: Schedule,
+        now: int,
+    ) -> None:
+        self.reminder = due.reminder(name, now)
+        self._activation = activation
+        self._entity = activation.entity
+        self._change = partial(_change, activation, table, name)
+        self._due = due
+        self._handled = partial(handled, due, due.advanced(now))
+        self._is_cancelled = False
+
+    def __repr__(self) -> str:
+        return f"<Delivery of {self.reminder.name!r} to {self._activation.name}>"
+
+    @classmethod
+    async def begin(
+        cls, activation: Activation, table: ReminderTable, name: str
+    ) -> Delivery | None:
+        """Return the delivery of a reminder; None if it is not due.
+
+        Raises:
+            Rejected: The entity is stale. It ends, so the next try gets a current one.
+            ConfigError: This host does not know the reminder's zone.
+            StoreError: The store has failed.
+        """
+        (kept, now, _), is_stale = await _change(
+            activation, table, name, lambda k, _: k
+        )
+        if kept is None or kept.due > now:
+            return None
+        if is_stale:
+            activation.close("stale")
+            raise Rejected("another node has saved this entity, so it loads again")
+        return cls(activation, table, name, kept, now)
+
+    async def run(self) -> None:
+        """Run the hook, save the entity's changes, and record the reminder as handled."""
+        activation, entity = self._activation, self._entity
+        expect_running(activation, entity)
+        try:
+            await result_of(entity.handle_reminder(self.reminder))
+        except Exception:
+            if self._is_cancelled:  # the hook has given up
+                with suppress(NotSaved, StoreError):  # then it comes again
+                    expect_running(activation, entity)
+                    await self._change(self._handled)
+            raise
+        expect_running(activation, entity)  # the hook may have caught `NotSaved`
+        await activation.save_changes()
+        try:
+            result, _ = await self._change(self._handled)
+            if not result.is_done:
+                await activation.save(entity)  # raises, unless the version was our own
+                await self._change(self._handled, checks=False)
+        except StoreError as error:
+            raise Rejected(f"the reminder ran, and may run again: {error}") from error
+
+    async def follow(self, timing: Timing, stamp: int) -> None:
+        """Set the reminder anew, for the time after this delivery."""
+        self._is_cancelled = False
+        await self._change_in_hook(partial(followed, self._due, timing, stamp))
+
+    async def cancel(self) -> None:
+        """Make this delivery the reminder's last."""
+        await self._change_in_hook(partial(ended, self._due))
+        self._is_cancelled = True
+
+    def as_set(self, kept: Schedule) -> Schedule | None:
+        """Return the reminder as the hook has left it so far."""
+        if not kept.is_same_time(self._due):
+            return kept
+        return None if self._is_cancelled else kept.then or kept
+
+    async def _change_in_hook(self, change: Change) -> None:
+        result, is_stale = await self._change(change)
+        if is_stale:  # the store refuses this save, which ends the entity
+            await self._activation.save(self._entity)
+        if not result.is_done:  # a save of its own was under way, and tells if it fails
+            await self._change(change, checks=False)
+
+
+def expect_running(activation: Activation, entity: Entity) -> None:
+    """Raise `NotSaved` if the entity no longer stands for its key."""
+    if entity is not activation.server:
+        raise NotSaved("this entity has ended", outcome="stale")
+    if activation.stored is not None and activation.stored.is_fenced:
+        raise NotSaved("a save has failed, so this entity changes no reminder")
+
+
+async def _change(
+    activation: Activation,
+    table: ReminderTable,
+    name: str,
+    change: Change,
+    *,
+    checks: bool = True,
+) -> tuple[Result, bool]:
+    """Apply a change if the entity's version is the store's.
+
+    Returns:
+        The result, and whether the entity is stale for certain. The other version may
+        also be that of its own save, if one was under way.
+    """
+    stored, which = activation.stored, (activation.key, name)
+    if stored is None or not checks:
+        return await table.change(which, change), False
+    saves = stored.saves
+    result = await table.change(which, change, stored.version)
+    return result, not (result.is_done or stored.is_saving or stored.saves != saves)

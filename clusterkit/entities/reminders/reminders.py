@@ -1,0 +1,178 @@
+"""`Reminders`: sets, cancels, lists and handles reminders for the entities of a host."""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from clusterkit.actors.entity import Entity
+from clusterkit.entities.reminders.arguments import checked_name, checked_timing
+from clusterkit.entities.reminders.delivery import Delivery, expect_running
+from clusterkit.entities.reminders.schedule import (
+    STAMP_BITS,
+    ensured,
+    replaced,
+    restored,
+)
+from clusterkit.entities.reminders.scheduler import Scheduler
+from clusterkit.entities.reminders.unsaved import Unsaved
+from clusterkit.errors import (
+    BadArguments,
+    ConfigError,
+    NoSuchHandler,
+    Rejected,
+    StoreError,
+)
+from clusterkit.logs import log
+from clusterkit.names import is_key
+
+if TYPE_CHECKING:
+    from clusterkit.actors.reminder import Reminder
+    from clusterkit.entities.activation import Activation
+    from clusterkit.entities.host import EntityHost
+    from clusterkit.entities.reminders.table import ReminderTable
+
+logger = logging.getLogger("clusterkit.entities")
+
+
+class Reminders:
+    """The reminders of the entities on one host.
+
+    Args:
+        host: The host.
+    """
+
+    def __init__(self, host: EntityHost) -> None:
+        self._host = host
+        self._tables: dict[str, ReminderTable] = {}
+        self._deliveries: dict[str, Delivery] = {}  # by entity, while its hook runs
+        self._unsaved = Unsaved()
+        self._warned = set[str]()
+
+    def __repr__(self) -> str:
+        return f"<Reminders of {list(self._tables)}>"
+
+    def are_kept_for(self, kind: str) -> bool:
+        """Return whether a kind can have reminders on this host."""
+        return self._host.store.is_configured and _has_hook(self._host.kinds[kind].cls)
+
+    def start(self) -> None:
+        """Start a scheduler for each kind that can have reminders."""
+        host = self._host
+        for kind in host.kinds.values():
+            if self.are_kept_for(kind.name):
+                scheduler = Scheduler(host, kind.name)
+                self._tables[kind.name] = scheduler.table
+                host.runtime.spawn(scheduler.run)
+
+    async def set(
+        self,
+        activation: Activation,
+        entity: Entity,
+        name: str,
+        times: tuple[object, object, object, object],
+    ) -> None:
+        """Set a reminder with `at`, `after`, `every` and `zone`; see `Entity.remind`."""
+        table = self._table_of(activation)
+        name, timing = checked_name(name), checked_timing(*times)
+        expect_running(activation, entity)
+        stamp = self._host.store.database().rng.getrandbits(STAMP_BITS)
+        if delivery := self._delivery_of(activation, name):
+            await delivery.follow(timing, stamp)
+            return
+        stored, is_in_init = activation.stored, activation.is_in_init
+        change = partial(ensured if is_in_init else replaced, timing, stamp)
+        kept, now, _ = await table.change((activation.key, name), change)
+        if kept is None:  # a later change of the batch has cancelled it
+            return
+        if stored is not None:
+            self._unsaved.add(stored, name, kept, now)
+        if is_in_init and kept.stamp == stamp and kept.due <= now and not kept.repeats:
+            self._warn_of_past_time(activation, name)
+
+    async def after_save(self, activation: Activation) -> None:
+        """Set again the due reminders of this save that another entity has removed."""
+        for name, lost in self._unsaved.take_due(activation.stored).items():
+            table = self._tables[activation.kind.name]
+            await table.change((activation.key, name), partial(restored, lost))
+
+    async def cancel(self, activation: Activation, entity: Entity, name: str) -> None:
+        """Remove a reminder; see `Entity.cancel_reminder`."""
+        table, name = self._table_of(activation), checked_name(name)
+        expect_running(activation, entity)
+        self._unsaved.discard(activation.stored, name)
+        if delivery := self._delivery_of(activation, name):
+            await delivery.cancel()
+        else:
+            await table.change((activation.key, name), lambda *_: None)
+
+    async def of(self, activation: Activation, key: str) -> tuple[Reminder, ...]:
+        """Return the reminders of an entity; see `Entity.list_reminders`."""
+        found, now = await self._table_of(activation).of_key(key)
+        reminders = []
+        for name, kept in found.items():
+            delivery = self._delivery_of(activation, name)
+            if seen := kept if delivery is None else delivery.as_set(kept):
+                reminders.append(seen.reminder(name, now))
+        return tuple(sorted(reminders, key=lambda r: (r.due, r.name)))
+
+    async def handle(self, activation: Activation, args: list[Any]) -> bool:
+        """Answer `REMIND`: run the hook if the reminder is still due, and record that.
+
+        Raises:
+            Rejected: The store has failed or the entity is stale, which is no crash.
+            NoSuchHandler: This host, unlike the caller, lacks the hook, the store or the
+                reminder's zone.
+            Exception: Whatever the hook or the save raised.
+        """
+        if len(args) != 1 or type(args[0]) is not str or not is_key(args[0]):
+            raise BadArguments("the name of a reminder is needed")
+        try:
+            delivery = await Delivery.begin(
+                activation, self._table_of(activation), *args
+            )
+        except ConfigError as error:
+            raise NoSuchHandler(str(error)) from error
+        except StoreError as error:
+            raise Rejected(f"the reminder cannot be read: {error}") from error
+        if delivery is not None:
+            self._unsaved.discard(activation.stored, args[0])
+            self._deliveries[activation.name] = delivery
+            try:
+                await delivery.run()
+            finally:
+                del self._deliveries[activation.name]
+        return True
+
+    def _delivery_of(self, activation: Activation, name: str) -> Delivery | None:
+        delivery = self._deliveries.get(activation.name)
+        return delivery if delivery and delivery.reminder.name == name else None
+
+    def _warn_of_past_time(self, activation: Activation, name: str) -> None:
+        if (kind := activation.kind.name) not in self._warned:
+            self._warned.add(kind)
+            log(
+                logger,
+                logging.WARNING,
+                "reminder_fires_at_each_start",
+                kind=kind,
+                entity=activation.name,
+                reminder=name,
+                remedy="init calls remind with an at= that has passed; call it in a "
+                "handler, or only while the saved value says that it is needed",
+            )
+
+    def _table_of(self, activation: Activation) -> ReminderTable:
+        kind = activation.kind
+        if not _has_hook(kind.cls):
+            raise ConfigError(
+                f"to have reminders, {kind.cls.__name__} needs the method "
+                "handle_reminder(self, reminder)"
+            )
+        self._host.store.database()  # raises without a store, or in another thread
+        return self._tables[kind.name]
+
+
+def _has_hook(cls: type[Entity]) -> bool:
+    return cls.handle_reminder is not Entity.handle_reminder

@@ -1,0 +1,244 @@
+"""`Scheduler`: claims the due reminders of one kind, and calls their entities.
+
+The store cannot tell who owns a key. So any host claims any reminder, and the router
+finds the owner. A claim only saves work: the entity reads the reminder again in its turn,
+so a second call for the same time does nothing.
+
+Reminders that are due together often need one service, and fail together if it is
+overloaded. So their pauses are random, and retries pass a narrower gate than first tries.
+"""
+
+from __future__ import annotations
+
+import logging
+from contextlib import nullcontext
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
+
+import trio
+
+from clusterkit.actors.reminder import REMIND
+from clusterkit.entities.reminders.gate import Gate
+from clusterkit.entities.reminders.schedule import (
+    LEASE,
+    postponed,
+    released,
+    renewed,
+)
+from clusterkit.entities.reminders.sql import Request
+from clusterkit.entities.reminders.table import ReminderTable
+from clusterkit.errors import ActorDown, ClusterError, NodeDown, StoreError
+from clusterkit.logs import LogThrottle, log
+from clusterkit.names import OWNER
+from clusterkit.runtime.faults import describe
+
+if TYPE_CHECKING:
+    from clusterkit.entities.host import EntityHost
+    from clusterkit.entities.reminders.rows import Id
+    from clusterkit.entities.reminders.schedule import Schedule
+    from clusterkit.entities.reminders.sql import Change
+
+logger = logging.getLogger("clusterkit.entities")
+
+Lane: TypeAlias = "tuple[str, bool]"
+"""A key, and whether these of its reminders have failed before."""
+
+POLL: Final = 1.0
+"""Most seconds between two looks at the store."""
+
+SPREAD: Final = 0.05
+"""Seconds for each host over which the hosts spread their looks after a due time. The
+first one claims, so more hosts do not make more claims."""
+
+BATCH: Final = 500
+"""Reminders in one claim, and claimed reminders of one key. Further ones of that key are
+claimed again after their lease."""
+
+MAX_CLAIMED: Final = 4000
+"""Claims from which on a host takes no more; well below `Config.inbound_calls`."""
+
+MIN_RETRIES: Final = 2
+"""Retries at a time, at first and while they fail."""
+
+GROWTH: Final = 0.25
+"""What a round of retries that succeed adds to that number. Each overshoot wastes a
+timeout's worth of work, so it should be rare."""
+
+FIRST_TIMEOUT: Final = 30.0
+LONGEST_TIMEOUT: Final = 600.0
+"""Seconds for a call. They double with each failure, so that a reminder also gets through
+a long mailbox. A hook that has begun runs to its end."""
+
+
+class Scheduler:
+    """Delivers reminders for one host.
+
+    Args:
+        host: The host; its node has a store.
+        kind: A kind whose class handles reminders.
+
+    Attributes:
+        table: The reminders of the kind.
+    """
+
+    def __init__(self, host: EntityHost, kind: str) -> None:
+        database = host.store.database()
+        self.table = ReminderTable(database, kind, self._expect)
+        self._host = host
+        self._kind = kind
+        self._runtime = host.runtime
+        self._rng = database.rng
+        self._claimed: dict[Lane, dict[str, Schedule]] = {}  # each by name
+        self._all = Gate(host.runtime.config.max_reminders)
+        self._retries = Gate(MIN_RETRIES)
+        self._count = 0
+        self._progress = trio.lowlevel.ParkingLot()
+        self._sleep = trio.CancelScope()
+        self._share = 1.0
+        self._throttle = LogThrottle(host.runtime.now, silence=10.0)
+
+    def __repr__(self) -> str:
+        return f"<Scheduler {self._kind} claimed={self._count}>"
+
+    async def run(self) -> None:
+        """Claim and deliver reminders, until cancelled."""
+        for run in (
+            self._renew_claims,
+            self._all.run,
+            self._retries.run,
+            self.table.clock.run,
+        ):
+            self._runtime.spawn(run)
+        while True:
+            await self._host.census.complete.wait()
+            self._sleep = trio.CancelScope(deadline=self._runtime.now() + POLL)
+            self._share = self._rng.random()
+            try:
+                await self._look()
+            except StoreError as error:
+                self._report("reminders_not_claimed", error)
+            with self._sleep:
+                await trio.sleep_forever()
+
+    def _expect(self, seconds: float) -> None:
+        """Look at the store soon after this time, or earlier."""
+        delay = max(0.0, seconds) + self._share * SPREAD * len(self._hosts())
+        self._sleep.deadline = min(self._sleep.deadline, self._runtime.now() + delay)
+
+    def _hosts(self) -> list[str]:
+        hosts = self._runtime.router.placement.kinds.get(self._kind, ())
+        return [host.node.id for host in hosts]
+
+    def _is_host(self) -> bool:
+        """Return whether this node takes keys: it is neither offline nor ending."""
+        return self._runtime.ending is None and self._runtime.name in self._hosts()
+
+    def _may_claim(self) -> bool:
+        return self._is_host() and self._count < MAX_CLAIMED
+
+    async def _look(self) -> None:
+        if not self._may_claim():
+            return
+        wait = await self.table.next_claim()
+        while wait <= 0 and self._may_claim():
+            found = await self.table.claim(BATCH)
+            half_done = self._count + BATCH // 2
+            for (key, name), claimed in found.items():
+                self._add(key, name, claimed)
+            if len(found) < BATCH:
+                break
+            with trio.move_on_after(POLL):  # slow hooks must not hold up the others
+                while self._count > half_done:
+                    await self._progress.park()
+        self._expect(wait)
+
+    def _add(self, key: str, name: str, claimed: Schedule) -> None:
+        lane = key, claimed.failures > 0
+        if claimed.failures and self._count >= MAX_CLAIMED // 2:
+            return  # it is claimed again after its lease; first tries need the room
+        names = self._claimed.get(lane)
+        if names is None:
+            names = self._claimed[lane] = {}
+            self._runtime.spawn(self._deliver_all, lane, names)
+        if name in names or len(names) < BATCH:
+            self._count += names.pop(name, None) is None
+            names[name] = claimed
+
+    async def _deliver_all(self, lane: Lane, names: dict[str, Schedule]) -> None:
+        """Deliver the reminders of a key one at a time, so as not to fill its mailbox."""
+        key, is_retry = lane
+        while names:
+            name, claimed = next(iter(names.items()))
+            async with (
+                self._retries.place(claimed.failures) if is_retry else nullcontext(),
+                self._all.place(),
+            ):
+                claimed = names[name]
+                change = await self._deliver(key, name, claimed)
+            if change is not None:
+                await self._record((key, name), change)
+            if names[name] is claimed:  # otherwise it was claimed again meanwhile
+                del names[name]
+                self._count -= 1
+                self._progress.unpark()
+        del self._claimed[lane]
+
+    async def _deliver(self, key: str, name: str, claimed: Schedule) -> Change | None:
+        """Call the entity; return what is left to record."""
+        runtime, entity = self._runtime, f"{self._kind}/{key}"
+        if not self._is_host():
+            return partial(released, claimed)
+        owner = runtime.router.owner(entity)
+        timeout = min(FIRST_TIMEOUT * 2**claimed.failures, LONGEST_TIMEOUT)
+        try:
+            knows_cron = await runtime.router.call(
+                OWNER, entity, REMIND, (name,), {}, timeout
+            )
+        except ClusterError as error:
+            has_left = not self._is_host() or runtime.router.owner(entity) != owner
+            if has_left and isinstance(error, (ActorDown, NodeDown)):
+                return partial(released, claimed)  # the hook is not at fault
+            self._report("reminder_failed", error, entity=entity, reminder=name)
+            self._adapt(claimed, has_failed=True)
+            return partial(postponed, claimed, share=self._rng.uniform(0.5, 1.0))
+        self._adapt(claimed, has_failed=False)
+        if claimed.cron and not knows_cron:
+            why = "its owner runs a release without cron reminders; upgrade that host"
+            self._report("reminder_waits", why, entity=entity, reminder=name)
+            return partial(renewed, claimed)  # removes it if that host has cancelled it
+        return None
+
+    def _adapt(self, claimed: Schedule, *, has_failed: bool) -> None:
+        """Fit the retries at a time to what succeeds, as TCP does with its window."""
+        if claimed.failures:
+            limit = self._retries.limit
+            limit = limit / 2 if has_failed else limit + GROWTH / limit
+            self._retries.limit = min(max(limit, MIN_RETRIES), self._all.limit)
+
+    async def _record(self, id: Id, change: Change) -> None:
+        try:
+            await self.table.change(id, change)
+        except StoreError as error:  # it is tried again after the lease
+            if self._runtime.ending is None:
+                entity = f"{self._kind}/{id[0]}"
+                self._report("reminder_not_postponed", error, entity=entity)
+
+    async def _renew_claims(self) -> None:
+        while True:
+            await trio.sleep(LEASE / 3)
+            changes = [
+                Request((key, name), partial(renewed, claimed))
+                for (key, _), names in self._claimed.items()
+                for name, claimed in names.items()
+            ]
+            try:
+                for start in range(0, len(changes), BATCH):
+                    await self.table.change_all(changes[start : start + BATCH])
+            except StoreError as error:
+                self._report("reminders_not_renewed", error)
+
+    def _report(self, event: str, error: Exception | str, **fields: Any) -> None:
+        if (more := self._throttle.due(event)) is not None:
+            text = error if isinstance(error, str) else describe(error)
+            fields |= {"error": text, **more}
+            log(logger, logging.WARNING, event, kind=self._kind, **fields)

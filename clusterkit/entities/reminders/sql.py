@@ -1,0 +1,234 @@
+"""The statements for the table `ck_reminder`. Each takes many rows.
+
+All but `ahead` use an index. SQLite gets and returns the rows as one JSON value;
+`store.row_sql` says why.
+"""
+
+# ruff: noqa: S608 - statements are put together from constants
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+
+from clusterkit.entities.reminders.rows import COUNTS, Row, rows_of, schedule_of
+from clusterkit.entities.reminders.schedule import LONGEST_PAUSE, SECOND
+from clusterkit.entities.revalidation import read_versions
+from clusterkit.store.schema import CRON, NEXT, SEPARATOR
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from clusterkit.entities.reminders.rows import Id
+    from clusterkit.entities.reminders.schedule import Schedule
+    from clusterkit.store.engine import Transaction
+
+Change: TypeAlias = "Callable[[Schedule | None, int], Schedule | None]"
+
+_TEXTS: Final = ("kind", "key", "name")
+_COLUMNS: Final = ", ".join(Row._fields)
+_SELECT: Final = f"select {_COLUMNS} from ck_reminder"
+
+_MATCHES: Final = (
+    "kept.kind = :kind and kept.key = wanted.key and kept.name = wanted.name",
+    "kept.kind = :cron and kept.key = wanted.key || :separator || wanted.name",
+    "kept.kind = :next and kept.key = wanted.key || :separator || wanted.name",
+)
+_LOOK_UP: Final = {
+    "sqlite": "select kept.* from wanted cross join ck_reminder kept where {}",
+    # The order makes it use the primary key, even for a kind that its statistics lack.
+    "postgresql": """select one.* from wanted,
+        lateral (select * from ck_reminder kept where {} order by name) one""",
+}
+
+
+class Request(NamedTuple):
+    """A change of one reminder.
+
+    Attributes:
+        id: The reminder.
+        change: Returns its new schedule.
+        version: The change is made only if the entity's value has this version.
+    """
+
+    id: Id
+    change: Change
+    version: int | None = None
+
+
+class Result(NamedTuple):
+    """The answer to a `Request`.
+
+    Attributes:
+        kept: The schedule after all changes of the transaction.
+        now: The store's time.
+        is_done: False if the entity's value has another version.
+    """
+
+    kept: Schedule | None
+    now: int
+    is_done: bool
+
+
+def next_claim(kind: str, transaction: Transaction) -> tuple[int | None, int]:
+    """Return when a reminder can be claimed, or None without any; and the time."""
+    first = "(select retry from ck_reminder where kind = :{} order by retry limit 1)"
+    query = f"select {{wall}}, {first.format('kind')}, {first.format('cron')}"
+    [(now, *times)] = transaction.execute(query, kind=kind, cron=kind + CRON)
+    return min((time for time in times if time is not None), default=None), now
+
+
+def claim(kind: str, most: int, transaction: Transaction) -> dict[Id, Schedule]:
+    """Take a lease on the reminders that have waited longest, and return them.
+
+    Those with and those without a cron line count separately toward `most`.
+    """
+    now = _now(transaction)
+    lock = "" if _is_sqlite(transaction) else "for update skip locked"
+    due = "retry <= :now order by retry limit :most"
+    query = " union all ".join(
+        f"select * from ({_SELECT} where kind = :{name} and {due} {lock}) of_{name}"
+        for name in ("kind", "cron")
+    )
+    rows = _select(transaction, query, kind=kind, cron=kind + CRON, now=now, most=most)
+    _write(
+        transaction, [r._replace(retry=r.schedule().leased(now).retry) for r in rows]
+    )
+    return {row.id: row.schedule() for row in rows}
+
+
+def of_key(
+    kind: str, key: str, transaction: Transaction
+) -> tuple[dict[str, Schedule], int]:
+    """Return the reminders of an entity by name, and the time."""
+    query = f"{_SELECT} where kind = :kind and key = :key"
+    ids = [row.id for row in _select(transaction, query, kind=kind, key=key)]
+    found = _read(transaction, kind, ids).items()
+    kept = {name: schedule_of(kind, rows) for (_, name), rows in found}
+    return {name: one for name, one in kept.items() if one}, _now(transaction)
+
+
+def ahead(kind: str, latest: int, most: int, transaction: Transaction) -> list[Id]:
+    """Return reminders that were written at a time after `latest`."""
+    query = (
+        f"{_SELECT} where kind in (:kind, :cron, :next) and (stamp < :stamp or "
+        "(kind <> :next and retry > due and retry > :retry)) limit :most"
+    )
+    bounds = {"stamp": -latest * COUNTS, "retry": latest + LONGEST_PAUSE * SECOND}
+    rows = _select(transaction, query, **_kinds(kind), **bounds, most=most)
+    return [row.id for row in rows]
+
+
+def change_all(
+    kind: str, requests: Sequence[Request], transaction: Transaction
+) -> list[Result]:
+    """Apply changes in order, and remove the void rows of these reminders."""
+    ids = sorted({request.id for request in requests})
+    _lock(transaction, kind, ids)
+    before = _read(transaction, kind, ids)
+    keys = [key for (key, _), _, version in requests if version is not None]
+    versions = read_versions(kind, keys, transaction) if keys else {}
+    done = [v in (None, versions.get(key, 0)) for (key, _), _, v in requests]
+    now = _now(transaction)
+    after = {which: schedule_of(kind, rows) for which, rows in before.items()}
+    for (which, change, _), is_done in zip(requests, done, strict=True):
+        if is_done:
+            after[which] = change(after[which], now)
+    old = {row[:3]: row for rows in before.values() for row in rows}
+    new = {row[:3]: row for which in ids for row in rows_of(kind, which, after[which])}
+    _write(transaction, [row for at, row in new.items() if row != old.get(at)])
+    _delete(transaction, [row for at, row in old.items() if at not in new])
+    return [
+        Result(after[request.id], now, is_done)
+        for request, is_done in zip(requests, done, strict=True)
+    ]
+
+
+def _now(transaction: Transaction) -> int:
+    return int(transaction.execute("select {wall}")[0][0])
+
+
+def _is_sqlite(transaction: Transaction) -> bool:
+    return transaction.dialect.engine == "sqlite"
+
+
+def _kinds(kind: str) -> dict[str, Any]:
+    return {"kind": kind, "cron": kind + CRON, "next": kind + NEXT}
+
+
+def _lock(transaction: Transaction, kind: str, ids: Sequence[Id]) -> None:
+    """Lock the main rows. A read that waited for them would have old extra rows."""
+    if not _is_sqlite(transaction):
+        given, values = _given(transaction, _TEXTS, [(kind, *which) for which in ids])
+        transaction.execute(
+            f"select 1 from ck_reminder where (kind, key, name) in ({given}) "
+            "order by key, name for update",  # in one order, against deadlocks
+            **values,
+        )
+
+
+def _read(
+    transaction: Transaction, kind: str, ids: Sequence[Id]
+) -> dict[Id, list[Row]]:
+    found: dict[Id, list[Row]] = {which: [] for which in ids}
+    if ids:
+        given, values = _given(transaction, ("key", "name"), ids)
+        # One statement, so that the rows of a reminder are of one moment.
+        parts = map(_LOOK_UP[transaction.dialect.engine].format, _MATCHES)
+        query = f"with wanted (key, name) as ({given}) {' union all '.join(parts)}"
+        values |= {**_kinds(kind), "separator": SEPARATOR}
+        for row in _select(transaction, query, **values):
+            found[row.id].append(row)
+    return found
+
+
+def _select(transaction: Transaction, query: str, **values: Any) -> list[Row]:
+    if _is_sqlite(transaction):
+        query = f"select json_group_array(json_array({_COLUMNS})) from ({query})"
+        rows = json.loads(transaction.execute(query, **values)[0][0])
+    else:
+        rows = transaction.execute(f"select {_COLUMNS} from ({query}) found", **values)
+    return [Row(*row) for row in rows]
+
+
+def _write(transaction: Transaction, rows: Sequence[Row]) -> None:
+    if rows:
+        given, values = _given(transaction, Row._fields, rows)
+        transaction.execute(
+            # Without a `where`, SQLite takes `on` for a part of a join.
+            f"insert into ck_reminder ({_COLUMNS}) {given} where true "
+            "on conflict (kind, key, name) do update set due = excluded.due, "
+            "every = excluded.every, stamp = excluded.stamp, retry = excluded.retry",
+            **values,
+        )
+
+
+def _delete(transaction: Transaction, rows: Sequence[Row]) -> None:
+    if rows:
+        # With the stamp: a void row has no main row to lock, so it may be in use again.
+        wanted = [(*row[:3], row.stamp) for row in rows]
+        given, values = _given(transaction, (*_TEXTS, "stamp"), wanted)
+        transaction.execute(
+            f"delete from ck_reminder where (kind, key, name, stamp) in ({given})",
+            **values,
+        )
+
+
+def _given(
+    transaction: Transaction, columns: Sequence[str], rows: Sequence[tuple[Any, ...]]
+) -> tuple[str, dict[str, Any]]:
+    """Return a query that yields the rows, and its parameters."""
+    if _is_sqlite(transaction):
+        fields = ", ".join(
+            f"cast(json_extract(value, '$[{n}]') as {_type(column)})"
+            for n, column in enumerate(columns)
+        )
+        query = f"select {fields} from json_each(:rows)"
+        return query, {"rows": json.dumps(rows, ensure_ascii=False)}
+    arrays = ", ".join(f":{column}::{_type(column)}[]" for column in columns)
+    values = {column: [row[n] for row in rows] for n, column in enumerate(columns)}
+    return f"select * from unnest({arrays})", values
+
+
+def _type(column: str) -> str:
+    return "text" if column in _TEXTS else "bigint"

@@ -1,0 +1,104 @@
+"""Revalidation: ends entities whose row another node has saved meanwhile.
+
+That happens in a partition. The store refuses the next save of such an entity, but one
+that is only read would answer from the past for as long as it is read. So a host compares
+versions when the hosts change, when it learns that others took it for dead, and at
+intervals.
+"""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.errors import StoreError
+
+if TYPE_CHECKING:
+    from clusterkit.entities.activation import Activation
+    from clusterkit.entities.host import EntityHost
+    from clusterkit.entities.kind import Kind
+    from clusterkit.store.engine import Transaction
+
+INTERVAL: Final = 30.0
+"""Seconds between two comparisons at most."""
+
+AFTER_CHANGE: Final = 2.0
+"""Seconds after a change of the hosts. By then the other side knows of it, too."""
+
+LOOKS_AGAIN: Final = 0.25
+"""Seconds between two checks whether the other hosts are settled."""
+
+BATCH: Final = 1000
+"""Keys in one query."""
+
+_VERSIONS: Final = {
+    "postgresql": """
+select coalesce(json_object_agg(key, version)::text, 'null') from ck_state
+where kind = :kind and value is not null
+and key = any(array(select json_array_elements_text(:keys::json)))""",
+    "sqlite": """
+select json_group_object(key, version) from ck_state
+where kind = :kind and value is not null
+and key in (select wanted.value from json_each(:keys) wanted)""",
+}
+
+
+async def revalidate(host: EntityHost, kind: Kind) -> None:
+    """End the stale entities of a kind, until cancelled."""
+    directory = host.directory
+    seen = directory.changes
+    while True:
+        with trio.move_on_after(INTERVAL):
+            if directory.changes == seen:
+                await directory.changed()
+        before, seen = seen, directory.changes
+        await _close_stale_after_outage(host, kind)
+        if seen == before:
+            continue
+        await trio.sleep(AFTER_CHANGE)
+        # A slow handler on the other side may save until that host is settled.
+        has_rivals = bool(directory.unsettled(kind.name))
+        await _close_stale_after_outage(host, kind)
+        if has_rivals:
+            with trio.move_on_after(INTERVAL):
+                while directory.changes == seen and directory.unsettled(kind.name):  # noqa: ASYNC110
+                    await trio.sleep(LOOKS_AGAIN)
+            await _close_stale_after_outage(host, kind)
+
+
+async def _close_stale_after_outage(host: EntityHost, kind: Kind) -> None:
+    while True:
+        with suppress(StoreError):  # the store logs its outage
+            return await close_stale(host, kind)
+        await trio.sleep(AFTER_CHANGE)
+
+
+async def close_stale(host: EntityHost, kind: Kind) -> None:
+    """Compare the versions of all running entities of a kind with those in the store."""
+    active = list(kind.activations.values())
+    for start in range(0, len(active), BATCH):
+        await _compare(host, kind, active[start : start + BATCH])
+
+
+async def _compare(host: EntityHost, kind: Kind, batch: list[Activation]) -> None:
+    before = {a.key: (a, a.stored, a.stored.saves) for a in batch if a.stored}
+    work = partial(read_versions, kind.name, list(before))
+    versions, _ = await host.store.database().request(work, "read")
+    for key, (activation, stored, saves) in before.items():
+        is_same = activation.stored is stored and stored.saves == saves
+        if is_same and not stored.is_saving and versions.get(key, 0) != stored.version:
+            activation.close("stale")
+
+
+def read_versions(
+    kind: str, keys: list[str], transaction: Transaction
+) -> dict[str, int]:
+    """Return the versions of those keys that have a value."""
+    sql = _VERSIONS[transaction.dialect.engine]
+    wanted = json.dumps(keys, ensure_ascii=False)
+    [(found,)] = transaction.execute(sql, kind=kind, keys=wanted)
+    return json.loads(found) or {}

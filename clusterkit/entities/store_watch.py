@@ -1,0 +1,196 @@
+"""The store watch: a host that alone has lost the store gives up the kinds that need it.
+
+The host cannot tell its own outage from that of all. So it asks other hosts to probe the
+store, before and after a probe of its own that fails. Only a host that has succeeded
+both times is a *witness*. An outage of all has none, however late each host notices its
+beginning or its end.
+"""
+
+from __future__ import annotations
+
+import logging
+from contextlib import suppress
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.cluster.reserved_names import ENTITIES
+from clusterkit.errors import ClusterError, MessageTooLarge
+from clusterkit.logs import LogThrottle, log
+
+if TYPE_CHECKING:
+    from clusterkit.entities.host import EntityHost
+
+logger = logging.getLogger("clusterkit.entities")
+
+LOOKS_AGAIN: Final = 0.5
+"""Seconds between two looks at the store's state, and between two probes."""
+
+IDLE: Final = 10.0
+"""Seconds without an answer of the store after which a host that has peers probes it."""
+
+CONFIRM: Final = 4.0
+"""Least seconds between the two answers of a witness, however short `store_timeout` is."""
+
+ASKED: Final = 3
+"""Hosts of a kind that are asked at a time. If all asked all, an outage would make every
+pair of hosts connect."""
+
+ANSWER_WITHIN: Final = 2.0
+"""Seconds that another host has for its probe."""
+
+FIRST_HOLD: Final = 10.0
+LONGEST_HOLD: Final = 160.0
+CALM: Final = 300.0
+"""Seconds for which all probes must succeed before the host takes its kinds back. The
+time doubles whenever it gives them up again within `CALM` seconds."""
+
+
+class StoreWatch:
+    """Decides which kinds a host gives up.
+
+    Args:
+        host: The host.
+        kinds: Those that need the store, for their values or their reminders.
+
+    Attributes:
+        kinds: The same.
+        given_up: Those of them that the host leaves to others now.
+    """
+
+    def __init__(self, host: EntityHost, kinds: list[str]) -> None:
+        self.kinds = kinds
+        self.given_up: frozenset[str] = frozenset()
+        self._host = host
+        self._runtime = host.runtime
+        self._hold = FIRST_HOLD
+        self._taken_back_at = -inf
+        self._throttle = LogThrottle(host.runtime.now)
+
+    def __repr__(self) -> str:
+        return f"<StoreWatch given_up={sorted(self.given_up)}>"
+
+    async def run(self) -> None:
+        """Watch the store, until cancelled."""
+        database = self._host.store.database()
+        self._runtime.spawn(self._follow_hosts)
+        while True:
+            await trio.sleep(LOOKS_AGAIN)
+            is_idle = self._runtime.now() - database.answered_at >= IDLE
+            if not database.is_down and not (is_idle and self._has_peers()):
+                continue
+            if database.is_down or not await database.probe():
+                await self._outlast_outage()
+
+    async def _outlast_outage(self) -> None:
+        """Return when the store answers, and this host has all its kinds."""
+        while True:
+            await self._until_answer()
+            if not self.given_up:
+                return
+            if await self._stays_up():
+                self._take_back(self.given_up, "the store answers again")
+                self._taken_back_at = self._runtime.now()
+
+    async def _until_answer(self) -> None:
+        """Give up each kind that has a witness, until the store answers any request."""
+        database, now = self._host.store.database(), self._runtime.now
+        answered_at, witnesses = database.answered_at, set[str]()
+        while database.answered_at == answered_at:
+            before, witnesses = witnesses, await self._ask_others(witnesses)
+            if database.answered_at == answered_at:
+                self._give_up(before & witnesses)
+            until = now() + CONFIRM
+            while database.answered_at == answered_at and now() < until:
+                if not await database.probe():
+                    await trio.sleep(LOOKS_AGAIN)
+
+    async def _stays_up(self) -> bool:
+        until = self._runtime.now() + self._hold
+        while self._runtime.now() < until:
+            await trio.sleep(LOOKS_AGAIN)
+            if not await self._host.store.database().probe():
+                return False
+        return True
+
+    async def _ask_others(self, first: set[str]) -> set[str]:
+        """Return some hosts that reach the store now; ask those in `first` in any case."""
+        database, found = self._host.store.database(), set[str]()
+        nodes = list(self._host.directory.holders)
+        database.rng.shuffle(nodes)
+        rank = {node: (node not in first, n) for n, node in enumerate(nodes)}
+        asked = {
+            node: None
+            for kind in self.kinds
+            if kind not in self.given_up
+            for node in sorted(self._stand_ins(kind), key=rank.__getitem__)[:ASKED]
+        }
+
+        async def ask(node: str) -> None:
+            with suppress(ClusterError):  # then it is no witness
+                if await self._runtime.call(
+                    node, ENTITIES, "reaches", (database.id,), {}, ANSWER_WITHIN
+                ):
+                    found.add(node)
+
+        async with trio.open_nursery() as nursery:
+            for node in asked:
+                nursery.start_soon(ask, node)
+        return found
+
+    def _others(self, kind: str) -> list[str]:
+        hosts = self._runtime.router.placement.kinds.get(kind, ())
+        return [host.node.id for host in hosts if host.node.id != self._runtime.name]
+
+    def _stand_ins(self, kind: str) -> list[str]:
+        """Return the other hosts of a kind; none if one could lose unsaved changes."""
+        others = self._others(kind)
+        return others if all(map(self._host.directory.can_stand_in, others)) else []
+
+    def _has_peers(self) -> bool:
+        return any(map(self._stand_ins, self.kinds))
+
+    async def _follow_hosts(self) -> None:
+        """Take back at once each kind that would have no host."""
+        while True:
+            await self._runtime.router.changed()
+            while orphans := frozenset(k for k in self.given_up if not self._others(k)):
+                if not self._take_back(orphans, "no other host is left"):
+                    await trio.sleep(LOOKS_AGAIN)
+
+    def _give_up(self, witnesses: set[str]) -> None:
+        kinds = {k for k in self.kinds if not witnesses.isdisjoint(self._stand_ins(k))}
+        if not (kinds := kinds - self.given_up) or self._runtime.ending is not None:
+            return
+        if not self.given_up:
+            is_calm = self._runtime.now() - self._taken_back_at > CALM
+            self._hold = FIRST_HOLD if is_calm else min(2 * self._hold, LONGEST_HOLD)
+        self._announce(self.given_up | kinds)
+        log(
+            logger,
+            logging.WARNING,
+            "keys_given_up",
+            kinds=",".join(sorted(kinds)),
+            peer=min(witnesses),
+            reason="this host cannot reach the store, and the peer can",
+        )
+
+    def _take_back(self, kinds: frozenset[str], reason: str) -> bool:
+        if not kinds:
+            return True
+        names = ",".join(sorted(kinds))
+        try:
+            self._announce(self.given_up - kinds)
+        except MessageTooLarge as error:  # the program has filled `node.state` since
+            if (due := self._throttle.due("full")) is not None:
+                fields = {"kinds": names, "error": error, **due}
+                log(logger, logging.ERROR, "keys_not_taken_back", **fields)
+            return False
+        log(logger, logging.INFO, "keys_taken_back", kinds=names, reason=reason)
+        return True
+
+    def _announce(self, given_up: frozenset[str]) -> None:
+        kept = self._host.kinds.keys() - given_up
+        self._host.directory.announce_kept(kept, is_cut_off=bool(given_up))
+        self.given_up = given_up

@@ -1,0 +1,107 @@
+"""The waiting list of a full host: entities that have casts, and no room to start.
+
+Their casts wait in their mailboxes. The list has a mark, as a mailbox does. Beyond it a
+peer that adds an entity receives a Choke for the whole kind, since it may have any number
+of further keys.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.wire import messages as m
+
+if TYPE_CHECKING:
+    from clusterkit.entities.activation import Activation
+    from clusterkit.entities.host import EntityHost
+    from clusterkit.entities.kind import Kind
+    from clusterkit.net.peer import Peer
+    from clusterkit.runtime.process.backpressure import Excess
+
+MARK: Final = 4096
+"""Entities at which the list is full; they take about 12 MB. It is also full when their
+first casts add up to `mailbox_bytes`."""
+
+FIRST_PAUSE: Final = 0.001
+LONGEST_PAUSE: Final = 0.1
+"""Seconds between two looks for room; the pause doubles. An entity that becomes idle
+gives no signal, since that would cost time for each message."""
+
+
+class WaitingList:
+    """Lets entities start in the order of their first casts, when there is room.
+
+    Args:
+        host: The host.
+    """
+
+    def __init__(self, host: EntityHost) -> None:
+        self._host = host
+        self._sizes: OrderedDict[Activation, int] = OrderedDict()
+        self._bytes = 0
+        self._choked: dict[str, dict[Peer, Excess]] = {}
+        self._is_admitting = False
+
+    def __repr__(self) -> str:
+        return f"<WaitingList entities={len(self)} bytes={self._bytes}>"
+
+    def __len__(self) -> int:
+        return len(self._sizes)
+
+    def __contains__(self, activation: Activation) -> bool:
+        return activation in self._sizes
+
+    def beyond_mark(self) -> tuple[int, int]:
+        """Return the entities and the bytes beyond the mark; negative below it."""
+        return len(self) - MARK, self._bytes - self._host.runtime.config.mailbox_bytes
+
+    def enlist(self, name: str, peer: Peer, size: int) -> Activation | None:
+        """Add an entity for a peer's cast of `size` bytes; None if that is refused."""
+        runtime, kind = self._host.runtime, self._host.kinds[name.partition("/")[0]]
+        beyond = self.beyond_mark()
+        if max(beyond) >= 0:
+            everyone, pressure = f"{kind.name}/", runtime.backpressure
+            choked = self._choked.setdefault(everyone, {})
+            policy = pressure.policy(kind.placeholder)
+            excess = pressure.choke(choked, peer, everyone, policy)
+            if not pressure.allows(excess, size, beyond):
+                return None
+        return self.add(kind, name, size)
+
+    def add(self, kind: Kind, name: str, size: int) -> Activation:
+        """Create an activation that waits, for casts of `size` bytes."""
+        activation = self._host.add(kind, name)
+        self._sizes[activation] = size
+        self._bytes += size
+        kind.waiting += 1
+        if not self._is_admitting:
+            self._is_admitting = True
+            self._host.runtime.spawn(self._admit_all)
+        return activation
+
+    def discard(self, activation: Activation) -> None:
+        """End the wait of an activation, if it is on the list."""
+        if activation not in self._sizes:
+            return
+        runtime = self._host.runtime
+        self._bytes -= self._sizes.pop(activation)
+        activation.kind.waiting -= 1
+        activation.mailbox.wake()
+        if 2 * len(self) <= MARK and 2 * self._bytes <= runtime.config.mailbox_bytes:
+            choked, self._choked = self._choked, {}
+            for everyone, peers in choked.items():
+                for peer in peers:
+                    runtime.post_control(peer, [m.UNCHOKE, everyone])
+
+    async def _admit_all(self) -> None:
+        pause = FIRST_PAUSE
+        while self._sizes:
+            await trio.sleep(pause)
+            pause = min(2 * pause, LONGEST_PAUSE)
+            while self._sizes and self._host.make_room():
+                self.discard(next(iter(self._sizes)))
+                pause = FIRST_PAUSE
+        self._is_admitting = False

@@ -1,0 +1,1 @@
+"""TLS: settings, certificates and encrypted streams."""

@@ -1,0 +1,1 @@
+"""`create_cluster`, and the `ClusterNode` that it builds from the layers below."""

@@ -1,0 +1,417 @@
+"""Builds a node from its options, starts its parts in order, and stops them."""
+
+from __future__ import annotations
+
+import logging
+from contextlib import asynccontextmanager
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import trio
+
+from clusterkit.actors.ref import take_ref
+from clusterkit.cluster.cookies.keyring import Keyring
+from clusterkit.cluster.event_bus import EventBus
+from clusterkit.cluster.gossip.neighbourhood import Neighbourhood
+from clusterkit.cluster.joining.auto_join import AutoJoin
+from clusterkit.cluster.reserved_names import BENCH, CLIENTS, COMMAND, NODE, RING
+from clusterkit.cluster.ring.effects import RingEffects, apply
+from clusterkit.cluster.ring.gossip_ring import GossipRing
+from clusterkit.cluster.ring.hooks import ProcessHooks
+from clusterkit.cluster.ring.state_file import RingStateFile
+from clusterkit.cluster.ring.sync import RingSync
+from clusterkit.core import HashRing
+from clusterkit.core.ring.incarnation_memory import IncarnationMemory
+from clusterkit.core.ring.membership import Membership
+from clusterkit.entities.host import EntityHost
+from clusterkit.errors import NodeDown
+from clusterkit.events import Event, LinkUp
+from clusterkit.frozen import frozen
+from clusterkit.locks.jobs import Jobs
+from clusterkit.locks.locks import Locks
+from clusterkit.logs import log
+from clusterkit.names import Address, NodeInfo
+from clusterkit.net.kernel import Kernel
+from clusterkit.node.client_server import ClientServer
+from clusterkit.node.commands.bench_target import BenchTarget
+from clusterkit.node.commands.entity_queries import answer_entity_queries
+from clusterkit.node.commands.ring_shares import shares
+from clusterkit.node.commands.rows import actor_rows, link_rows
+from clusterkit.node.commands.server import CommandServer
+from clusterkit.node.exception_groups import collapsed_groups
+from clusterkit.node.features import Features
+from clusterkit.node.node import ClusterNode
+from clusterkit.node.node_actor import node_actor
+from clusterkit.node.overview.event_log import EventLog
+from clusterkit.node.overview.overview import Overview
+from clusterkit.node.overview.queries import Queries
+from clusterkit.node.overview.reporter import Reporter
+from clusterkit.node.overview.tracer import Tracer
+from clusterkit.node.shutdown import Shutdown
+from clusterkit.node.status_file import StatusFile
+from clusterkit.node.watchdog import Watchdog
+from clusterkit.runtime.runtime import Runtime
+from clusterkit.store.database import Database
+from clusterkit.store.store import Store
+from clusterkit.wire.codec import Codec
+from clusterkit.wire.handshake import Identity
+from clusterkit.wire.seal import stretch
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Mapping
+
+    from clusterkit.actors.middleware import Middleware
+    from clusterkit.cluster.cookies.lookup import LoadedCookies
+    from clusterkit.cluster.platform import Platform
+    from clusterkit.config import Config
+    from clusterkit.discovery.source import Source
+    from clusterkit.entities.kind import EntityFactory
+    from clusterkit.store.location import StoreLocation
+
+logger = logging.getLogger("clusterkit.cluster")
+
+
+@frozen(kw_only=True)
+class Plan:
+    """The options of `create_cluster`, after all checks."""
+
+    name: str
+    bind: Address
+    advertise: Address | None
+    secrets: LoadedCookies
+    ring: str
+    rfactor: int
+    pfactor: int
+    state: str | None
+    leaves: bool
+    config: Config
+    platform: Platform
+    sources: tuple[Source, ...] = ()
+    store: StoreLocation | None = None
+    middleware: tuple[Middleware, ...] = ()
+    entities: Mapping[str, EntityFactory] | None = None
+
+
+class Assembly:
+    """Builds and runs one node.
+
+    Args:
+        plan: The node's options.
+
+    Attributes:
+        node: The node, inside the block of `running`. It sends nothing about its ring
+            before `start_ring`.
+    """
+
+    node: ClusterNode
+
+    def __init__(self, plan: Plan) -> None:
+        self._plan = plan
+        self._event_bus = EventBus(plan.config.event_buffer)
+        self._runtime = Runtime(
+            plan.name,
+            plan.config,
+            plan.platform.rng.getrandbits(48),
+            self._publish,
+            copy_local=plan.platform.copy_local,
+            middleware=plan.middleware,
+        )
+        self._runtime.router.is_starting = True
+        self._watchdog = Watchdog(self._runtime.registry, plan.config.held_after)
+        self._ending = plan.platform.ending or Shutdown()
+        # Not only at the end of the block: a loop over events may be inside it.
+        self._ending.at_end(self._event_bus.close)
+        self._file: RingStateFile | None = None
+        if plan.state is not None:
+            self._file = RingStateFile(plan.platform.disk, plan.state)
+        self._status = StatusFile(plan.platform.disk, plan.state)
+        self._database: Database | None = None
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        """Read the state file, bind the port and run the parts; then shut down."""
+        plan = self._plan
+        for cookie in plan.secrets.cookies:
+            # `stretch` takes tens of milliseconds and caches its result. Done now, it
+            # does not delay the first handshake.
+            await plan.platform.run_blocking(stretch, cookie)
+        saved = await self._file.open(plan.ring) if self._file is not None else None
+        kernel = self._kernel()
+        try:
+            await self._status.open()
+            await self._open_database()
+            self._store = Store(
+                self._database, kernel.codec, self._runtime.thread.require
+            )
+            bound = await self._listen(kernel)
+            self._make_node(kernel, saved)
+            self._make_overview()
+            self.node.host, self.node.port = bound
+            for middleware in plan.middleware:
+                middleware.attach(self.node)
+            with collapsed_groups():
+                async with trio.open_nursery() as nursery:
+                    # `start` hands over the parts only if it is not cancelled by then.
+                    # They are shielded, so it would otherwise wait for them for ever.
+                    with trio.CancelScope(shield=True):
+                        scope = await nursery.start(self._run_parts)
+                    try:
+                        yield
+                    finally:
+                        await self._shut_down(scope)
+        finally:
+            kernel.stop_accepting()
+            self._fail_calls(kernel)
+            self._event_bus.close()
+            if self._file is not None:
+                self._file.close()
+            if self._database is not None:
+                await self._database.aclose()
+
+    async def _open_database(self) -> None:
+        location, platform = self._plan.store, self._plan.platform
+        if location is None:
+            return
+        timeout = self._plan.config.store_timeout
+        # Importing psycopg takes several tenths of a second.
+        engine = await platform.run_blocking(platform.store_engine, location, timeout)
+        self._database = Database(
+            engine, location, timeout, platform.rng, platform.wall_clock
+        )
+        self._ending.at_cut(self._database.cut)
+        await self._database.open()
+
+    async def _shut_down(self, parts: trio.CancelScope) -> None:
+        """Shut the node down, then cancel its parts, which are shielded."""
+        try:
+            with trio.CancelScope(shield=True):
+                await self.node.shutdown(timeout=self._plan.config.drain_timeout)
+                self._locks.end()
+                if self._database is not None:
+                    await self._database.drain(self._plan.config.drain_timeout / 4)
+        finally:  # also if Ctrl-C interrupts the shutdown
+            parts.cancel()
+
+    async def _listen(self, kernel: Kernel) -> Address:
+        try:
+            return await kernel.listen(self._plan.bind, self._plan.advertise)
+        except OSError as error:
+            error.filename = str(self._plan.bind)  # so that the error shows the address
+            raise
+
+    def _fail_calls(self, kernel: Kernel) -> None:
+        """Fail all calls that still wait for a reply."""
+        for link in list(kernel.peers.values()):
+            kernel.drop(link, "this node has ended")
+        for here in (self._runtime.here, self._runtime.tools):
+            self._runtime.calls.fail_all(here, lambda: NodeDown("this node has ended"))
+
+    async def start_ring(self) -> None:
+        """Start the ring's actor: it saves the node's incarnation and announces it."""
+        await self._runtime.start(RING, self._ring, reserved=True)
+        self._runtime.registry.alias(self._plan.ring, self._runtime.local(RING))
+        if self._status.offline:
+            log(logger, logging.WARNING, "still_offline", remedy="put the node online")
+            self._features.readiness.set_online(online=False)
+
+    def begin(self) -> None:
+        """Make the node ready, after everything has started."""
+        if self._database is not None:
+            self._features.announce_store(self._database)
+        self._features.readiness.begin()
+        self._runtime.router.is_starting = False
+        if self._features.entities is not None:
+            self._features.entities.census.begin(discovers=bool(self._plan.sources))
+
+    def _publish(self, event: Event) -> None:
+        self._event_bus.publish(event)
+        if isinstance(event, LinkUp):
+            ring = self._runtime.registry.get(RING)
+            if ring is not None:
+                ring.tell(event)
+
+    def _kernel(self) -> Kernel:
+        plan, runtime = self._plan, self._runtime
+        codec = Codec(
+            plan.config.max_message,
+            take_ref=take_ref,
+            make_ref=lambda parts: runtime.ref(*parts),
+        )
+        now = int(plan.platform.wall_clock() * 1000)
+        kernel = Kernel(
+            Identity(name=plan.name, incarnation=now),
+            plan.secrets.cookies,
+            plan.platform.transport,
+            codec,
+            plan.config,
+            plan.platform.rng,
+            runtime.inbound,
+            lambda: self._gossip.announced_name,
+            may_poll=plan.platform.may_poll,
+        )
+        runtime.attach(kernel)
+        if plan.platform.observe is not None:
+            plan.platform.observe(runtime)
+        return kernel
+
+    def _make_node(self, kernel: Kernel, saved: dict[str, Any] | None) -> None:
+        plan = self._plan
+        membership = self._membership(kernel, saved)
+        kernel.me = Identity(name=plan.name, incarnation=membership.incarnation)
+        kernel.remembered_incarnation = IncarnationMemory(membership).latest
+        hooks = ProcessHooks()
+        self._neighbourhood = Neighbourhood(
+            plan.name, kernel, plan.config, plan.platform.rng
+        )
+        self._work = RingEffects(
+            membership,
+            kernel,
+            self._neighbourhood,
+            plan.config,
+            name=plan.ring,
+            ring=apply(HashRing(plan.rfactor, plan.pfactor), membership.members),
+            file=self._file,
+            hooks=hooks,
+            notify=self._event_bus.publish,
+            wall_clock=plan.platform.wall_clock,
+        )
+        self._hooks = hooks
+        self._gossip = GossipRing(
+            membership, self._work, hooks, self._runtime, plan.platform
+        )
+        self._features = Features(
+            plan.name,
+            kernel,
+            self._runtime,
+            self._gossip,
+            RingSync(membership, self._work, plan.platform.wall_clock),
+            self._event_bus,
+            plan.platform.rng,
+            lambda: int(plan.platform.wall_clock() * 1000),
+        )
+        if plan.entities:
+            self._features.entities = EntityHost(
+                plan.entities,
+                self._runtime,
+                self._features.directory,
+                self._gossip,
+                self._store,
+            )
+        self._locks = Locks(self._store, plan.name)
+        self._ending.at_cut(self._locks.end)
+        self.node = self._runtime.node = ClusterNode(
+            plan.name,
+            kernel,
+            self._runtime,
+            self._gossip,
+            self._features,
+            self._event_bus,
+            self._watchdog,
+            self._ending,
+            Keyring(kernel, plan.platform.run_blocking, plan.secrets.file),
+            self._status,
+            self._store,
+            self._locks,
+            Jobs(
+                self._store,
+                self._locks,
+                plan.config.stuck_after,
+                lambda: self._features.readiness.is_online,
+            ),
+            leaves=plan.leaves,
+        )
+        self.node.discovery = AutoJoin(
+            plan.sources,
+            self._gossip,
+            self._features.members,
+            kernel,
+            plan.platform,
+            self._event_bus.publish,
+        )
+
+    def _make_overview(self) -> None:
+        runtime, wall_clock = self._runtime, self._plan.platform.wall_clock
+        events = EventLog(runtime.now)
+        self._event_bus.record = events.add
+        reporter = Reporter(
+            runtime, self._features.entities, events, lambda: self._watchdog.lag
+        )
+        self._queries = Queries(runtime, reporter, Tracer(runtime, wall_clock))
+        overview = Overview(runtime, reporter, shares, wall_clock)
+        self.node._overview = overview  # noqa: SLF001
+        self._ending.at_end(overview.end)
+
+    def _membership(self, kernel: Kernel, saved: dict[str, Any] | None) -> Membership:
+        plan = self._plan
+        node = NodeInfo(plan.name, *kernel.address)
+        now, rng = plan.platform.wall_clock(), plan.platform.rng
+        config = plan.config
+        if saved is not None:
+            return Membership.restore(
+                saved,
+                node,
+                rng=rng,
+                now=now,
+                weight=plan.rfactor,
+                fanout=config.gossip_fanout,
+                ttl=config.tombstone_ttl,
+            )
+        return Membership(
+            node,
+            incarnation=kernel.me.incarnation,
+            rng=rng,
+            now=now,
+            weight=plan.rfactor,
+            fanout=config.gossip_fanout,
+            ttl=config.tombstone_ttl,
+        )
+
+    def _ring(self) -> GossipRing:
+        # The same object again after a crash: a new one would have lost the ring.
+        return self._gossip
+
+    async def _run_parts(
+        self, *, task_status: trio.TaskStatus[trio.CancelScope]
+    ) -> None:
+        """Run the parts until the scope that `task_status` gets is cancelled.
+
+        The scope is shielded. If the `create_cluster` block is cancelled, the parts
+        still have to run for the shutdown.
+        """
+        try:
+            with trio.CancelScope(shield=True) as scope:
+                async with trio.open_nursery() as nursery:
+                    await self._start_parts(nursery)
+                    # If the start was cancelled meanwhile, `started` would do nothing,
+                    # and nobody would ever cancel the scope.
+                    scope.shield = False
+                    await trio.lowlevel.checkpoint_if_cancelled()
+                    scope.shield = True
+                    task_status.started(scope)
+        finally:
+            self._features.cut()
+            self._ending.cut()  # without the parts a shutdown would wait in vain
+
+    async def _start_parts(self, nursery: trio.Nursery) -> None:
+        if self._database is not None:
+            await nursery.start(self._database.run)
+        await nursery.start(self._runtime.run)
+        await nursery.start(self.node.kernel.run)
+        nursery.start_soon(self._work.run)
+        nursery.start_soon(self._hooks.run)
+        if self._plan.platform.watchdog:
+            nursery.start_soon(self._watchdog.run)
+        kernel, registry = self.node.kernel, self._runtime.registry
+        tables = {
+            "actors": lambda: actor_rows(registry, COMMAND),
+            "links": lambda: link_rows(kernel.links()),
+        }
+        about_node = node_actor(self.node.cookies, kernel.codec, tables)
+        answer_entity_queries(about_node, self._features.entities)
+        self._queries.add_to(about_node)
+        await self._runtime.start(NODE, about_node, reserved=True)
+        await self._runtime.start(BENCH, BenchTarget, reserved=True)
+        await self._features.start(nursery)
+        for_clients = partial(ClientServer, self._features.readiness)
+        await self._runtime.start(CLIENTS, for_clients, reserved=True)
+        await self._runtime.start(COMMAND, CommandServer, reserved=True)

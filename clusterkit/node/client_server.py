@@ -1,0 +1,192 @@
+"""The actor `_clients`: shows the cluster to clients, which are no members.
+
+A client calls actors directly. What it cannot know without a place in the ring it gets
+from here, as streams: the members and their states, events, and messages of channels.
+Each stream has a buffer of limited size on this node.
+"""
+
+from __future__ import annotations
+
+from dataclasses import fields
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from clusterkit.actors.handlers import call
+from clusterkit.actors.server import GenServer
+from clusterkit.actors.stream_handlers import stream
+from clusterkit.cluster.services.subscriptions import ClientSubscription
+from clusterkit.core.channel_pattern import check_pattern
+from clusterkit.errors import (
+    ClusterError,
+    ConfigError,
+    EncodeError,
+    MessageTooLarge,
+    Rejected,
+)
+from clusterkit.events import (
+    EventsLost,
+    HostsChanged,
+    MasterDown,
+    MasterUp,
+    MemberBack,
+    MemberDown,
+    MemberLeft,
+    MemberSuspect,
+    MemberUp,
+    RingChanged,
+    ServiceChanged,
+    ServiceDown,
+    ServiceUp,
+    StateDeleted,
+    StateUpdated,
+)
+
+if TYPE_CHECKING:
+    from clusterkit.actors.stream import Stream
+    from clusterkit.cluster.readiness import Readiness
+    from clusterkit.cluster.services.subscriptions import ChannelMessage
+    from clusterkit.events import Event
+    from clusterkit.node.node import ClusterNode
+
+FORWARDED: Final[tuple[type[Event], ...]] = (
+    MasterDown,
+    MasterUp,
+    ServiceChanged,
+    ServiceDown,
+    ServiceUp,
+    StateDeleted,
+    StateUpdated,
+)
+"""The events that a client gets from its node. Those about members and the ring it
+finds out itself, by comparing what `members` sends."""
+
+OF_MEMBERS: Final = (
+    MemberBack,
+    MemberDown,
+    MemberLeft,
+    MemberSuspect,
+    MemberUp,
+    RingChanged,
+)
+
+GATHER: Final = 0.02
+"""Seconds for which changes of the members are gathered before they are sent."""
+
+
+class ClientServer(GenServer):
+    """Answers clients; see the module.
+
+    Args:
+        readiness: Knows when the node begins to shut down.
+    """
+
+    _lingers = False  # else a client would delay the node's shutdown
+
+    def __init__(self, readiness: Readiness) -> None:
+        self._readiness = readiness
+
+    @stream
+    async def members(self, out: Stream) -> None:
+        """Send the members now, and again after each change.
+
+        Each message has the ring's name ("" without one), rfactor and pfactor, and a
+        list of id, host, port, weight and state of each member. Then come the kinds of
+        entities that each host takes, by its id.
+
+        The stream ends when the node begins to shut down, so that clients find another
+        one in time. Its last message has the hosts without this one.
+        """
+        readiness = self._readiness
+        if readiness.phase == "ending":
+            return
+        with readiness.delaying_end():
+            with readiness.until_ending():
+                await self._send_members(out)
+            await out.send(self._members())
+            out.end()
+            # The client closes the stream, behind its last call to the connected node.
+            # The actors must still run when that call arrives.
+            await trio.sleep_forever()
+
+    async def _send_members(self, out: Stream) -> None:
+        async with self._node.events(*OF_MEMBERS, HostsChanged) as events:
+            sent = self._members()
+            await out.send(sent)
+            async for _ in events:
+                with trio.move_on_after(GATHER):
+                    async for _ in events:
+                        pass
+                found = self._members()
+                if found != sent:
+                    await out.send(found)
+                    sent = found
+
+    @stream
+    async def events(self, out: Stream, kinds: Any) -> None:
+        """Send the events of these kinds, each as its name and a list of its fields.
+
+        An empty message comes first, when the subscription has begun.
+        """
+        names = kinds if isinstance(kinds, list) else []
+        wanted = [kind for kind in FORWARDED if kind.__name__ in names]
+        if not wanted:
+            raise Rejected(f"no events of the kinds {kinds!r:.100} are forwarded")
+        async with self._node.events(*wanted) as events:
+            await out.send([])
+            async for event in events:
+                try:
+                    await out.send(_as_message(event))
+                except (EncodeError, MessageTooLarge):
+                    await out.send(_as_message(EventsLost(1)))
+
+    @stream
+    async def join(self, out: Stream, pattern: str, kept: bool) -> None:  # noqa: FBT001
+        """Send the messages of a channel.
+
+        Each has the channel, the sending node, the stamp, the encoded value, and
+        whether it was kept.
+        """
+
+        async def send(message: ChannelMessage) -> None:
+            stamp, data = message.value
+            sent = [message.channel, message.node, stamp, data, message.is_kept]
+            await out.send(sent)
+
+        try:
+            subscription = ClientSubscription(
+                check_pattern(pattern), send, wants_kept=kept is True
+            )
+            await self._node.channels.serve_client(subscription)
+        except (ConfigError, MessageTooLarge) as error:
+            raise Rejected(str(error)) from error
+
+    @call
+    async def send(self, channel: str, data: bytes) -> int:
+        """Send an encoded value to a channel; return the number of receivers."""
+        if not isinstance(data, bytes):
+            raise Rejected("the value of a message must be encoded")
+        try:
+            return self._node.channels.forward(channel, data)
+        except ClusterError as error:
+            raise Rejected(str(error)) from error
+
+    @property
+    def _node(self) -> ClusterNode:
+        return self.node
+
+    def _members(self) -> list[Any]:
+        node = self._node
+        ring = node.ring
+        rows = [
+            [m.id, m.host, m.port, ring.weight(m.id), m.state]
+            for m in node.members.all()
+        ]
+        hosts = self._clusterkit_process.runtime.router.placement.hosts
+        kinds = {host.node.id: [*host.kinds] for host in hosts}
+        return [node.gossip.name, ring.rfactor, ring.pfactor, rows, kinds]
+
+
+def _as_message(event: Event) -> list[Any]:
+    values = [getattr(event, field.name) for field in fields(event)]
+    return [type(event).__name__, values]

@@ -1,0 +1,139 @@
+"""What happens to every command: authorisation, checks, audit log, errors.
+
+Only tools may send commands. The handshake has established whether the other end of a
+connection is a tool or a member, so nothing in a message can change that.
+"""
+
+from __future__ import annotations
+
+import logging
+from functools import wraps
+from typing import TYPE_CHECKING, Any, ClassVar, Concatenate, ParamSpec, TypeVar
+
+from clusterkit.actors.handlers import CallHandler
+from clusterkit.actors.server import GenServer
+from clusterkit.errors import ClusterError, Rejected
+from clusterkit.logs import log
+from clusterkit.node.commands.table import COMMANDS
+from clusterkit.runtime.drop_counts import MAX_TEXT
+from clusterkit.runtime.faults import text_of
+from clusterkit.runtime.local_peer import LocalPeer
+from clusterkit.wire import messages as m
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine, Mapping
+
+    from clusterkit.config import Policy
+    from clusterkit.net.peer import Peer
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+logger = logging.getLogger("clusterkit.cluster")
+
+
+class CommandRefused(Rejected):
+    """A command failed; the arguments are the error's text and an exit status.
+
+    The code is that of the original error. The exit status travels along because it
+    does not follow from the code: an application can give its own `Rejected` any code.
+    """
+
+    def __init__(self, code: str, text: str, exit_status: int) -> None:
+        super().__init__(text, exit_status)
+        self.code = code  # type: ignore[misc]
+
+
+class Forbidden(Rejected):
+    """Only a tool may send commands to a node: `cluster-cli`, or one like it."""
+
+    code = "forbidden"
+
+
+def command(
+    function: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]],
+) -> CallHandler[Any, P, R]:
+    """Make a method the handler of the command with its name.
+
+    Commands run concurrently, so one that waits for a distant node delays no other.
+    Each `ClusterError` or `ValueError` becomes a `CommandRefused`, and the actor keeps
+    running.
+    """
+
+    @wraps(function)
+    async def answer(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> R:
+        tool = self.tool()
+        try:
+            COMMANDS[function.__name__].check(args, kwargs)
+            self.log_command(function.__name__, tool, kwargs)
+            value = await function(self, *args, **kwargs)
+            self.check_answer(value, tool)
+        except (ClusterError, ValueError) as error:
+            raise _refusal(error) from error
+        return value
+
+    return CallHandler(answer, concurrent=True)
+
+
+class CommandDispatcher(GenServer):
+    """The base of `CommandServer`, with the steps that `command` takes."""
+
+    mailbox_policy: ClassVar[Policy | None] = "wait"  # whatever the node's policy is
+
+    async def handle_call(
+        self, event: str, args: list[Any], kwargs: dict[str, Any]
+    ) -> Any:
+        """Refuse an event that is not in the command table."""
+        self.tool()
+        return await super().handle_call(event, args, kwargs)
+
+    def tool(self) -> Peer:
+        """Return the tool that sent the current call.
+
+        Raises:
+            Forbidden: A node sent it, perhaps this one.
+        """
+        origin = self.caller.origin
+        if isinstance(origin, LocalPeer) or origin.role != "client":
+            raise Forbidden(
+                "only tools may send commands to a node, not its peers or actors"
+            )
+        return origin
+
+    def check_answer(self, value: object, tool: Peer) -> None:
+        """Check that an answer can be encoded and is not too long for the tool.
+
+        Otherwise it would fail when it is sent, and count as a crash of the actor.
+
+        Raises:
+            EncodeError: It cannot be encoded.
+            MessageTooLarge: It is too long.
+        """
+        self.node.kernel.codec.encode([m.REPLY, 0, value], tool.max_message)
+
+    def log_command(self, name: str, tool: Peer, values: Mapping[str, Any]) -> None:
+        """Log a command that changes something, without its arguments.
+
+        Of `call` and `cast` the log has the actor and the handler.
+        """
+        if not COMMANDS[name].changes:
+            return
+        has_target = "target" in values
+        log(
+            logger,
+            logging.INFO,
+            "command",
+            command=name,
+            client=tool.name,
+            target=text_of(values["target"], MAX_TEXT) if has_target else None,
+            handler=text_of(values["event"], MAX_TEXT) if has_target else None,
+        )
+
+
+def _refusal(error: Exception) -> CommandRefused:
+    if isinstance(error, ClusterError):
+        # An application's `Rejected` may have any exit status; the tool gets 1.
+        is_rejection = isinstance(error, Rejected)
+        status = Rejected.exit_status if is_rejection else error.exit_status
+        return CommandRefused(error.code, str(error), status)
+    return CommandRefused("badarg", str(error), Rejected.exit_status)

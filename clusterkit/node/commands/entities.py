@@ -1,0 +1,151 @@
+"""The commands about entities: they ask the other nodes; `entity_queries` answers."""
+
+from __future__ import annotations
+
+from operator import itemgetter
+from typing import TYPE_CHECKING, Any
+
+import trio
+
+from clusterkit.cluster.reserved_names import NODE
+from clusterkit.errors import (
+    CallError,
+    ConfigError,
+    LinkError,
+    NodeDown,
+    NoSuchActor,
+    NoSuchHandler,
+)
+from clusterkit.names import OWNER
+from clusterkit.node.commands.other_nodes import TIMEOUT, EarlierRelease
+from clusterkit.node.commands.table import MAX_KEYS
+from clusterkit.node.multi_call import gather
+from clusterkit.runtime.faults import from_fault
+from clusterkit.runtime.send.entity_router import LOCATE
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from clusterkit.runtime.runtime import Runtime
+
+
+async def list_entities(
+    runtime: Runtime,
+    members: Sequence[str],
+    kind: str | None,
+    limit: object,
+    timeout: float,
+) -> dict[str, Any]:
+    """Return the result of the command `entities`.
+
+    Args:
+        runtime: Calls the members.
+        members: Their names.
+        kind: The kind whose keys are listed; None for the counts of all kinds.
+        limit: Most keys.
+        timeout: Seconds for each reply.
+
+    Raises:
+        ConfigError: The limit is not allowed.
+        NoSuchActor: All members have answered, and none hosts the kind.
+    """
+    if type(limit) is not int or not 1 <= limit <= MAX_KEYS:
+        raise ConfigError(f"--limit must be 1 to {MAX_KEYS}, not {limit!r:.100}")
+
+    async def ask(node: str) -> Any:
+        if node in runtime.absent and node != runtime.name:
+            raise NodeDown("it is dead or stopped", "not sent")
+        try:
+            return await runtime.call(
+                node, NODE, "entities", (kind, limit), {}, timeout
+            )
+        except NoSuchHandler as error:
+            raise EarlierRelease(
+                "it runs an earlier release, without entities"
+            ) from error
+
+    kinds: list[dict[str, Any]] = []
+    keys: list[dict[str, Any]] = []
+    unanswered = []
+    for answer in await gather(members, ask):
+        if answer.value is None:
+            unanswered.append({"node": answer.node, "error": str(answer.error)})
+        else:
+            kinds += ({"node": answer.node, **row} for row in answer.value["kinds"])
+            keys += ({"node": answer.node, **row} for row in answer.value["keys"])
+    if kind is not None and not kinds and not unanswered:
+        raise _no_host(runtime, kind)
+    kinds.sort(key=itemgetter("kind", "node"))
+    keys.sort(key=lambda row: (-row["mailbox"], row["key"], row["node"]))
+    return {"kinds": kinds, "keys": keys[:limit], "unanswered": unanswered}
+
+
+async def list_handlers(runtime: Runtime, timeout: float) -> list[dict[str, Any]]:
+    """Return the kinds with their handlers, for completion.
+
+    One host of each kind is asked. If it does not answer, its kinds have no handlers.
+    """
+    kinds = runtime.router.placement.kinds
+    hosts = sorted({some[0].node.id for some in kinds.values()})
+
+    async def ask(node: str) -> Any:
+        return await runtime.call(node, NODE, "entity_handlers", (), {}, timeout)
+
+    rows = {row["name"]: row for a in await gather(hosts, ask) for row in a.value or ()}
+    return [rows.get(kind, {"name": kind}) for kind in sorted(kinds)]
+
+
+def owner_of(runtime: Runtime, name: str) -> str:
+    """Return the owner of an entity.
+
+    Raises:
+        NoSuchActor: Its kind has no host. A program would wait for one, but a kind that
+            was typed is more likely misspelt.
+    """
+    owner = runtime.router.owner(name)
+    if owner is None:
+        raise _no_host(runtime, name.partition("/")[0])
+    return owner
+
+
+async def expect_entity_cast(
+    runtime: Runtime, name: str, event: str, args: list[Any]
+) -> None:
+    """Check that an entity takes a cast, before it is sent.
+
+    The entity is started for that, since it may add handlers in `init`. Nothing is
+    checked if it cannot be reached in time: such a cast is sent as programs send it.
+
+    Raises:
+        NoSuchActor, NoSuchHandler, BadArguments: Nothing takes the cast.
+        CallError: The entity cannot start.
+    """
+
+    async def ask(node: str) -> Any:
+        try:
+            values = name, event, args
+            return await runtime.call(
+                node, NODE, "expect_entity_cast", values, {}, TIMEOUT
+            )
+        except (CallError, LinkError):
+            return False
+
+    with trio.move_on_after(TIMEOUT):
+        fault = await ask(owner_of(runtime, name))
+        if fault is False:
+            fault = await ask(
+                await runtime.call(OWNER, name, LOCATE, (), {}, 2 * TIMEOUT)
+            )
+        if fault:
+            code, details = fault
+            raise from_fault(code, details, {"to": name, "event": event})
+
+
+def _no_host(runtime: Runtime, kind: str) -> NoSuchActor:
+    placement = runtime.router.placement
+    if placement.kinds:
+        return NoSuchActor(placement.no_host(kind))
+    return NoSuchActor(
+        "no node that is alive and online hosts entities; start one with "
+        f"`run --entity {kind}=module:Class`"
+    )

@@ -1,0 +1,76 @@
+"""What the actor `_node` tells other nodes about its entities, for their commands."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from heapq import nsmallest
+from typing import TYPE_CHECKING, Any
+
+from clusterkit.errors import BadArguments, CallError
+from clusterkit.node.commands.rows import MAX_HANDLERS
+from clusterkit.node.commands.table import MAX_KEYS
+from clusterkit.runtime.faults import to_fault
+
+if TYPE_CHECKING:
+    from clusterkit.actors.server import GenServer
+    from clusterkit.entities.host import EntityHost
+    from clusterkit.entities.kind import Kind
+
+
+def answer_entity_queries(server: GenServer, host: EntityHost | None) -> None:
+    """Add the handlers. They check their arguments, since a crash would end the actor.
+
+    Args:
+        server: The actor `_node`.
+        host: The node's entities; None if it hosts none.
+    """
+    kinds = {} if host is None else host.kinds
+
+    @server.on_call("entities")
+    async def entities(kind: object, limit: object) -> dict[str, Any]:
+        if not (kind is None or type(kind) is str) or type(limit) is not int:
+            raise BadArguments("a kind or none, and a number of keys are needed")
+        chosen = [k for k in kinds.values() if kind in (None, k.name)]
+        return {
+            "kinds": [asdict(k.statistics()) for k in chosen],
+            "keys": _keys(chosen[0], min(limit, MAX_KEYS)) if kind and chosen else [],
+        }
+
+    @server.on_call("entity_handlers")
+    async def handlers() -> list[dict[str, Any]]:
+        return [_handlers(kind) for kind in kinds.values()]
+
+    @server.on_call("expect_entity_cast")
+    async def expect_cast(name: object, event: object, args: object) -> object:
+        """Return the fault for a cast; None if it fits, False if no entity runs."""
+        if not (type(name) is type(event) is str and type(args) is list):
+            raise BadArguments("an entity, an event and a list of arguments are needed")
+        kind = kinds.get(name.partition("/")[0])
+        activation = None if kind is None else kind.activations.get(name)
+        if activation is None or activation.state != "running":
+            return False
+        try:
+            activation.expect_cast(event, args)
+        except CallError as error:
+            return to_fault(error)
+        return None
+
+
+def _keys(kind: Kind, limit: int) -> list[dict[str, Any]]:
+    first = nsmallest(
+        limit, kind.activations.values(), key=lambda a: (-len(a.mailbox.queue), a.name)
+    )
+    return [
+        {
+            "key": activation.name.partition("/")[2],
+            "state": activation.state,
+            "mailbox": len(activation.mailbox.queue),
+        }
+        for activation in first
+    ]
+
+
+def _handlers(kind: Kind) -> dict[str, Any]:
+    handlers = list(kind.cls._clusterkit_handlers.items())[:MAX_HANDLERS]  # noqa: SLF001
+    names = {by: [n for n, h in handlers if h.mark == by] for by in ("call", "cast")}
+    return {"name": kind.name, **names}

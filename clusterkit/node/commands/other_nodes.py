@@ -1,0 +1,76 @@
+"""Queries to another node, which its actor `_node` answers."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+from clusterkit.cluster.reserved_names import NODE
+from clusterkit.errors import CallError, LinkError, NoSuchHandler, Rejected
+from clusterkit.runtime.faults import from_fault
+
+if TYPE_CHECKING:
+    from clusterkit.runtime.runtime import Runtime
+
+TIMEOUT: Final = 3.0
+"""Seconds for the answer. A tool waits five by default, so it gets this error and not
+its own, which could not say which of the two nodes is silent."""
+
+
+class EarlierRelease(Rejected):
+    """The other node's release of clusterkit does not answer this query; update it."""
+
+    code = "earlier_release"
+
+
+async def ask_node(runtime: Runtime, node: str, event: str) -> Any:
+    """Return a node's answer about itself.
+
+    Args:
+        runtime: Calls the node.
+        node: Its name.
+        event: The query; see `node_actor`.
+
+    Raises:
+        EarlierRelease: The node runs a release without this query.
+        ClusterError: The node is unknown, or did not answer.
+    """
+    try:
+        return await runtime.call(node, NODE, event, (), {}, TIMEOUT)
+    except NoSuchHandler as error:
+        raise EarlierRelease(
+            f"{node} runs an earlier release of clusterkit, which does not tell other "
+            f"nodes its {event}; connect to {node} itself and type `{event}`"
+        ) from error
+
+
+async def expect_cast(
+    runtime: Runtime, node: str, actor: str, event: str, args: list[Any]
+) -> None:
+    """Check that an actor takes a cast, before it is sent.
+
+    Nothing is checked if the actor's node cannot be reached now, or runs an earlier
+    release: such a cast is sent as programs send it.
+
+    Args:
+        runtime: Asks the node.
+        node: The actor's node.
+        actor: The actor's name.
+        event: The cast.
+        args: Its arguments.
+
+    Raises:
+        NoSuchActor, NoSuchHandler, BadArguments: Nothing takes the cast.
+    """
+    if node == runtime.name:
+        process = runtime.registry.get(actor)
+        if process is not None:  # otherwise sending the cast raises the error
+            process.expect_cast(event, args)
+        return
+    try:
+        values = (actor, event, args)
+        fault = await runtime.call(node, NODE, "expect_cast", values, {}, TIMEOUT)
+    except (CallError, LinkError):
+        return
+    if fault is not None:
+        code, details = fault
+        raise from_fault(code, details, {"to": f"{actor}@{node}", "event": event})

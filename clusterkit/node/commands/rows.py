@@ -1,0 +1,94 @@
+"""Rows of the tables that the command server returns, as JSON objects.
+
+One function for each of the commands `members`, `state`, `links` and `actors`. Their
+columns are described in `commands.table`.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+from clusterkit.actors.handlers import handler_names
+from clusterkit.errors import DecodeError, EncodeError
+from clusterkit.node.commands.json_values import json_value
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from clusterkit.cluster.membership.members import Member
+    from clusterkit.cluster.state.keys import StateKeys
+    from clusterkit.net.peer import LinkStatistics
+    from clusterkit.runtime.process.process import Process
+
+_MEMBER: Final = ("id", "host", "port", "state", "incarnation", "phi", "since")
+_LINK: Final = ("address", "state", "outbox", "outbox_bytes", "unacked", "last_seen")
+_ACTOR: Final = (
+    *("name", "type", "state", "mailbox", "handled", "dropped", "restarts"),
+    *("supervisor", "error", "pause"),
+)
+
+MAX_ACTORS: Final = 100
+"""Actors whose rows name their handlers: those that were started first."""
+
+MAX_HANDLERS: Final = 50
+"""Handlers that an actor's row names. If the actor has more, the row names none."""
+
+
+def member_rows(members: Iterable[Member]) -> list[dict[str, Any]]:
+    """Return a row for each member."""
+    return [_row(member, _MEMBER) for member in members]
+
+
+def state_rows(state: StateKeys, members: Iterable[str]) -> dict[str, dict[str, Any]]:
+    """Return the published keys and values of each member.
+
+    A value that this node cannot decode, or JSON cannot show, is `{"error": …}`.
+
+    Args:
+        state: The node's `state`.
+        members: Names of the members.
+    """
+    return {m: {key: _value(state, m, key) for key in state.keys(m)} for m in members}
+
+
+def link_rows(links: Iterable[LinkStatistics]) -> list[dict[str, Any]]:
+    """Return a row for each link."""
+    return [{"node": link.peer, **_row(link, _LINK)} for link in links]
+
+
+def actor_rows(processes: Iterable[Process], unnamed: str) -> list[dict[str, Any]]:
+    """Return a row for each actor of the application, and for the command server.
+
+    The handlers' names are for completion. An open prompt asks for them again and
+    again, so `MAX_ACTORS` and `MAX_HANDLERS` bound them.
+
+    Args:
+        processes: All actors of the node.
+        unnamed: The command server's name. Its handlers are not named: they are
+            commands, and cannot be called like those of other actors.
+    """
+    rows = []
+    named = 0
+    for process in processes:
+        if process.name.startswith("_"):
+            continue
+        calls, casts = handler_names(process.server)
+        many = named >= MAX_ACTORS or len(calls) + len(casts) > MAX_HANDLERS
+        if many or process.name == unnamed:
+            calls, casts = [], []
+        named += bool(calls or casts)
+        rows.append(
+            {**_row(process.statistics(), _ACTOR), "call": calls, "cast": casts}
+        )
+    return rows
+
+
+def _row(source: object, columns: Iterable[str]) -> dict[str, Any]:
+    return {column: getattr(source, column) for column in columns}
+
+
+def _value(state: StateKeys, member: str, key: str) -> Any:
+    try:
+        return json_value(state.value(member, key))
+    except (DecodeError, EncodeError) as error:  # its class is unknown here
+        return {"error": str(error)}

@@ -1,0 +1,572 @@
+"""The command table: one row for each command that a node answers.
+
+The prompt, the one-shot command line, `--json`, help, completion and the reference
+page are made from these rows and from those of `cli.command_table`, which need no
+node. `CommandServer` has one handler for each row, with the row's name.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from clusterkit.node.commands.bench import MIN_SECONDS, SECONDS
+from clusterkit.node.commands.bench_target import MAX_SECONDS
+from clusterkit.node.commands.spec import Argument, Command, Kind, Option, View
+
+KEYS: Final = 100
+MAX_KEYS: Final = 5000
+"""Keys that `entities` lists by default, and at most."""
+
+# Arguments, options and sentences that several rows share.
+
+MEMBER: Final = Argument(name="id", kind=Kind.NODE, help="The node's name.")
+_ONE_MEMBER = Argument(
+    name="id",
+    kind=Kind.NODE,
+    help="Another node, which the connected node asks. By default the connected node.",
+    times="perhaps",
+)
+_HOST = Argument(name="host", kind=Kind.HOST, help="Its host name or IP address.")
+_PORT = Argument(name="port", kind=Kind.PORT, help="Its port.")
+_KNOWN_HOST = Argument(
+    name="host",
+    kind=Kind.HOST,
+    help="Its host name or IP address. By default that of the member.",
+    looked_up=True,
+)
+_KNOWN_PORT = Argument(
+    name="port",
+    kind=Kind.PORT,
+    help="Its port; given together with the host.",
+    looked_up=True,
+)
+_TRIPLES = Argument(
+    name="nodes",
+    kind=Kind.TRIPLE,
+    help="Name, host and port of each node.",
+    times="some",
+)
+_KNOWN_TRIPLES = Argument(
+    name="nodes",
+    kind=Kind.TRIPLE,
+    help="The name of each node. Its host and port may follow.",
+    times="some",
+    looked_up=True,
+)
+_TARGET = Argument(
+    name="target",
+    kind=Kind.TARGET,
+    help="The actor's name. For an actor of another node write `name@node`; the "
+    "connected node forwards the message. For an entity write `kind/key`, all in "
+    "quotes if the key has spaces.",
+)
+_EVENT = Argument(name="event", kind=Kind.EVENT, help="The name of the handler.")
+_JSON = Argument(
+    name="args",
+    kind=Kind.JSON,
+    times="any",
+    help="The handler's arguments as JSON. A bare word is taken as text.",
+)
+_FORCE = Option(
+    flags=("-f", "--force"),
+    name="force",
+    help="Do not wait for the hooks of earlier changes.",
+)
+_FORCE_OUT = Option(
+    flags=("-f", "--force"),
+    name="force",
+    help="Do not wait for the hooks of earlier changes, and close links without "
+    "sending what is queued.",
+)
+_WEIGHT = Option(
+    flags=("-w", "--weight"),
+    name="weight",
+    help="Number of positions on the ring, from 1. By default the ring's rfactor.",
+    kind=Kind.WEIGHT,
+)
+_OTHER_ADDRESS = (
+    "Fails if a member of this name has another host or port; `update` changes them."
+)
+
+# Queries about the ring.
+
+RING_QUERIES: Final = (
+    Command(
+        name="inspect",
+        help="Show the ring's factors and the positions of its nodes.",
+        data='`{"rfactor", "pfactor", "tree": [{"key", "value": {"id", "host", '
+        '"port"}}]}`, in order of position',
+        example=("inspect", "2 nodes, 256 positions, rfactor 128, pfactor 2"),
+        options=(
+            Option(
+                flags=("--points",),
+                name="points",
+                help="List every position on a terminal. JSON always has them.",
+                for_view=True,
+            ),
+        ),
+        view=View.TREE,
+        beside=("ring",),
+    ),
+    Command(
+        name="nodes",
+        help="List the members of the ring.",
+        data='a list of `{"id", "host", "port"}`',
+        example=("nodes", "bar  127.0.0.1:7023"),
+        view=View.NODES,
+        beside=("ring", "links"),
+    ),
+    Command(
+        name="ping",
+        help="Check that the node answers.",
+        data='`"pong"`',
+        example=("ping", "pong"),
+        arguments=(_ONE_MEMBER,),
+        view=View.WORD,
+    ),
+    Command(
+        name="get",
+        help="Show the address of a member.",
+        data='`{"id", "host", "port"}`',
+        example=("get bar", "bar@127.0.0.1:7023"),
+        arguments=(MEMBER,),
+        view=View.NODE,
+    ),
+    Command(
+        name="has",
+        help="Show whether a node is a member.",
+        data="a boolean",
+        example=("has bar", "true"),
+        arguments=(MEMBER,),
+    ),
+    Command(
+        name="weight",
+        help="Show the weight of a member.",
+        data="a number",
+        example=("weight bar", "128"),
+        arguments=(MEMBER,),
+    ),
+    Command(
+        name="weights",
+        help="Show the weights of all members.",
+        data="an object, id to number",
+        example=("weights", "bar  128"),
+        view=View.WEIGHTS,
+        beside=("ring",),
+    ),
+)
+
+# Changes of the ring.
+
+RING_CHANGES: Final = (
+    Command(
+        name="join",
+        help="Put the node into a ring of this name, as its only member.",
+        example=("join ring", "ok"),
+        arguments=(
+            Argument(name="ring", kind=Kind.RING, help="The name of the ring."),
+        ),
+        details="A node belongs to one ring at a time, so it has to `leave` first. "
+        "Then `meet` a member to unite the two rings.",
+        changes="the node's ring",
+        view=View.DONE,
+    ),
+    Command(
+        name="meet",
+        help="Unite the node's ring with the ring of another node.",
+        example=("meet bar 127.0.0.1 7023", "ok"),
+        arguments=(MEMBER, _HOST, _PORT),
+        details="The united ring has all members of both. " + _OTHER_ADDRESS,
+        changes="both rings",
+        view=View.DONE,
+        timed=True,
+    ),
+    Command(
+        name="leave",
+        help="Take the node out of its ring.",
+        example=("leave", "ok"),
+        options=(_FORCE_OUT,),
+        details="The node announces it to the other members. To return, `join` and "
+        "then `meet` one of them.",
+        changes="the ring, and the node's part in it",
+        view=View.DONE,
+    ),
+    Command(
+        name="insert",
+        help="Add one node to the ring; `meet` adds all of its ring.",
+        example=("insert -w 64 baz 127.0.0.1 7024", "ok"),
+        arguments=(MEMBER, _HOST, _PORT),
+        options=(_FORCE, _WEIGHT),
+        details="The node leaves the ring that it is in. It need not be running yet. "
+        + _OTHER_ADDRESS,
+        changes="the ring",
+        view=View.DONE,
+    ),
+    Command(
+        name="minsert",
+        help="Add several nodes to the ring at once.",
+        example=("minsert baz 127.0.0.1 7024 qux 127.0.0.1 7025", "ok"),
+        arguments=(_TRIPLES,),
+        options=(_FORCE, _WEIGHT),
+        details="The connected node is skipped. " + _OTHER_ADDRESS,
+        changes="the ring",
+        view=View.DONE,
+    ),
+    Command(
+        name="update",
+        help="Change the address or the weight of a member.",
+        example=("update bar 127.0.0.1 7023 64", "ok"),
+        arguments=(
+            MEMBER,
+            Argument(
+                name="host",
+                kind=Kind.HOST,
+                help="Its host name or IP address from now on. By default unchanged.",
+                looked_up=True,
+            ),
+            _KNOWN_PORT,
+            Argument(
+                name="weight",
+                kind=Kind.WEIGHT,
+                help="Its number of positions on the ring. By default unchanged.",
+                times="perhaps",
+            ),
+        ),
+        options=(
+            _FORCE,
+            Option(
+                flags=("-w", "--weight"),
+                name="weight",
+                help="The weight, as an option instead of the last argument.",
+                kind=Kind.WEIGHT,
+            ),
+        ),
+        details="Adds the node if it is not a member. To change only the weight, leave "
+        "out the address and use -w.",
+        changes="the ring",
+        view=View.DONE,
+    ),
+    Command(
+        name="remove",
+        help="Remove a member from the ring.",
+        example=("remove bar", "ok"),
+        arguments=(MEMBER, _KNOWN_HOST, _KNOWN_PORT),
+        options=(_FORCE_OUT,),
+        details="The removed node is notified and is then alone in its ring. To take "
+        "out the connected node, use `leave`. " + _OTHER_ADDRESS,
+        changes="the ring",
+        unchanged="{id} was not a member",
+        view=View.DONE,
+    ),
+    Command(
+        name="mremove",
+        help="Remove several members from the ring at once.",
+        example=("mremove bar baz", "ok"),
+        arguments=(_KNOWN_TRIPLES,),
+        options=(_FORCE_OUT,),
+        details="The connected node is skipped. " + _OTHER_ADDRESS,
+        changes="the ring",
+        unchanged="none of them was a member",
+        view=View.DONE,
+    ),
+)
+
+# What the members are, and what they publish.
+
+MEMBER_QUERIES: Final = (
+    Command(
+        name="members",
+        help="Show which members are alive, and for how long.",
+        data='a list of `{"id", "host", "port", "state", "incarnation", "phi", '
+        '"since"}`; `state` is alive, suspect, dead or left, and has been for `since` '
+        "seconds; a member that is `left` has shut down in good order, and is expected "
+        "back: a terminal shows it as `stopped`, since a node that leaves the ring is "
+        "not listed; `incarnation` is 0 until something is known about the member; `phi` "
+        "is null for a member that the connected node does not check itself",
+        example=("members", "bar  127.0.0.1:7023  alive  00:02:11  0.4"),
+        view=View.MEMBERS,
+        beside=("ring",),
+    ),
+    Command(
+        name="why",
+        help="Show which observations led to a member's state.",
+        data="an object, node to a list of its observations, oldest first; each has "
+        "its `age` in seconds and `what` was observed. That is either `silent`, with "
+        "the `silence` in seconds, `phi`, and the members `through` which the node "
+        "tried to reach the member in vain; or a new state, with the node that "
+        "reported it (`told_by`) and the nodes that suspect the member "
+        "(`suspected_by`)",
+        example=(
+            "why bar",
+            "foo  12 s ago  silent for 1.6 s (phi 4.2), asked baz, qux",
+        ),
+        arguments=(MEMBER,),
+        view=View.WHY,
+    ),
+    Command(
+        name="state",
+        help="Show the keys that members publish about themselves.",
+        data="an object, node to an object of keys and values; the values are written "
+        "as those that `call` returns",
+        example=("state bar", "bar  version  3"),
+        arguments=(
+            Argument(
+                name="id",
+                kind=Kind.NODE,
+                help="One member. By default all of them.",
+                times="perhaps",
+            ),
+        ),
+        view=View.STATE,
+    ),
+)
+
+# The node itself: its links, actors, cookies and events.
+
+OPERATIONS: Final = (
+    Command(
+        name="links",
+        help="Show a node's links to others: state, queued messages, last contact.",
+        data='a list of `{"node", "address", "state", "outbox", "outbox_bytes", '
+        '"unacked", "last_seen"}`; `last_seen` is in seconds, or null',
+        example=("links", "bar  127.0.0.1:7023  up"),
+        arguments=(_ONE_MEMBER,),
+        view=View.LINKS,
+    ),
+    Command(
+        name="actors",
+        help="Show the actors of the node, or of another one.",
+        data='a list of `{"name", "type", "state", "mailbox", "handled", "restarts", '
+        '"supervisor", "error", "pause"}`; `pause` is in seconds',
+        example=("actors bar", "counter  Counter  running"),
+        arguments=(_ONE_MEMBER,),
+        options=(
+            Option(
+                flags=("--watch",),
+                name="watch",
+                help="Keep the table up to date, with the keys of `top`. As JSON, print a "
+                "line for each update.",
+                for_view=True,
+            ),
+        ),
+        view=View.ACTORS,
+        for_people=("dropped", "call", "cast"),
+    ),
+    Command(
+        name="tree",
+        help="Show which actors are supervised by which, and why the last ones crashed.",
+        data="as for `actors`, each supervisor before its children",
+        example=("tree", "shop\n  database  waits 4.0 s  OSError: refused\n  web"),
+        arguments=(_ONE_MEMBER,),
+        view=View.TREE_OF_ACTORS,
+        for_people=("dropped", "call", "cast"),
+    ),
+    Command(
+        name="entities",
+        help="Count the entities of all nodes, or list the keys of one kind.",
+        data='`{"kinds", "keys", "unanswered"}`; `kinds` is a list of `{"node", "kind", '
+        '"type", "active", "mailbox", "handled", "started", "moved", "crashed", "lost"}`, '
+        '`keys` of `{"node", "key", "state", "mailbox"}`, and `unanswered` of '
+        '`{"node", "error"}`',
+        example=("entities cart", "bar  running  0  alice@example.com"),
+        arguments=(
+            Argument(
+                name="kind",
+                kind=Kind.ENTITY_KIND,
+                help="The kind whose keys are listed, the longest mailboxes first.",
+                times="perhaps",
+            ),
+        ),
+        options=(
+            Option(
+                flags=("--limit",),
+                name="limit",
+                help=f"How many keys to list, up to {MAX_KEYS}.",
+                kind=Kind.COUNT,
+                default=KEYS,
+            ),
+        ),
+        details="It shows the entities in memory, not the keys that only the store has. "
+        "A member that is dead, silent or of an earlier release is named, and is no error.",
+        view=View.ENTITIES,
+        timed=True,
+    ),
+    Command(
+        name="find",
+        help="Show the nodes that own a key, the preferred one first.",
+        data='a list of `{"id", "host", "port"}`',
+        example=("find user:42", "bar, foo"),
+        arguments=(
+            Argument(name="key", kind=Kind.KEY, help="Any text."),
+            Argument(
+                name="n",
+                kind=Kind.COUNT,
+                help="How many nodes. By default the ring's pfactor + 1.",
+                times="perhaps",
+            ),
+        ),
+        view=View.OWNERS,
+        beside=("ring",),
+    ),
+    Command(
+        name="call",
+        help="Call an actor and show its reply.",
+        data='the reply; bytes as `{"base64": …}`, dates as ISO 8601, tuples and sets '
+        "as lists, dataclasses as objects",
+        example=("call counter@bar add 5", "5"),
+        arguments=(_TARGET, _EVENT, _JSON),
+        details="Write `--` before arguments that begin with a dash.",
+        changes="whatever the handler changes",
+        timed=True,
+    ),
+    Command(
+        name="cast",
+        help="Send a message to an actor without waiting for a reply.",
+        example=("cast counter reset", "ok"),
+        arguments=(_TARGET, _EVENT, _JSON),
+        changes="whatever the handler changes",
+        view=View.DONE,
+    ),
+    Command(
+        name="ring",
+        help="Draw the ring, with each node's share of the keys.",
+        data='a list of `{"id", "weight", "share"}`; a share is from 0 to 1, '
+        "and 0 for a node that is in no ring",
+        example=("ring", "foo  128  48.2 %"),
+        view=View.RING,
+        for_people=("ring",),
+    ),
+    Command(
+        name="bench",
+        help="Measure latency and throughput between the node and another one.",
+        data='`{"from", "to", "round_trip", "calls", "casts", "bytes"}`; each of the '
+        "last four has `payload_bytes`, `seconds`, `count`, `per_second` and "
+        "`bytes_per_second`; `casts` has `lost`, the others have `in_flight`, "
+        "`latency` (`least`, `mean`, `p50`, `p90`, `p99`, `most`, in seconds) and "
+        "`histogram`, a list of `[upper bound in seconds, count]`",
+        example=("bench bar", "round trip  118 µs"),
+        arguments=(
+            Argument(
+                name="id",
+                kind=Kind.NODE,
+                help="The other node. Required if there are several other members.",
+                times="perhaps",
+            ),
+        ),
+        options=(
+            Option(
+                flags=("-s", "--seconds"),
+                name="seconds",
+                help=f"Total duration, {MIN_SECONDS:g} to {MAX_SECONDS:g}.",
+                kind=Kind.SECONDS,
+                default=SECONDS,
+            ),
+        ),
+        details="It puts a bounded load on both nodes. Each node runs one bench at a "
+        "time. Ctrl-C stops it on both.",
+        view=View.BENCH,
+    ),
+    Command(
+        name="cookies",
+        help="Show which cookies each member accepts, as fingerprints.",
+        data='a list of `{"node", "accepts", "file", "error"}`; `accepts` lists the '
+        "fingerprints, first that of the cookie that the node dials with; it is null "
+        "if the node did not answer, and `error` says why; `file` is null for a node "
+        "without a cookie file",
+        example=("cookies", "bar  3f0c9a51c4a7d2e8  /home/bar/.clusterkit.cookie"),
+        view=View.COOKIES,
+        timed=True,
+    ),
+    Command(
+        name="reload",
+        help="Make the node read its cookie file again, as SIGHUP does.",
+        example=("reload --all", "ok"),
+        options=(
+            Option(
+                flags=("--all",),
+                name="all",
+                help="Make every member read its own file. Fails if one of them fails.",
+            ),
+            Option(
+                flags=("-f", "--force"),
+                name="force",
+                help="Accept a file that has none of the current cookies.",
+            ),
+        ),
+        details="A file that cannot be used changes nothing. Connections stay open.",
+        changes="the cookies that are accepted",
+        view=View.DONE,
+        timed=True,
+    ),
+    Command(
+        name="watch",
+        help="Show the node's events as they happen, until Ctrl-C.",
+        data='one line for each event, `{"event", "time", …}`, without `ok` and `data` '
+        "around it; `time` is when the node reported the event, in UTC",
+        example=("watch", "ring_changed cause=insert"),
+        details="There are events about members, links and actors.",
+        view=View.EVENTS,
+        timed=True,
+    ),
+    Command(
+        name="top",
+        help="Show all nodes and their busiest actors, live on the whole screen.",
+        data='with --json only: `{"node", "ring", "number", "time", "interval", "members"}`; '
+        'each member is `{"name", "address", "state", "since", "status", "why", "weight", '
+        '"share", "report", "report_age", "problem"}`; `report` is null or as in the wire '
+        "protocol, with empty tracebacks",
+        example=("top --sort mailbox", "counter  bar  Counter  running  1520  12"),
+        options=(
+            Option(
+                flags=("--sort",),
+                name="sort",
+                help="The order of the actors: rate, mailbox, time, busy, restarts or name.",
+                kind=Kind.WORD,
+                default="rate",
+                words=("rate", "mailbox", "time", "busy", "restarts", "name"),
+                for_view=True,
+            ),
+            Option(
+                flags=("--filter",),
+                name="filter",
+                help="Show only actors with this in their name, node, type or state.",
+                kind=Kind.WORD,
+                for_view=True,
+            ),
+            Option(
+                flags=("--once",),
+                name="once",
+                help="Print one snapshot as text, as it does without a terminal.",
+                for_view=True,
+            ),
+        ),
+        details="Keys: s sorts, / filters, p pauses, n lists all nodes, q quits.",
+        view=View.TOP,
+        timed=True,
+    ),
+    Command(
+        name="trace",
+        help="Show the messages of an actor as it handles them, until Ctrl-C.",
+        data='one line for each message, `{"number", "time", "kind", "event", "arguments", '
+        '"sender", "duration", "outcome", "error"}`, or `{"left_out"}` with a number, '
+        "without `ok` and `data` around it; `time` is in seconds since 1970",
+        example=("trace counter@bar", "12:00:01.250  foo  14 µs  call add(5)  ok"),
+        arguments=(
+            Argument(
+                name="target",
+                kind=Kind.TARGET,
+                help="The actor: `name`, `name@node`, or `kind/key` for an entity.",
+            ),
+        ),
+        details="It shows 50 messages a second, and 50 more that fail, and counts the rest. "
+        "A class hides arguments and the texts of errors with `__clusterkit_secret__`.",
+        view=View.TRACE,
+    ),
+)
+
+
+COMMANDS: Final = {
+    command.name: command
+    for command in (*RING_QUERIES, *RING_CHANGES, *MEMBER_QUERIES, *OPERATIONS)
+}
+"""Every command that a node answers, by name."""

@@ -1,0 +1,248 @@
+"""Builds what a node offers above its ring: state, members, services, channels.
+
+Published state and membership are exchanged with the other nodes. Services, masters
+and channels are built on these two. `assembly` builds the layers below: the links, the
+actors and the ring.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from clusterkit.cluster.gossip.anti_entropy import AntiEntropy
+from clusterkit.cluster.gossip.background import Background
+from clusterkit.cluster.membership.failure_detector import FailureDetector
+from clusterkit.cluster.membership.members import Members
+from clusterkit.cluster.membership.reaper import Reaper
+from clusterkit.cluster.membership.reasons import Reasons
+from clusterkit.cluster.membership.sync import MembershipSync
+from clusterkit.cluster.readiness import Readiness
+from clusterkit.cluster.reserved_names import CHANNELS, MEMBERS, STATE
+from clusterkit.cluster.services.announcements import Announcements
+from clusterkit.cluster.services.channels import Channels
+from clusterkit.cluster.services.masters import Masters
+from clusterkit.cluster.services.services import Services
+from clusterkit.cluster.services.store_identity import announce_store
+from clusterkit.cluster.state.node_state import NodeState
+from clusterkit.cluster.state.store import StateStore
+from clusterkit.cluster.state.sync import StateSync
+from clusterkit.core.phi import PhiAccrual
+from clusterkit.core.silence_detector import SilenceDetector
+from clusterkit.core.swim import UNHEARD, SwimState
+from clusterkit.entities.directory import Directory
+from clusterkit.node.arrival import Arrival
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from random import Random
+
+    import trio
+
+    from clusterkit.cluster.event_bus import EventBus
+    from clusterkit.cluster.ring.gossip_ring import GossipRing
+    from clusterkit.cluster.ring.sync import RingSync
+    from clusterkit.config import Config
+    from clusterkit.core.swim import Turn
+    from clusterkit.entities.host import EntityHost
+    from clusterkit.net.kernel import Kernel
+    from clusterkit.runtime.runtime import Runtime
+    from clusterkit.store.database import Database
+
+Actor = TypeVar("Actor")
+
+SEEKS: Final = 5.0
+"""Seconds after its start for which a node cannot become a master unless it has met all
+of its seeds: its cluster may already have masters that it does not know."""
+
+
+class Features:
+    """The features of one node that build on its links and its ring.
+
+    Args:
+        name: Name of the node.
+        kernel: Its links.
+        runtime: Its actors.
+        gossip: Its ring.
+        ring_sync: Anti-entropy for the ring.
+        event_bus: Publishes its events.
+        rng: Its random numbers.
+        clock: Returns the time since 1970 in ms.
+
+    Attributes:
+        arrival: Waits until the node knows its cluster.
+        readiness: Whether the node should be given work.
+        state: Keys that each member publishes about itself.
+        members: Which members are alive, and the observations that led to that.
+        services: Services that members offer, and those that this node needs.
+        masters: Which members are masters.
+        channels: Publish and subscribe among the members.
+        directory: Which members host entities.
+        entities: The entities of this node; None if it hosts none.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        kernel: Kernel,
+        runtime: Runtime,
+        gossip: GossipRing,
+        ring_sync: RingSync,
+        event_bus: EventBus,
+        rng: Random,
+        clock: Callable[[], int],
+    ) -> None:
+        self._runtime = runtime
+        self._gossip = gossip
+        neighbourhood = ring_sync.neighbourhood
+        config = runtime.config
+        self._began = runtime.now()
+        store = StateStore(
+            name,
+            kernel.me.incarnation,
+            kernel.codec,
+            neighbourhood.is_active,
+            event_bus.publish,
+            runtime.now,
+            config.state_tombstone_ttl,
+        )
+        self._liveness = SwimState(name, kernel.me.incarnation, runtime.now())
+        runtime.absent = self._liveness.absent
+        self._reasons = Reasons()
+        self._announcements = Announcements(store, self._liveness, runtime)
+        silence_detector = SilenceDetector(
+            config.ping_after + config.probe_timeout,
+            partial(_phi, config),
+            config.detector,
+        )
+        background = self._background = Background()
+        state_sync = StateSync(store, runtime, background, neighbourhood, rng)
+        membership_sync = MembershipSync(
+            self._liveness, runtime, background, neighbourhood, rng, self._follow
+        )
+        neighbourhood.on_change(
+            lambda: self._reasons.keep_to((name, *neighbourhood.others()))
+        )
+        self._failure_detector = FailureDetector(
+            self._liveness,
+            silence_detector,
+            membership_sync,
+            self._reasons,
+            runtime,
+            background,
+            neighbourhood,
+            rng,
+        )
+        self._anti_entropy = AntiEntropy(
+            (ring_sync, state_sync, membership_sync),
+            ring_sync.send_digest,
+            runtime,
+            background,
+            neighbourhood,
+            event_bus,
+            rng,
+        )
+        self.arrival = Arrival(kernel, gossip, neighbourhood, self._anti_entropy)
+        self.readiness = Readiness(store, state_sync.wait_sent)
+        self._reaper = Reaper(
+            self._liveness, neighbourhood, gossip, runtime, store.keep_to_members
+        )
+        self.state = NodeState(store, neighbourhood, runtime)
+        self.members = Members(
+            self._liveness,
+            silence_detector,
+            membership_sync,
+            self._anti_entropy,
+            self._reasons,
+            gossip,
+            neighbourhood,
+            runtime,
+        )
+        self.directory = Directory(self._announcements, self._liveness, gossip, runtime)
+        self.entities: EntityHost | None = None
+        neighbourhood.on_change(self._follow_ring)
+        self.services = Services(self._announcements, runtime, kernel.me.incarnation)
+        self.masters = Masters(self._announcements, runtime, clock, self._knows_ring)
+        self.channels = Channels(
+            self._announcements,
+            runtime,
+            self.masters,
+            lambda: kernel.me.incarnation,  # a function, because it may increase
+            self.arrival.wait,
+        )
+
+    def __repr__(self) -> str:
+        return f"<Features of {self._runtime.name}>"
+
+    async def start(self, nursery: trio.Nursery) -> None:
+        """Start the actors of the features, anti-entropy and failure detection."""
+        for name, actor in (
+            (STATE, self.state),
+            (MEMBERS, self.members),
+            (CHANNELS, self.channels),
+        ):
+            await self._runtime.start(name, partial(_same, actor), reserved=True)
+        await nursery.start(self._background.run)
+        if self.entities is not None:
+            await self.entities.start()
+        for run in (
+            self._anti_entropy.run,
+            self._failure_detector.run,
+            self._reaper.run,
+        ):
+            self._background.spawn(run)
+
+    def announce_store(self, database: Database) -> None:
+        """Tell the members which store this node uses, and compare it with theirs."""
+        announce_store(self._announcements, database)
+
+    def end(self) -> None:
+        """Announce that this node shuts down, and stop all background tasks."""
+        self.members.depart()
+        self._background.stop()
+        self.cut()
+
+    def cut(self) -> None:
+        """Release tasks that wait for a service, because the node shuts down."""
+        self.services.end()
+
+    def _follow_ring(self) -> None:
+        self.directory.refresh()
+        if self.entities is not None:
+            self.entities.census.refresh()
+
+    def _follow(self, turn: Turn, by: str) -> None:
+        """Take note that the state of a member has changed."""
+        self._reasons.add_turn(turn, by)
+        self._reaper.follow(turn)
+        self._announcements.refresh(turn.name)
+        if turn.name in self.directory.holders:
+            self.directory.refresh()
+
+    def _knows_ring(self) -> bool:
+        """Return whether this node knows its ring well enough to become a master.
+
+        It must have information about every member. After its start that takes a few
+        seconds, until each of them has been heard from or is considered dead. In the
+        first `SEEKS` seconds it must also have met all of its seeds.
+        """
+        known = self._liveness
+        if any(known.claim(name) == UNHEARD for name in known.names()):
+            return False
+        return not self._gossip.seeking or self._runtime.now() - self._began >= SEEKS
+
+
+def _same(actor: Actor) -> Actor:
+    # The same object again after a crash: a new one would have lost its data.
+    return actor
+
+
+def _phi(config: Config, now: float) -> PhiAccrual:
+    return PhiAccrual(
+        now,
+        form=config.phi_form,
+        threshold=config.phi_threshold,
+        first=config.ping_after,
+        min_deviation=config.phi_min_deviation,
+        pause=config.phi_pause,
+    )

@@ -1,0 +1,530 @@
+"""`ClusterNode`, the object that `create_cluster` yields.
+
+Its methods delegate to the node's parts, which `assembly` builds.
+"""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, overload
+
+import trio
+
+from clusterkit.actors.server import GenServer
+from clusterkit.cluster.reserved_names import IN_BACKGROUND, OWN
+from clusterkit.errors import ClusterError, ConfigError, RingError
+from clusterkit.events import Event
+from clusterkit.logs import log
+from clusterkit.names import Duration, NodeInfo, check_timeout
+from clusterkit.node.coordination import Coordination
+from clusterkit.node.messaging import Messaging
+from clusterkit.node.node_statistics import NodeStatistics
+from clusterkit.node.shutdown import in_foreground, log_unsent, shut_down
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.actors.ref import ActorRef
+    from clusterkit.cluster.cookies.keyring import Keyring
+    from clusterkit.cluster.event_bus import EventBus, Events
+    from clusterkit.cluster.joining.auto_join import AutoJoin
+    from clusterkit.cluster.readiness import Phase
+    from clusterkit.cluster.ring.gossip_ring import GossipRing
+    from clusterkit.core import HashRing
+    from clusterkit.locks.jobs import Jobs
+    from clusterkit.locks.locks import Locks
+    from clusterkit.net.kernel import Kernel
+    from clusterkit.node.features import Features
+    from clusterkit.node.overview.overview import Overview
+    from clusterkit.node.shutdown import Shutdown
+    from clusterkit.node.status_file import StatusFile
+    from clusterkit.node.watchdog import Watchdog
+    from clusterkit.runtime.runtime import Runtime
+    from clusterkit.store.store import Store
+
+logger = logging.getLogger("clusterkit.cluster")
+
+P = ParamSpec("P")
+S = TypeVar("S", bound=GenServer)
+E = TypeVar("E", bound=Event)
+
+
+class ClusterNode(Messaging, Coordination):
+    """A running node of a cluster; `create_cluster` yields it.
+
+    Use it to start actors, to call actors on any node, and to see the cluster.
+
+    Attributes:
+        name: Name of the node.
+        host: Address that the node listens on.
+        port: Port that it listens on; the real one if 0 was asked for.
+        kernel: Links to other nodes.
+        gossip: The ring: its members, and the methods that change it.
+        state: Keys that each member publishes about itself.
+        members: Which members are alive, and the observations that led to that.
+        services: Services that members offer, and those that this node needs.
+        masters: Which members are masters.
+        channels: Publish and subscribe among the members.
+        store: Values and tables that outlive the nodes, if `store=` was given.
+        cookies: The cookies of this node; they can be replaced while it runs.
+        discovery: Addresses that this node has found, and what became of them.
+    """
+
+    discovery: AutoJoin
+    _overview: Overview
+
+    def __init__(
+        self,
+        name: str,
+        kernel: Kernel,
+        runtime: Runtime,
+        gossip: GossipRing,
+        features: Features,
+        event_bus: EventBus,
+        watchdog: Watchdog,
+        ending: Shutdown,
+        cookies: Keyring,
+        status: StatusFile,
+        store: Store,
+        locks: Locks,
+        jobs: Jobs,
+        *,
+        leaves: bool,
+    ) -> None:
+        super().__init__(name, kernel, runtime)
+        self.gossip = gossip
+        self.cookies = cookies
+        self.store = store
+        self._locks, self._jobs = locks, jobs
+        self._features = features
+        self.state = features.state
+        self.members = features.members
+        self.services = features.services
+        self.masters = features.masters
+        self.channels = features.channels
+        self._readiness = features.readiness
+        self.host, self.port = "", 0
+        self._leaves = leaves
+        self._event_bus = event_bus
+        self._watchdog = watchdog
+        self._ending = ending
+        self._status = status
+
+    def __repr__(self) -> str:
+        return f"<ClusterNode {self.address}>"
+
+    @property
+    def address(self) -> str:
+        """Name and advertised address of this node, as `name@host:port`."""
+        return str(self.info)
+
+    @property
+    def info(self) -> NodeInfo:
+        """Name and advertised address of this node, as a `NodeInfo`."""
+        return NodeInfo(self.name, *self.kernel.address)
+
+    @property
+    def incarnation(self) -> int:
+        """Number of this run of the node, higher than that of every earlier run."""
+        return self.kernel.me.incarnation
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether the node should be given work.
+
+        It is ready from the moment that its ring is loaded, its actors run and it
+        accepts connections, until its shutdown begins. In between it is not ready while
+        it is offline, see `set_online`, if an actor that `create_cluster` has started
+        was given up, and while it leaves its entities to others because it cannot reach
+        the store.
+        """
+        return (
+            self._readiness.is_ready
+            and not self._ending.over
+            and not self.missing_actors
+            and not self._is_cut_off()
+        )
+
+    def _is_cut_off(self) -> bool:
+        host = self._features.entities
+        return host is not None and bool(host.store_watch.given_up)
+
+    @property
+    def missing_actors(self) -> list[str]:
+        """Names of the actors in `actors=` that crashed too often and were given up.
+
+        A program may start them again with `start`.
+        """
+        return self._runtime.missing_actors()
+
+    @property
+    def phase(self) -> Phase:
+        """Stage of the node's life: `starting`, `running`, `ending` or `ended`.
+
+        It is `running` as soon as its actors run and it accepts connections, even while
+        it is offline, and `ending` as soon as its `shutdown` begins.
+        """
+        return "ended" if self._ending.over else self._readiness.phase
+
+    @property
+    def ring(self) -> HashRing:
+        """The current members of the ring, running or not, as a hash ring.
+
+        To find the living owner of a key, use `owner`.
+        """
+        return self.gossip.ring
+
+    def owner(self, key: str | bytes, *, kind: str | None = None) -> NodeInfo:
+        """Return the first living owner of a key.
+
+            counter = node.ref(Counter, "counter", at=node.owner("user:42").id)
+
+        Args:
+            key: Any bytes; text is encoded as UTF-8.
+            kind: A kind of entities. Then only its hosts count, and of those none that
+                is offline or shuts down. The entity with this key runs there.
+
+        Returns:
+            The node that `ring.find` returns, if it is alive. Otherwise the next living
+            node on the ring, until the first one is back.
+
+        Raises:
+            RingError: No member is alive, see `owners`; or the kind has no host.
+        """
+        if kind is not None:
+            return self._runtime.router.host_of(kind, key)
+        return self.owners(key, 1)[0]
+
+    def owners(self, key: str | bytes, n: int | None = None) -> tuple[NodeInfo, ...]:
+        """Return the living owners of a key, most preferred first.
+
+        They are the nodes of `gossip.range`, except that members which are dead or have
+        left are passed over. Alive and suspect members count as living. This node may
+        be among them.
+
+        Args:
+            key: Any bytes; text is encoded as UTF-8.
+            n: Number of nodes; None for the ring's `pfactor` + 1.
+
+        Returns:
+            `n` nodes, or all living members if there are fewer.
+
+        Raises:
+            RingError: No member is alive. That can only be if this node is in no ring,
+                or shuts down as the last one.
+            ValueError: `n` is not an integer of at least 1.
+
+        Guarantees:
+            Members with the same view of the ring and its states return the same nodes.
+            After a crash they may differ for some seconds; see `Members`.
+        """
+        owners = self.ring.range_next(key, n, without=self._runtime.absent)
+        if not owners or not self.gossip.name:
+            raise RingError("this node is in no ring, or no member of it is alive")
+        return owners
+
+    async def meet(self, address: NodeInfo | str, *, timeout: Duration = 5.0) -> bool:
+        """Unite the ring with that of another node; see `GossipRing.meet`."""
+        return await self.gossip.meet(address, timeout=timeout)
+
+    @overload
+    async def start(self, name: str | None, server: S, /) -> ActorRef[S]: ...
+    @overload
+    async def start(
+        self,
+        name: str | None,
+        factory: Callable[P, S],
+        /,
+        *args: P.args,
+        **kwargs: P.kwargs,
+    ) -> ActorRef[S]: ...
+    async def start(
+        self, name: str | None, server: Any, /, *args: Any, **kwargs: Any
+    ) -> ActorRef[Any]:
+        """Start an actor, and return when its `init` has finished.
+
+        Args:
+            name: Name of the actor on this node; None generates one.
+            server: The actor's class, or a function that returns an instance. It is
+                called again when the actor restarts after a crash. An instance is
+                accepted too, but that actor cannot restart.
+            args: Arguments for the class; a restart passes them again.
+            kwargs: Keyword arguments for the class, likewise.
+
+        Returns:
+            A reference to the actor.
+
+        Raises:
+            NameTaken: An actor on this node already has this name.
+            ConfigError: The name or a class attribute is invalid.
+            NodeDown: The node has shut down, perhaps while `init` ran. Or it is shutting
+                down: then only its actors start others, to finish their work, and none
+                that the node has stopped.
+            Exception: Whatever `__init__` or `init` raised. The name is free again.
+
+        Cancellation:
+            Stops the actor.
+        """
+        return await self._runtime.start_process(name, server, args, kwargs)
+
+    async def stop(self, name: str) -> None:
+        """Stop an actor after it has handled its queued messages.
+
+        The actor stops in three steps:
+
+        1. It handles the messages that are in its mailbox now.
+        2. It waits for its concurrent handlers, and for the replies that it has
+           promised with `later()`, for up to `drain_timeout`. Then the handlers that
+           still run are cancelled, and callers without a reply get `ActorDown`. During
+           this step it still handles casts, timers and Downs, because a reply may
+           depend on them, and refuses new calls with `ActorDown`.
+        3. Its `terminate` runs.
+
+        A serial handler is never cancelled, however long it takes.
+
+        When this method returns, the name is free. In a handler of the actor itself it
+        returns at once. Unknown names are ignored.
+
+        Args:
+            name: Name of the actor on this node.
+
+        Raises:
+            ConfigError: The actor belongs to the node itself. Use `gossip.leave()` to
+                leave the ring, and `shutdown` to stop the node.
+            NodeDown: The node shut down before the actor had stopped.
+
+        Cancellation:
+            Ends only the wait; the actor still stops.
+        """
+        self._refuse_own(name, "to stop it, leave the ring or shut the node down")
+        given: object = name
+        if not isinstance(given, str):  # no error, since unknown names are ignored
+            hint = "stop takes the name of an actor, such as ref.name"
+            log(logger, logging.WARNING, "not_stopped", actor=repr(given), hint=hint)
+        await self._runtime.stop(name)
+
+    def pause(self, name: str) -> None:
+        """Suspend an actor: it handles no messages until `resume`, but keeps them.
+
+        Args:
+            name: Name of the actor on this node.
+
+        Raises:
+            NoSuchActor: No actor on this node has this name.
+            ConfigError: The actor belongs to the node itself.
+        """
+        self._refuse_own(name, "it cannot be paused, because other nodes depend on it")
+        self._runtime.local(name).pause()
+
+    def resume(self, name: str) -> None:
+        """Let an actor go on after `pause`; a running actor is left as it is.
+
+        Args:
+            name: Name of the actor on this node.
+
+        Raises:
+            NoSuchActor: No actor on this node has this name.
+        """
+        self._runtime.local(name).resume()
+
+    def _refuse_own(self, name: str, advice: str) -> None:
+        """Raise ConfigError if an actor belongs to the node, not the application."""
+        process = self._runtime.registry.get(name)
+        if process is not None and process.name in OWN:
+            raise ConfigError(f"{name!r} belongs to the node itself: {advice}")
+        if process is not None and "/" in name:
+            raise ConfigError(f"{name!r} is an entity: it ends when idle, or by exit()")
+
+    @overload
+    def events(self) -> Events[Event]: ...
+    @overload
+    def events(self, *kinds: type[E]) -> Events[E]: ...
+    def events(self, *kinds: type[Event]) -> Events[Event]:
+        """Subscribe to events of this node.
+
+            async with node.events(LinkUp, LinkDown) as events:
+                async for event in events:
+                    print(event)
+
+        Args:
+            kinds: Classes of events; none for all events. A subscriber that is too
+                slow also gets `EventsLost`, whatever it subscribed to.
+
+        Returns:
+            A context manager. Events are buffered from the moment it is entered. The
+            iteration ends when the node has shut down.
+
+        Raises:
+            ConfigError: One of `kinds` is not a class of events.
+        """
+        return self._event_bus.events(*kinds)
+
+    def statistics(self) -> NodeStatistics:
+        """Return a snapshot of the node's links, actors and counters.
+
+        Raises:
+            ClusterError: It was called from another thread than the node's.
+        """
+        self._runtime.thread.require()
+        runtime, kernel = self._runtime, self.kernel
+        dropped, entities = runtime.drop_counts.dropped, self._features.entities
+        return NodeStatistics(
+            links=kernel.links(),
+            actors=tuple(p.statistics() for p in runtime.registry if p.name[0] != "_"),
+            pending_calls=sum(
+                p.actor not in IN_BACKGROUND for p in runtime.calls.pending.values()
+            ),
+            dropped=dict(dropped),
+            busy=dict(runtime.drop_counts.busy),
+            late_replies=dropped["late_reply"],
+            undelivered=dict(runtime.inbound.undelivered),
+            refused=dict(runtime.inbound.refused),
+            unknown_casts=dropped["no_actor"],
+            undecodable=dropped["undecodable"],
+            streams=runtime.inbound.streams.count(),
+            stray_chunks=dropped["late_chunk"],
+            overruns=dropped["overrun"],
+            foreign_gossip=self.gossip.ignored.get("foreign", 0),
+            rejected=dict(kernel.refusals.rejected),
+            handshakes=kernel.acceptor.under_way,
+            loop_lag=self._watchdog.lag,
+            entities=() if entities is None else entities.statistics(),
+        )
+
+    async def serve_forever(
+        self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+    ) -> None:
+        """Wait for SIGTERM or SIGINT, then shut the node down.
+
+        It must run in the main thread. A second signal exits the process at once, with
+        status 1. SIGHUP makes the node read its cookie file again, unless it was sent
+        because the terminal closed: then it shuts the node down, too.
+
+        Args:
+            task_status: For `nursery.start`, which returns once signals are handled.
+
+        Raises:
+            SystemExit: A second signal came during the shutdown.
+
+        Cancellation:
+            Restores the previous signal handlers. The node runs on until its
+            `create_cluster` block ends.
+        """
+        seconds = self._runtime.config.drain_timeout
+        await in_foreground(
+            self._ending,
+            partial(self.shutdown, timeout=seconds),
+            self.cookies.reload_or_log,
+            partial(log_unsent, self.kernel, seconds),
+            task_status,
+        )
+
+    async def shutdown(self, *, timeout: Duration = 10.0) -> None:
+        """Shut the node down gracefully.
+
+        The end of the `create_cluster` block does the same. The steps are:
+
+        1. The node accepts no new connections, gives up being a master, and is no
+           longer ready. It announces that with `_status` = `"ending"` in its state.
+           Runs of `once` get a quarter of the time to finish, and are then cancelled.
+        2. It hands its entities over to the other hosts, in up to half of the time. It
+           finishes the meetings that are under way, and leaves the ring if `on_exit`
+           says so. Until then a host, and a node that leaves, still accept connections.
+        3. It announces its shutdown to the members and stops its actors, the latest
+           first, each as `stop` does. If an actor hangs, the next one is stopped after
+           half of the time that is left.
+        4. It sends what is queued, and closes its links.
+
+        An actor that has not stopped in time is cut off: its callers get `ActorDown`,
+        its monitors fire, and its `terminate` is not called.
+
+        A second call waits for the first one to finish.
+
+        Args:
+            timeout: Seconds for all steps. The announcement may take a tenth of them.
+                The ring is given up after a quarter and the actors after three
+                quarters. So a member that does not answer leaves time for the actors,
+                and an actor that hangs leaves time for sending.
+
+        Raises:
+            ConfigError: The timeout is not a number of seconds.
+
+        Cancellation:
+            Stops at the current step. The next call, or the end of the block, takes
+            the remaining steps, with a new timeout.
+        """
+        timeout = check_timeout(timeout)
+        self._runtime.thread.require()
+        await self._ending.run(partial(self._shut_down, timeout))
+
+    def set_online(self, online: bool) -> None:  # noqa: FBT001 - as it reads best
+        """Take the node offline, so that it gets no new work, or online again.
+
+        An offline node is not ready, and announces that with `_status` in its state.
+        It stays a member, and its actors still run and answer calls. A node that is
+        shutting down is never ready.
+
+        A node that starts again is online, unless an operator keeps it offline; see
+        `set_online_durably`.
+
+        Args:
+            online: Whether the node should be given work.
+        """
+        self._runtime.thread.require()
+        self._readiness.set_online(online=online)
+        if online and self._status.offline:
+            self._status.offline = False
+            self._runtime.spawn(self._status.save_or_log)
+
+    async def set_online_durably(self, online: bool) -> None:  # noqa: FBT001
+        """Take the node offline or online as an operator does with `POST /control`.
+
+        A node with a state file stays offline also when it starts again, after a crash,
+        too, until it is put online.
+
+        Args:
+            online: As for `set_online`.
+
+        Raises:
+            StateError: This could not be saved. It holds until the node ends.
+
+        Cancellation:
+            It may not be saved.
+        """
+        self._runtime.thread.require()
+        self._readiness.set_online(online=online)
+        self._status.offline = not online
+        await self._status.save()
+
+    def drain(self) -> None:
+        """Begin a `shutdown` of up to `drain_timeout` seconds, without waiting for it.
+
+        To wait for it, call `shutdown`. `serve_forever` returns when it is over.
+        """
+        self._runtime.thread.require()
+        seconds = self._runtime.config.drain_timeout
+        self._runtime.spawn(partial(self.shutdown, timeout=seconds))
+
+    async def _shut_down(self, timeout: float) -> None:
+        await shut_down(
+            self.kernel,
+            self._runtime,
+            self._features,
+            self.discovery,
+            self._jobs,
+            self._end_membership,
+            timeout,
+            leaves=self._leaves,
+        )
+
+    async def _end_membership(self) -> None:
+        try:
+            await self.gossip.end(leave=self._leaves)
+        except ClusterError as error:  # a full disk must not stop the shutdown
+            log(logger, logging.ERROR, "not_left", error=error)
+
+
+def cut_off(node: ClusterNode) -> None:
+    """End a node's shutdown now, as a second signal does in `serve_forever`."""
+    node._ending.cut()  # noqa: SLF001 - for the fronts that handle signals themselves

@@ -1,0 +1,101 @@
+"""The actor `_node`: answers calls from other nodes about the node itself.
+
+Members can ping it, ask for its actors, its links and the fingerprints of its cookies,
+ask whether an actor takes a cast or what holds up a call, and make it read its own cookie
+file again. They cannot send it cookies. `overview.queries` adds reports, traces and
+actions.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from clusterkit.actors.server import GenServer
+from clusterkit.errors import (
+    BadArguments,
+    CallError,
+    ConfigError,
+    EncodeError,
+    MessageTooLarge,
+    Rejected,
+)
+from clusterkit.runtime.faults import to_fault
+from clusterkit.runtime.local_peer import LocalPeer
+from clusterkit.runtime.send.call_cycles import AWAITED
+from clusterkit.wire import messages as m
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+    from clusterkit.cluster.cookies.keyring import Keyring
+    from clusterkit.wire.codec import Codec
+
+
+def node_actor(
+    cookies: Keyring, codec: Codec, tables: Mapping[str, Callable[[], object]]
+) -> GenServer:
+    """Return the actor for a node.
+
+    Args:
+        cookies: The node's cookies.
+        codec: Encodes the answers.
+        tables: What the node tells about itself, by the name of the query.
+    """
+    server = GenServer()
+
+    def answering(rows: Callable[[], object]) -> Callable[[], Any]:
+        async def answer() -> object:
+            found, asking = rows(), server.caller.origin
+            try:
+                # An answer that cannot be sent would count as a crash of this actor.
+                if not isinstance(asking, LocalPeer):
+                    codec.encode([m.REPLY, 0, found], asking.max_message)
+            except (EncodeError, MessageTooLarge) as error:
+                raise Rejected(str(error)) from error
+            return found
+
+        return answer
+
+    for name, rows in tables.items():
+        server.on_call(name)(answering(rows))
+
+    @server.on_call("ping")
+    async def ping() -> str:
+        return "pong"
+
+    @server.on_call("cookies")
+    async def accepted() -> dict[str, Any]:
+        # Fingerprints, never the cookies: links may be unencrypted.
+        file = None if cookies.file is None else str(cookies.file)
+        return {"accepts": cookies.fingerprints(), "file": file}
+
+    @server.on_call("reload")
+    async def reload(*, force: bool) -> bool:
+        try:
+            return await cookies.reload(force=force is True)
+        except ConfigError as error:
+            raise Rejected(str(error)) from error
+
+    server.on_call(AWAITED)(partial(_awaited_calls, server))
+    server.on_call("expect_cast")(_expecting_casts(server))
+    return server
+
+
+async def _awaited_calls(server: GenServer, actor: object, id: object) -> object:
+    return server._clusterkit_process.runtime.cycles.awaited_calls(actor, id)  # noqa: SLF001
+
+
+def _expecting_casts(server: GenServer) -> Callable[[object, object, object], Any]:
+    async def expect_cast(actor: object, event: object, args: object) -> object:
+        # Any peer may send anything, and a crash would end this actor.
+        if not (type(actor) is type(event) is str and type(args) is list):
+            raise BadArguments("an actor, an event and a list of arguments are needed")
+        runtime = server._clusterkit_process.runtime  # noqa: SLF001
+        try:
+            runtime.local(actor).expect_cast(event, args)
+        except CallError as error:
+            return to_fault(error)  # not raised: it is no error of this call
+        return None
+
+    return expect_cast

@@ -1,0 +1,65 @@
+"""The counters of a node, as `ClusterNode.statistics` returns them."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from clusterkit.frozen import frozen
+
+if TYPE_CHECKING:
+    from clusterkit.actors.statistics import ActorStatistics
+    from clusterkit.entities.kind import EntityStatistics
+    from clusterkit.net.peer import LinkStatistics
+
+
+@frozen(kw_only=True)
+class NodeStatistics:
+    """A snapshot of a node's links, actors and counters.
+
+    Attributes:
+        links: Statistics of each link, ordered by the peer's name.
+        actors: Statistics of each actor of the application, in the order of their
+            start.
+        pending_calls: Calls that wait for a reply, except those that the nodes' own
+            actors make in the background.
+        dropped: Messages that this node accepted and then dropped, by reason; see
+            `events.DropReason`.
+        busy: Messages that this node refused, with an error to the sender, by reason;
+            see `events.BusyReason`.
+        late_replies: Replies dropped because the caller had given up.
+        undelivered: Casts from this node that may not have arrived, by peer.
+        refused: Casts from this node that a full mailbox refused, by peer.
+        unknown_casts: Casts dropped because this node has no actor of that name.
+        undecodable: Casts dropped because a value in them could not be decoded.
+        streams: Open ends of streams on this node.
+        stray_chunks: Messages of streams that were dropped because their stream was
+            unknown or over.
+        overruns: Streams closed because the peer sent more than it was allowed to.
+        foreign_gossip: Messages from other rings, which were ignored.
+        rejected: Refused frames and handshakes, by reason: `cookie`, `guessing`,
+            `ring`, `name`, `incarnation`, `given_up`, `version`, `seal`, `size`,
+            `timeout`, `protocol`.
+        handshakes: Handshakes in progress.
+        loop_lag: Longest time in the last minute for which the event loop was blocked,
+            in seconds.
+        entities: Statistics of each kind of entities that this node hosts.
+    """
+
+    links: tuple[LinkStatistics, ...]
+    actors: tuple[ActorStatistics, ...]
+    pending_calls: int
+    dropped: dict[str, int]
+    busy: dict[str, int]
+    late_replies: int
+    undelivered: dict[str, int]
+    refused: dict[str, int]
+    unknown_casts: int
+    undecodable: int
+    streams: int
+    stray_chunks: int
+    overruns: int
+    foreign_gossip: int
+    rejected: dict[str, int]
+    handshakes: int
+    loop_lag: float
+    entities: tuple[EntityStatistics, ...] = ()

@@ -1,0 +1,45 @@
+"""Keeps something switched on for as long as it is asked for again and again."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+from math import inf
+from typing import TYPE_CHECKING
+
+import trio
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.runtime.runtime import Runtime
+
+
+class Lease:
+    """Ends by itself, so that a viewer that vanishes leaves nothing behind.
+
+    Args:
+        runtime: Runs the one task that a lease has while it is held.
+        begin: Called each time that it begins, with a stack that is closed at its end.
+    """
+
+    def __init__(self, runtime: Runtime, begin: Callable[[ExitStack], object]) -> None:
+        self._runtime = runtime
+        self._begin = begin
+        self._until = -inf
+
+    def __repr__(self) -> str:
+        return f"<Lease until {self._until}>"
+
+    def extend(self, seconds: float) -> None:
+        """Hold the lease for at least so long from now."""
+        if self._until == -inf:
+            stack = ExitStack()
+            self._begin(stack)
+            self._runtime.spawn(self._hold, stack)
+        self._until = max(self._until, trio.current_time() + seconds)
+
+    async def _hold(self, stack: ExitStack) -> None:
+        with stack:
+            while trio.current_time() < self._until:  # noqa: ASYNC110 - it moves
+                await trio.sleep_until(self._until)
+            self._until = -inf

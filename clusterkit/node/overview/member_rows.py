@@ -1,0 +1,71 @@
+"""The row of a member in a snapshot: this node's view of it, and its own report."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from clusterkit.cluster.readiness import STATUS
+from clusterkit.errors import DecodeError
+from clusterkit.names import Address
+from clusterkit.node.overview.collector import MAX_TEXT
+from clusterkit.node.overview.snapshot import MemberRow
+from clusterkit.runtime.faults import text_of
+
+if TYPE_CHECKING:
+    from clusterkit.cluster.membership.members import Member
+    from clusterkit.node.node import ClusterNode
+    from clusterkit.node.overview.collector import Collector
+
+AWAY: Final = {"dead": "it is dead", "left": "it has shut down"}
+"""The states in which a member is not asked."""
+
+MAX_REASONS: Final = 3
+
+
+def member_row(
+    node: ClusterNode, member: Member, share: float, collector: Collector
+) -> MemberRow:
+    """Return the row of a member that has this share of the keys."""
+    name, now = member.id, trio.current_time()
+    away = "" if name == node.name else AWAY.get(member.state, "")
+    report, made = (None, now) if away else collector.reports.get(name, (None, now))
+    unasked = "" if report else "it was not asked yet"
+    return MemberRow(
+        name=name,
+        address=str(Address(member.host, member.port)),
+        state=member.state,
+        since=member.since,
+        status="" if away else _status(node, name),
+        why=tuple(map(_reason, node.members.observations(name)[-MAX_REASONS:])),
+        weight=node.ring.weight(name) or 0,
+        share=share,
+        report=report,
+        report_age=now - made,
+        problem=away or collector.problems.get(name, unasked),
+    )
+
+
+def _status(node: ClusterNode, name: str) -> str:
+    try:
+        return text_of(node.state.value(name, STATUS, ""), MAX_TEXT)
+    except DecodeError:
+        return "undecodable"
+
+
+def _reason(row: dict[str, Any]) -> str:
+    if row["what"] == "silent":
+        text, how, names = (
+            f"silent for {row['silence']:.1f} s",
+            "probed through",
+            row["through"],
+        )
+    else:
+        what = "stopped" if row["what"] == "left" else row["what"]
+        text, how, names = (
+            f"{what}, reported by {row['told_by']}",
+            "suspected by",
+            row["suspected_by"],
+        )
+    return text_of(f"{text}, {how} {', '.join(names)}" if names else text, MAX_TEXT)

@@ -1,0 +1,203 @@
+"""`Overview`: snapshots of the whole cluster, traces and actions, from any node.
+
+Viewers drive it. A few intervals after the last one has asked, no node has a task, a
+middleware or a counter left for it.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from clusterkit.cluster.reserved_names import NODE
+from clusterkit.errors import ConfigError, NodeDown, NoSuchHandler, NotInRing
+from clusterkit.node.overview.actions import ACTIONS, act_here, log_action
+from clusterkit.node.overview.collector import MAX_TEXT, TIMEOUT, Collector
+from clusterkit.node.overview.keepalive import Lease
+from clusterkit.node.overview.member_rows import AWAY, member_row
+from clusterkit.node.overview.plain import from_plain
+from clusterkit.node.overview.queries import MAX_INTERVAL
+from clusterkit.node.overview.reporter import MAX_ROWS
+from clusterkit.node.overview.snapshot import Snapshot
+from clusterkit.node.overview.trace_rows import TraceBatch
+from clusterkit.runtime.faults import text_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.core import HashRing
+    from clusterkit.node.node import ClusterNode
+    from clusterkit.node.overview.reporter import Reporter
+    from clusterkit.runtime.runtime import Runtime
+
+MIN_INTERVAL: Final = 1.0
+SECONDS_PER_MEMBER: Final = 0.2
+"""The interval grows with the ring, so the node that gathers reads five reports a
+second at most."""
+
+ALL_ROWS: Final = 1000
+MIN_ROWS: Final = 8
+"""Actors in a snapshot, and the least that each member may report."""
+
+ANSWER_TIMEOUT: Final = 3.0
+"""Less than a tool waits by default, so that it learns which node is silent."""
+
+
+def overview_of(node: ClusterNode) -> Overview:
+    """Return the overview of a node, for use in the node's thread."""
+    return node._overview  # noqa: SLF001 - no part of the node's public interface
+
+
+class Overview:
+    """Gathers snapshots for all viewers at one node.
+
+    Args:
+        runtime: The node's.
+        reporter: Makes its own report.
+        shares: Returns each member's share of a ring.
+        wall_clock: Returns the seconds since 1970.
+
+    Attributes:
+        latest: The last snapshot; None while there is no viewer.
+    """
+
+    def __init__(
+        self,
+        runtime: Runtime,
+        reporter: Reporter,
+        shares: Callable[[HashRing], dict[str, float]],
+        wall_clock: Callable[[], float],
+    ) -> None:
+        self._runtime = runtime
+        self._reporter = reporter
+        self._shares_of = shares
+        self._wall_clock = wall_clock
+        self._memory = Lease(runtime, lambda stack: stack.callback(self._forget))
+        self._changed = trio.lowlevel.ParkingLot()
+        self._is_gathering = self._has_ended = False
+        self._count = 0
+        self._forget()
+
+    def __repr__(self) -> str:
+        return f"<Overview snapshots={self._count} waiting={len(self._changed)}>"
+
+    def _forget(self) -> None:
+        self.latest: Snapshot | None = None
+        self._due = -inf
+        self._collector = Collector(self._runtime)
+        self._shares: tuple[HashRing | None, dict[str, float]] = None, {}
+
+    def end(self) -> None:
+        """Fail all viewers, since the node has ended."""
+        self._has_ended = True
+        self._changed.unpark_all()
+
+    async def snapshot(self, after: Snapshot | None = None) -> Snapshot:
+        """Return a current snapshot; with `after`, a later one than that.
+
+        Raises:
+            NodeDown: This node has ended.
+
+        Cancellation:
+            The gathering goes on for the other viewers.
+        """
+        self._runtime.thread.require()
+        await trio.lowlevel.checkpoint()
+        unwanted = self.latest if trio.current_time() >= self._due else after
+        while not self._has_ended:
+            if self.latest is not None and self.latest is not unwanted:
+                return self.latest
+            if not self._is_gathering and trio.current_time() >= self._due:
+                self._is_gathering = True
+                self._runtime.spawn(self._gather)
+            with trio.move_on_at(inf if self._is_gathering else self._due):
+                await self._changed.park()
+        raise NodeDown("this node has ended", "not sent")
+
+    async def _gather(self) -> None:
+        node, collector = self._runtime.node, self._collector
+        members = node.members.all()
+        others = [m.id for m in members if m.state not in AWAY and m.id != node.name]
+        interval = min(
+            max(MIN_INTERVAL, len(members) * SECONDS_PER_MEMBER), MAX_INTERVAL
+        )
+        rows = min(max(MIN_ROWS, ALL_ROWS // (len(others) + 1)), MAX_ROWS)
+        await collector.collect(others, rows, interval)
+        own = self._reporter.report(rows, interval)
+        collector.reports[node.name] = own, trio.current_time() - own.age
+        if self._shares[0] is not node.ring:
+            self._shares = node.ring, self._shares_of(node.ring)
+        shares = self._shares[1] if node.gossip.name else {}
+        self._count += 1
+        self.latest = Snapshot(
+            node=node.name,
+            ring=node.gossip.name,
+            number=self._count,
+            time=self._wall_clock(),
+            interval=interval
+            if self.latest
+            else MIN_INTERVAL,  # the first has no rates
+            members=tuple(
+                member_row(node, member, shares.get(member.id, 0.0), collector)
+                for member in node.members.all()
+            ),
+        )
+        self._due = trio.current_time() + self.latest.interval
+        self._memory.extend(interval + TIMEOUT)
+        self._is_gathering = False
+        self._changed.unpark_all()
+
+    async def act(self, action: str, node: str, actor: str = "", *, by: str) -> None:
+        """Take an action, and log it here and on its node.
+
+        Args:
+            action: `pause`, `resume` or `restart` an actor; `drain` or `remove` a node.
+            node: The member.
+            actor: The actor's name.
+            by: Who asks for it, for the log.
+
+        Raises:
+            ClusterError: It was refused, or the node did not answer.
+
+        Cancellation:
+            It may still take effect.
+        """
+        runtime = self._runtime
+        runtime.thread.require()
+        if action not in ACTIONS:
+            raise ConfigError(f"{action!r:.100} is no action; use {', '.join(ACTIONS)}")
+        self._check_member(node)
+        log_action(action, node, actor, by)
+        if action == "remove":
+            await runtime.node.gossip.remove(node)
+        elif node == runtime.name:
+            act_here(runtime, action, actor)
+        else:
+            await self._ask(node, "act", action, actor, text_of(by, MAX_TEXT))
+        # The operator wants to see the effect, also in a large ring.
+        self._due = min(self._due, trio.current_time() + MIN_INTERVAL)
+        self._changed.unpark_all()
+
+    async def trace(self, node: str, actor: str, run: str, after: int) -> TraceBatch:
+        """Return the next messages of an actor on a member; see `Tracer.read`.
+
+        Raises:
+            ClusterError: It was refused, or the node did not answer.
+            ValueError: Its answer is invalid.
+        """
+        self._check_member(node)
+        return from_plain(TraceBatch, await self._ask(node, "trace", actor, run, after))
+
+    def _check_member(self, node: str) -> None:
+        if node != self._runtime.name and not self._runtime.node.ring.is_defined(node):
+            raise NotInRing(f"{node!r:.100} is not a member of the ring")
+
+    async def _ask(self, node: str, query: str, *args: object) -> Any:
+        try:
+            return await self._runtime.call(node, NODE, query, args, {}, ANSWER_TIMEOUT)
+        except NoSuchHandler as error:
+            raise NoSuchHandler(
+                f"{node} runs an earlier release of clusterkit, which cannot do this; update it"
+            ) from error

@@ -1,0 +1,294 @@
+"""How a node shuts down: signals, the order of the steps, and their shares of time.
+
+`in_foreground` waits for a signal and then shuts the node down, `shut_down` takes the
+steps in order, and `Shutdown` makes sure that they run once, however many callers ask.
+"""
+
+from __future__ import annotations
+
+import logging
+import signal
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from clusterkit.logs import log
+from clusterkit.node import early_signals
+from clusterkit.node.early_signals import Hangups, restored_in_children
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Awaitable, Callable
+
+    from clusterkit.cluster.joining.auto_join import AutoJoin
+    from clusterkit.locks.jobs import Jobs
+    from clusterkit.net.kernel import Kernel
+    from clusterkit.node.features import Features
+    from clusterkit.runtime.runtime import Runtime
+
+logger = logging.getLogger("clusterkit.cluster")
+
+STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
+HANDLED_SIGNALS: Final = (*STOP_SIGNALS, signal.SIGHUP)
+"""The signals that `serve_forever` handles."""
+
+SAID_BY: Final = 0.1
+"""Share of a shutdown's time that neighbours have to acknowledge that the node ends."""
+
+JOBS_ENDED_BY: Final = 0.25
+"""Share of a shutdown's time after which the runs of jobs are cancelled. The shares
+below are then of the time that is left."""
+
+HANDED_OVER_BY: Final = 0.5
+"""Share of a shutdown's time in which a host hands over its entities. The shares below
+are then of the time that is left."""
+
+LEFT_BY: Final = 0.25
+"""Share of a shutdown's time after which the node no longer tries to leave the ring."""
+
+ACTORS_ENDED_BY: Final = 0.75
+"""Share of a shutdown's time after which actors are cut. The rest is for sending what
+they said last."""
+
+ENTITIES_ENDED_BY: Final = 0.9
+"""Share of a shutdown's time after which the last entities are cut."""
+
+MAX_NAMES: Final = 10
+"""Peers that the log line `draining` names; it counts the others."""
+
+
+async def shut_down(
+    kernel: Kernel,
+    runtime: Runtime,
+    features: Features,
+    discovery: AutoJoin,
+    jobs: Jobs,
+    end_membership: Callable[[], Awaitable[object]],
+    timeout: float,
+    *,
+    leaves: bool,
+) -> None:
+    """Shut a node down, step by step, each within its share of the time.
+
+    Args:
+        kernel: The node's links.
+        runtime: Its actors.
+        features: What it tells the other members.
+        discovery: Finds and meets other nodes.
+        jobs: Its jobs, which may need its actors to finish.
+        end_membership: Finishes its meetings, and leaves the ring if it is to.
+        timeout: Seconds for all steps together.
+        leaves: Whether it leaves the ring.
+
+    Cancellation:
+        Stops at the current step.
+    """
+    began = trio.current_time()
+    runtime.begin_ending()
+    entities = features.entities
+    # Other hosts may have to ask this one for keys. Members that it does not know yet
+    # can learn of its leave only if they dial it.
+    if entities is None and not leaves:
+        kernel.stop_accepting()
+    features.masters.end()
+    has_jobs = jobs.stop()
+    await features.readiness.end(began + timeout * SAID_BY)
+    if has_jobs:
+        await jobs.finish(began + timeout * JOBS_ENDED_BY)
+        now = trio.current_time()
+        began, timeout = now, max(0.0, began + timeout - now)
+    if entities is not None:
+        await entities.drain.hand_over(began + timeout * HANDED_OVER_BY)
+        now = trio.current_time()
+        began, timeout = now, max(0.0, began + timeout - now)
+    await discovery.end(timeout * LEFT_BY / 2)
+    with trio.move_on_at(began + timeout * LEFT_BY) as scope:
+        await end_membership()
+    if scope.cancelled_caught and leaves:
+        log(logger, logging.ERROR, "not_left", error="no time is left for it")
+    kernel.stop_accepting()
+    features.end()
+    await runtime.stop_all(began + timeout * ACTORS_ENDED_BY)
+    if entities is not None:
+        await entities.drain.finish(began + timeout * ENTITIES_ENDED_BY)
+    await kernel.drain(max(0.0, began + timeout - trio.current_time()))
+    for process in runtime.registry.table.values():
+        runtime.drop_counts.drop_waiting(process)
+    runtime.drop_counts.publish()
+    for link in list(kernel.peers.values()):
+        # Its LinkDown, or the Undelivered of its casts, is the last event for listeners.
+        if link.connection is not None or link.messages_to_deliver():
+            link.close("this node has ended")
+
+
+class Shutdown:
+    """Runs a node's shutdown once, however many callers ask for it.
+
+    No caller waits for ever: the shutdown finishes, or the next caller continues it,
+    or `cut` ends it for all.
+    """
+
+    def __init__(self) -> None:
+        self._over = trio.Event()
+        self._done: trio.Event | None = None
+        self._scope = trio.CancelScope()
+        self._at_end: list[Callable[[], object]] = []
+        self._at_cut: list[Callable[[], object]] = []
+
+    def __repr__(self) -> str:
+        state = "over" if self.over else "under way" if self._done else "not begun"
+        return f"<Shutdown {state}>"
+
+    @property
+    def over(self) -> bool:
+        """Whether the node has shut down."""
+        return self._over.is_set()
+
+    async def wait(self) -> None:
+        """Wait until the node has shut down; do not start it."""
+        await self._over.wait()
+
+    def at_end(self, function: Callable[[], object]) -> None:
+        """Call a function as soon as the node has shut down; it must not raise."""
+        self._at_end.append(function)
+
+    def at_cut(self, function: Callable[[], object]) -> None:
+        """Call a function at `cut`, even after the shutdown; it must not raise."""
+        self._at_cut.append(function)
+
+    def _finish(self) -> None:
+        self._over.set()
+        while self._at_end:
+            self._at_end.pop()()
+
+    async def run(self, end: Callable[[], Awaitable[object]]) -> None:
+        """Shut the node down, or wait until another caller has done so.
+
+        Args:
+            end: Takes the steps; called unless another caller's is running.
+
+        Cancellation:
+            Cancels `end`. The next caller starts it again.
+        """
+        while not self.over:
+            if self._done is not None:
+                await self._done.wait()
+                continue
+            self._done = done = trio.Event()
+            try:
+                with self._scope:
+                    await end()
+                self._finish()
+            finally:
+                self._done = None
+                self._scope = trio.CancelScope()
+                done.set()
+
+    def cut(self) -> None:
+        """End the shutdown now and skip the steps that are left, as a crash would."""
+        self._finish()
+        self._scope.cancel()
+        while self._at_cut:
+            self._at_cut.pop()()
+
+
+async def in_foreground(
+    ending: Shutdown,
+    shutdown: Callable[[], Awaitable[object]],
+    reload: Callable[[], Awaitable[object]],
+    say: Callable[[], object],
+    task_status: trio.TaskStatus[None],
+) -> None:
+    """Wait for SIGTERM, SIGINT or the node's end, then shut it down.
+
+    Args:
+        ending: The node's shutdown.
+        shutdown: Starts it and waits for it.
+        reload: Reads the cookie file again at SIGHUP; raises nothing.
+        say: Called before `shutdown`.
+        task_status: Started when signals are handled.
+
+    Raises:
+        SystemExit: A second signal came during the shutdown.
+
+    Cancellation:
+        Restores the previous signal handlers.
+    """
+    early = early_signals.held
+    hangups = Hangups() if early is None else early.hangups
+    with (
+        restored_in_children(*HANDLED_SIGNALS),
+        trio.open_signal_receiver(*HANDLED_SIGNALS) as signals,
+    ):
+        task_status.started()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(_cancel_when_over, ending, nursery.cancel_scope)
+            if early is not None and early.reload:
+                early.reload = False
+                await reload()
+            await until_ending_signal(signals, hangups, reload)
+            nursery.cancel_scope.cancel()
+        say()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(_exit_on_second_signal, signals, ending)
+            await shutdown()
+            nursery.cancel_scope.cancel()
+
+
+async def _cancel_when_over(ending: Shutdown, scope: trio.CancelScope) -> None:
+    await ending.wait()
+    scope.cancel()
+
+
+async def _exit_on_second_signal(signals: Any, ending: Shutdown) -> None:
+    while await anext(signals) not in STOP_SIGNALS:
+        pass  # a node that ends needs no new cookies
+    ending.cut()
+    raise SystemExit(1)
+
+
+async def until_ending_signal(
+    signals: AsyncIterator[int],
+    hangups: Hangups,
+    reload: Callable[[], Awaitable[object]],
+) -> None:
+    """Return at the first signal that ends the node; reload at each SIGHUP before.
+
+    Args:
+        signals: Signal numbers, as they arrive.
+        hangups: Tells whether a SIGHUP ends the node.
+        reload: Reads the cookie file again; raises nothing.
+    """
+    async for number in signals:
+        if number != signal.SIGHUP or hangups.ends():
+            return
+        await reload()
+
+
+def log_unsent(kernel: Kernel, seconds: float) -> None:
+    """Log how many messages wait for peers that are away; nothing if none do.
+
+    Messages to connected peers are not counted: they are sent at once.
+
+    Args:
+        kernel: The node's links.
+        seconds: How long the shutdown waits at most.
+    """
+    owed = {
+        link.name: link.messages_to_deliver()
+        for link in kernel.peers.values()
+        if link.connection is None and link.given_up is None
+    }
+    away = sorted(name for name, messages in owed.items() if messages)
+    if not away:
+        return
+    more = len(away) - MAX_NAMES
+    log(
+        logger,
+        logging.INFO,
+        "draining",
+        messages=sum(owed.values()),
+        peers=",".join(away[:MAX_NAMES]),
+        more_peers=more if more > 0 else None,
+        seconds=f"{seconds:g}",
+        remedy="a second signal ends the node at once",
+    )

@@ -1,0 +1,1 @@
+"""What runs the actors of one node, and carries their messages."""

@@ -1,0 +1,200 @@
+"""Counts of the messages that this node drops or refuses, as events and log lines.
+
+Each message that reaches no handler is counted once, by the node that dropped or
+refused it. Counts are gathered by reason, peer and actor, and published at most once
+per interval. So a flood of messages makes one event and one log line, and so does a
+single message.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.events import Busy, BusyReason, Dropped, DropReason
+from clusterkit.logs import LogThrottle, log
+from clusterkit.runtime.faults import text_of
+from clusterkit.wire import messages as m
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from clusterkit.events import Event
+    from clusterkit.runtime.process.process import Process
+
+logger = logging.getLogger("clusterkit.actors")
+
+SILENCE: Final = 10.0
+"""Seconds between two log lines with the same reason, peer and actor. Events are
+published regardless."""
+
+CAST_SILENCE: Final = 60.0
+"""Seconds between two log lines about the same cast to the same actor."""
+
+MAX_KINDS: Final = 256
+"""Combinations of reason, peer and actor that are counted separately at one time, and
+of actor and cast whose last log line is remembered."""
+
+MAX_TEXT: Final = 128
+"""Characters of the name of an actor or a cast in a log line."""
+
+_LOGGED_AS_CASTS: Final = frozenset({"no_actor", "no_handler", "rejected"})
+"""Reasons that have a log line of their own, `cast_dropped`, with the name of the
+cast."""
+
+_HARMLESS: Final = frozenset({"expired", "abandoned", "late_reply", "late_chunk"})
+"""Reasons that are no loss, since no caller waits for the message any more."""
+
+_Kind = tuple[type[Dropped] | type[Busy], str, str, str]
+
+
+class DropCounts:
+    """Counts what a node drops or refuses.
+
+    Args:
+        spawn: Starts a task.
+        notify: Publishes an event.
+        interval: Seconds for which counts are gathered before they are published.
+
+    Attributes:
+        dropped: Messages dropped, by reason; see `events.Dropped`.
+        busy: Messages refused, by reason; see `events.Busy`.
+    """
+
+    def __init__(
+        self,
+        spawn: Callable[[Callable[[], Awaitable[None]]], None],
+        notify: Callable[[Event], None],
+        interval: float,
+    ) -> None:
+        self.dropped: Counter[str] = Counter()
+        self.busy: Counter[str] = Counter()
+        self._spawn = spawn
+        self._notify = notify
+        self._interval = interval
+        self._unpublished: dict[_Kind, int] = {}
+        self._throttle = LogThrottle(trio.current_time, silence=SILENCE)
+
+    def __repr__(self) -> str:
+        return f"<DropCounts dropped={self.dropped.total()} busy={self.busy.total()}>"
+
+    def drop(
+        self, reason: DropReason, *, peer: str = "", actor: str = "", n: int = 1
+    ) -> None:
+        """Count messages that were dropped.
+
+        Args:
+            reason: Why.
+            peer: The node that sent them, or that they were for; "" for several.
+            actor: The actor that they were for; "" if it is not known.
+            n: How many. 0 publishes nothing.
+        """
+        if n:
+            self.dropped[reason] += n
+            self._note((Dropped, reason, peer, _cut(actor)), n)
+
+    def drop_waiting(self, process: Process) -> None:
+        """Remove and count the casts that still wait for an actor when its node ends."""
+        if process.name.startswith("_"):  # no loss: other nodes repeat gossip
+            return
+        ended = process.ended or []
+        others = [item for item in ended if item[0][m.KIND] != m.CAST]
+        n, ended[:] = len(ended) - len(others), others
+        while process.mailbox.drop_oldest_cast() is not None:
+            n += 1
+        process.dropped += n
+        self.drop("actor_ended", actor=process.name, n=n)
+
+    def refuse(self, reason: BusyReason, *, peer: str, actor: str) -> None:
+        """Count a message that was refused with an error to its sender.
+
+        Args:
+            reason: Why.
+            peer: The node that sent it, or that it was for.
+            actor: The actor that it was for.
+        """
+        self.busy[reason] += 1
+        self._note((Busy, reason, peer, _cut(actor)), 1)
+
+    def _note(self, kind: _Kind, n: int) -> None:
+        """Add to the counts that are published next.
+
+        Peers choose the names in them, so beyond `MAX_KINDS` only the reason is kept.
+        """
+        unpublished = self._unpublished
+        if not unpublished:
+            self._spawn(self._publish_later)
+        if kind not in unpublished and len(unpublished) >= MAX_KINDS:
+            kind = (*kind[:2], "", "")
+        unpublished[kind] = unpublished.get(kind, 0) + n
+
+    async def _publish_later(self) -> None:
+        await trio.sleep(self._interval)
+        self.publish()
+
+    def publish(self) -> None:
+        """Publish an event for each count; log it if the same was not logged lately."""
+        unpublished, self._unpublished = self._unpublished, {}
+        for (event, reason, peer, actor), n in unpublished.items():
+            self._notify(event(reason, peer, actor, n))  # type: ignore[arg-type]
+            if reason not in _LOGGED_AS_CASTS:
+                self._log(event.__name__.lower(), reason, peer, actor, n)
+
+    def _log(self, event: str, reason: str, peer: str, actor: str, n: int) -> None:
+        due = self._throttle.due(event, reason, peer, actor)
+        if due is None:
+            return
+        level = logging.INFO if reason in _HARMLESS else logging.WARNING
+        fields = {"reason": reason, "peer": peer or None, "actor": actor or None}
+        log(logger, level, event, **fields, n=n, **due)
+
+
+def _cut(name: str) -> str:
+    """Return an actor's name, cut to `MAX_TEXT` if it is too long for a real one.
+
+    Entities are counted by kind, as `kind/`: thousands may be refused at once.
+    """
+    name = "".join(name.partition("/")[:2])
+    return name if len(name) <= MAX_TEXT else text_of(name, MAX_TEXT)
+
+
+class DroppedCasts:
+    """Logs casts that no handler took, each at most once per `CAST_SILENCE`.
+
+    Args:
+        clock: Returns the time, in seconds.
+    """
+
+    def __init__(self, clock: Callable[[], float]) -> None:
+        self._throttle = LogThrottle(clock, silence=CAST_SILENCE, most=MAX_KINDS)
+
+    def __repr__(self) -> str:
+        return f"<DroppedCasts {self._throttle!r}>"
+
+    def log(
+        self,
+        actor: str,
+        cast: str,
+        peer: str,
+        error: object,
+        *,
+        level: int = logging.WARNING,
+    ) -> None:
+        """Log a dropped cast, unless the same was logged lately.
+
+        Args:
+            actor: The actor that it was for.
+            cast: The event.
+            peer: The node or tool that sent it.
+            error: Why it was dropped.
+            level: Level of the line. From `ERROR` on it is on stderr even if the
+                program has not configured logging.
+        """
+        actor, cast = text_of(actor, MAX_TEXT), text_of(cast, MAX_TEXT)
+        due = self._throttle.due(actor, cast)
+        if due is not None:
+            fields = {"actor": actor, "cast": cast, "peer": peer, "error": error}
+            log(logger, level, "cast_dropped", **fields, **due)

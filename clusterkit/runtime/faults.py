@@ -1,0 +1,218 @@
+"""Conversion of errors to the code and details that a Fault record has, and back."""
+
+from __future__ import annotations
+
+import traceback
+from itertools import islice
+from typing import TYPE_CHECKING, Any, Final
+
+from clusterkit.errors import (
+    BadArguments,
+    CallError,
+    ClusterError,
+    EncodeError,
+    MessageTooLarge,
+    NoSuchHandler,
+    NotSaved,
+    Rejected,
+    RemoteFault,
+    attributes_of,
+    rebuilt,
+    subclasses,
+)
+from clusterkit.runtime.crash_barrier import is_crash
+from clusterkit.runtime.rejection_classes import rejection_class
+from clusterkit.text.tracebacks import MAX_TRACEBACK
+from clusterkit.wire import messages as m
+from clusterkit.wire.validation import MAX_DEPTH, holds_undecodable, too_deep
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Sequence
+
+MAX_TEXT: Final = 4096
+"""Characters of an error's text that are sent."""
+
+MAX_LEAVES: Final = 3
+"""Errors in a group that its text names."""
+
+BRIEF: Final = 256
+"""Characters of each text if an error has to be shortened."""
+
+CLASS: Final = "="
+"""Stands among the attributes of a `Rejected`, for the name of a class that has no code
+of its own."""
+
+_NOT_SENT: Final = frozenset({*dir(Rejected), "call_id", "to", "event"})
+"""Names of attributes that the caller's error has from elsewhere."""
+
+
+def text_of(error: object, most: int = MAX_TEXT) -> str:
+    """Return the text of any object, safe to send and to log.
+
+    The object may come from an application, so its `str()` may raise. What cannot be
+    encoded as UTF-8 is replaced, and text longer than `most` characters is cut.
+    """
+    try:
+        text = str(error)
+        if isinstance(error, BaseExceptionGroup):  # as a nursery raises it
+            inner = islice(_leaves(error), MAX_LEAVES)
+            text = f"{text}: {'; '.join(map(describe, inner))}"
+    except BaseException as broken:  # only its text is broken
+        if not is_crash(broken):
+            raise
+        text = f"(its text raised {type(broken).__name__})"
+    if len(text) > most:
+        text = f"{text[:most]}…"
+    return text.encode(errors="backslashreplace").decode()
+
+
+def _leaves(error: BaseException) -> Iterator[BaseException]:
+    """Yield the errors in a group and its subgroups, or the error itself."""
+    if isinstance(error, BaseExceptionGroup):
+        for inner in error.exceptions:
+            yield from _leaves(inner)
+    else:
+        yield error
+
+
+def describe(error: BaseException) -> str:
+    """Return the class and the text of an error, as logs and events show it."""
+    text = text_of(error)
+    return f"{type(error).__name__}: {text}" if text else type(error).__name__
+
+
+def traceback_of(error: BaseException) -> str:
+    """Return an error with its traceback, cut to `MAX_TRACEBACK` characters."""
+    return text_of("".join(traceback.format_exception(error)).rstrip(), MAX_TRACEBACK)
+
+
+def is_an_answer(error: BaseException) -> bool:
+    """Return whether an error is an answer to the caller, and not a crash.
+
+    `Rejected` always is one. `NoSuchHandler` and `BadArguments` are answers if the
+    handler raised them itself. If a call that it made has failed with them, it has
+    crashed.
+    """
+    if isinstance(error, Rejected):
+        return True
+    return isinstance(error, (NoSuchHandler, BadArguments)) and not error.call_id
+
+
+def to_fault(error: BaseException, *, most: int | None = None) -> tuple[str, list[Any]]:
+    """Return the code and the details that an error is sent as.
+
+    A `Rejected` keeps its own code and its arguments, other call errors their code and
+    text. Any other exception becomes a `fault` with the name of its class and its text.
+    A caller gets no traceback.
+
+    Args:
+        error: The error.
+        most: None sends the arguments of a `Rejected` unchanged. A number turns them
+            into text, and limits both their number and the characters of each text.
+    """
+    cut = MAX_TEXT if most is None else most
+    if isinstance(error, RemoteFault):
+        return RemoteFault.code, [text_of(error.type), text_of(error.message, cut)]
+    if isinstance(error, Rejected):
+        args = list(error.args)
+        if most is not None:
+            args = [text_of(arg, most) for arg in args[:most]]
+        return Rejected.code, [text_of(error.code), args]
+    if isinstance(error, CallError):
+        text = text_of(error.args[0], cut) if error.args else ""
+        return error.code, [text, error.outcome] if type(error) is NotSaved else [text]
+    return RemoteFault.code, [type(error).__name__, text_of(error, cut)]
+
+
+def fault_forms(
+    error: BaseException, attempt: Callable[[list[Any]], object]
+) -> Iterator[list[Any]]:
+    """Yield what an error may be sent as, shorter and shorter.
+
+    Each form has the last fields of a Fault or an End: code, details and, for a
+    `Rejected`, its attributes. The last form always fits.
+
+    Args:
+        error: The error.
+        attempt: Raises `EncodeError` or `MessageTooLarge` if a record cannot be sent.
+    """
+    attributes = _attributes_of(error) if isinstance(error, Rejected) else {}
+    if attributes:
+        yield [*to_fault(error), attributes]
+        attributes = {k: _sendable(v, attempt) for k, v in attributes.items()}
+    for most in (None, BRIEF, 0):
+        code, details = to_fault(error, most=most)
+        if attributes:
+            yield [code, details, attributes]
+        yield [code, details]
+    yield [RemoteFault.code, ["Unsendable", ""]]
+
+
+def _attributes_of(error: Rejected) -> dict[str, Any]:
+    """Return the attributes that an application has given to an error."""
+    found = attributes_of(error)
+    sent = {name: value for name, value in found.items() if name not in _NOT_SENT}
+    cls = type(error)
+    if cls is not Rejected and "code" not in vars(cls):
+        sent[CLASS] = cls.__name__
+    return sent
+
+
+def _sendable(value: Any, attempt: Callable[[list[Any]], object]) -> Any:
+    """Return a value if it can be sent, else its text."""
+    try:
+        attempt([m.REPLY, 0, value])
+    except (EncodeError, MessageTooLarge):
+        return text_of(value, BRIEF)
+    return value
+
+
+def from_fault(
+    code: str, details: list[Any], where: dict[str, Any], beside: Sequence[Any] = ()
+) -> ClusterError:
+    """Return the error that the caller raises for a Fault.
+
+    Args:
+        code: As returned by `to_fault`, perhaps of a later version.
+        details: Likewise. Malformed details make a `RemoteFault`.
+        where: `call_id`, `to` and `event` of the call.
+        beside: The fields after the details: none, or the attributes of a `Rejected`.
+    """
+    if code == Rejected.code and len(details) >= 2 and isinstance(details[1], list):
+        attributes = beside[0] if beside and type(beside[0]) is dict else {}
+        sent = text_of(details[0]), attributes.get(CLASS)
+        error = rebuilt(rejection_class(*sent), details[1], where)
+        if error.code != details[0]:
+            object.__setattr__(error, "code", sent[0])
+        _set_attributes(error, attributes)
+        return error
+    if code == RemoteFault.code:
+        name, message = [*map(text_of, details), "", ""][:2]
+        return RemoteFault(name, message, **where)
+    cls = subclasses(CallError).get(code)
+    text = text_of(details[0]) if details else code
+    if cls is None or issubclass(cls, (Rejected, RemoteFault)):
+        return RemoteFault(code, text, **where)
+    if cls is NotSaved:
+        outcome = "stale" if details[1:2] == ["stale"] else "unknown"
+        return NotSaved(text, outcome=outcome, **where)
+    return rebuilt(cls, [text], where)
+
+
+def _set_attributes(error: CallError, attributes: dict[Any, Any]) -> None:
+    for name, value in attributes.items():
+        if type(name) is not str or name in _NOT_SENT or name == CLASS:
+            continue
+        arrived = _text_if_invalid(value)
+        try:
+            object.__setattr__(error, name, arrived)
+        except AttributeError:  # this version of the class has a property there
+            vars(error)[name] = arrived
+
+
+def _text_if_invalid(value: Any) -> Any:
+    """Return a received value, or why it cannot be used."""
+    if too_deep([value], MAX_DEPTH):
+        return f"(nested deeper than {MAX_DEPTH})"
+    bad = holds_undecodable(value)
+    return value if bad is None else f"({bad.reason})"

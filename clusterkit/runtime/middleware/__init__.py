@@ -1,0 +1,1 @@
+"""Runs middleware around the messages that it samples."""

@@ -1,0 +1,173 @@
+"""The middleware of one node, and which of it sees which message."""
+
+from __future__ import annotations
+
+import inspect
+import re
+from collections.abc import Iterable
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from clusterkit.actors.metadata import metadata_of
+from clusterkit.actors.middleware import Message, Middleware
+from clusterkit.errors import ConfigError, Rejected
+from clusterkit.logs import LogThrottle
+from clusterkit.runtime.middleware.hooks import Around, log_failure
+from clusterkit.runtime.middleware.sampler import Sampler
+from clusterkit.wire import messages as m
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from clusterkit.runtime.middleware.hooks import Hook
+    from clusterkit.runtime.middleware.sampler import Passes
+    from clusterkit.runtime.process.loop import Loop
+    from clusterkit.runtime.runtime import Runtime
+
+_KINDS: Final[dict[int, Any]] = {m.CALL: "call", m.CAST: "cast", m.OPEN: "stream"}
+_TOOL: Final = re.compile(r"client-[0-9a-f]{8}")
+_SEES_ALL: Final[Passes] = {}
+
+
+def checked_middleware(middleware: object) -> tuple[Middleware, ...]:
+    """Return the option `middleware`.
+
+    Raises:
+        ConfigError: It is no list of instances of `Middleware` with plain methods.
+    """
+    if not isinstance(middleware, Iterable) or isinstance(middleware, str):
+        raise ConfigError(f"middleware must be a list, not {middleware!r:.100}")
+    found = tuple(middleware)
+    for each in found:
+        if not isinstance(each, Middleware):
+            raise ConfigError(
+                f"{each!r:.100} is no instance of a subclass of clusterkit.Middleware"
+            )
+        for hook in (each.attach, each.incoming, each.outgoing, each.unseen):
+            if inspect.iscoroutinefunction(hook) or inspect.isasyncgenfunction(hook):
+                raise ConfigError(
+                    f"{hook.__qualname__} must be a plain def: middleware cannot await"
+                )
+    return found
+
+
+class MiddlewareChain:
+    """The middleware of a node.
+
+    Args:
+        runtime: The node's.
+        installed: What the program has given.
+
+    Attributes:
+        installed: The same, and what was added for all actors since.
+        outgoing: The hooks for messages that this node sends.
+        is_active: Whether any middleware sees incoming messages.
+        sees_all: Whether one is not sampled, and is for all actors.
+        sampler: Decides what sampled middleware sees.
+    """
+
+    def __init__(self, runtime: Runtime, installed: Iterable[Middleware] = ()) -> None:
+        self.installed = list(installed)
+        self.outgoing = _hooks(self.installed, "outgoing")
+        self.sampler = Sampler(runtime.spawn, self._report_unseen)
+        self._runtime = runtime
+        self._throttle = LogThrottle(trio.current_time, silence=10.0)
+        self._of_actor: dict[str, list[Middleware]] = {}
+        self._refresh()
+
+    def __repr__(self) -> str:
+        return f"<MiddlewareChain {[type(each).__name__ for each in self.installed]}>"
+
+    def add(self, middleware: Middleware, actor: str | None = None) -> None:
+        """Let the incoming side of one more middleware see one actor, or all."""
+        self.sampler.revoke()
+        group = (
+            self.installed if actor is None else self._of_actor.setdefault(actor, [])
+        )
+        group.append(middleware)
+        self._refresh()
+
+    @contextmanager
+    def added(self, middleware: Middleware, actor: str | None = None) -> Iterator[None]:
+        """Add a middleware for the length of a block; see `add`."""
+        self.add(middleware, actor)
+        try:
+            yield
+        finally:
+            self.sampler.revoke()
+            group = self.installed if actor is None else self._of_actor[actor]
+            group.remove(middleware)
+            if actor is not None and not group:
+                del self._of_actor[actor]
+            self._refresh()
+
+    def _refresh(self) -> None:
+        self._incoming = _hooks(self.installed, "incoming")
+        self.is_active = bool(self._incoming or self._of_actor)
+        self.sees_all = bool(
+            _hooks([w for w in self.installed if not w.sampled], "incoming")
+        )
+
+    def passes_for(self, loop: Loop) -> Passes | None:
+        """Return which messages of an actor may pass unseen; None for all of them."""
+        if loop.name[0] == "_":
+            return None
+        if self.sees_all or loop.name in self._of_actor:
+            return _SEES_ALL
+        return self.sampler.passes_of(type(loop.server)) if self._incoming else None
+
+    def around_sending(self, message: Message) -> Around:
+        """Return the outgoing sides for a message."""
+        return Around(self.outgoing, message, self._throttle)
+
+    def around_handler(self, loop: Loop, record: list[Any], origin: Any) -> Around:
+        """Return the incoming sides for a message."""
+        runtime, server, metadata = self._runtime, loop.server, metadata_of(record)
+        message = Message(
+            _KINDS[record[m.KIND]],
+            loop.name,
+            record[m.EVENT],
+            record[m.ARGS],
+            record[m.KWARGS] or {},
+            metadata,
+            runtime.name,
+            origin.name,
+            self.role_of(origin),
+            type(server),
+            record[m.EVENT] in server._clusterkit_handlers,  # noqa: SLF001
+            None if metadata.arrived is None else runtime.now() - metadata.arrived,
+        )
+        hooks = self._incoming
+        if loop.name in self._of_actor:
+            hooks = _hooks(self._of_actor[loop.name], "incoming") + hooks
+        return Around(hooks, message, self._throttle)
+
+    def role_of(self, origin: Any) -> Any:
+        """Return whether a sender is a `member`, a `client` or a `tool`."""
+        is_tool = origin.role == "client" and _TOOL.fullmatch(origin.name)
+        return "tool" if is_tool or origin is self._runtime.tools else origin.role
+
+    def show_failure(
+        self, loop: Loop, record: list[Any], origin: Any, error: BaseException
+    ) -> None:
+        """Show a message that has passed unseen, now that it has failed."""
+        around = self.around_handler(loop, record, origin)
+        self.sampler.take_back(around.message)
+        with suppress(Rejected), around:  # it is too late to refuse it
+            around.end(error)
+
+    def _report_unseen(self, message: Message, n: int) -> None:
+        for middleware in self.installed:
+            try:
+                middleware.unseen(message, n)
+            except Exception as error:  # noqa: BLE001 - a bug in a hook is only logged
+                log_failure(self._throttle, message, error)
+
+
+def _hooks(middleware: list[Middleware], side: str) -> tuple[Hook, ...]:
+    """Return the methods for one side, of the middleware that has its own."""
+    hooks = [getattr(each, side) for each in middleware]
+    default = getattr(Middleware, side)
+    return tuple(h for h in hooks if getattr(h, "__func__", h) is not default)

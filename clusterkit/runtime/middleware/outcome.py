@@ -1,0 +1,39 @@
+"""The words for a handler and its failure that metrics and traces share."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.errors import ClusterError
+from clusterkit.runtime.faults import is_an_answer
+
+if TYPE_CHECKING:
+    from clusterkit.actors.middleware import Message
+
+UNKNOWN: Final = "_unknown"
+"""Stands for each event without a handler, since senders can make up any number."""
+
+FAILURES: Final = ("error", "rejected", "cancelled")
+
+_OF_ENTITIES: Final = ("_locate", "_remind")
+"""Events that every entity answers without a handler."""
+
+
+class Withdrawn(ClusterError):
+    """A caller on asyncio or in another thread was cancelled or interrupted."""
+
+
+def handler_of(message: Message) -> tuple[str, str]:
+    """Return the names of the class and the handler for an incoming message."""
+    cls = UNKNOWN if message.type is None else message.type.__name__
+    is_known = message.is_known or message.event in _OF_ENTITIES
+    return cls, message.event if is_known else UNKNOWN
+
+
+def outcome_of(message: Message, error: BaseException) -> str:
+    """Return which of `FAILURES` an error is. A cast has no caller to reject."""
+    if BaseExceptionGroup("", [error]).split((trio.Cancelled, Withdrawn))[1] is None:
+        return "cancelled"
+    return "rejected" if message.kind != "cast" and is_an_answer(error) else "error"

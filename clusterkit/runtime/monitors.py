@@ -1,0 +1,246 @@
+"""Monitors, which report to an actor that another actor or a node has stopped.
+
+As in Erlang, a monitor fires once: when the actor stops, crashes or restarts, when
+there is no such actor, or when its node is down. A monitor is removed when the actor
+that set it stops, crashes or restarts.
+"""
+
+from __future__ import annotations
+
+from itertools import count
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from clusterkit.actors.addressing import node_name, parse_target
+from clusterkit.actors.down import Down
+from clusterkit.errors import ConfigError, NodeUnknown
+from clusterkit.names import OWNER, check_name
+from clusterkit.net.link import Link
+from clusterkit.wire import messages as m
+
+if TYPE_CHECKING:
+    from clusterkit.net.peer import Peer
+    from clusterkit.runtime.process.process import Process
+    from clusterkit.runtime.runtime import Runtime
+
+NOT_SENT: Final = 0
+"""Stands in for the ticket of a monitor that no peer has to receive."""
+
+
+MAX_MONITORS: Final = 65_536
+"""Monitors that one peer may have on the actors of this node. The bound is needed
+because the peer chooses their numbers."""
+
+
+class Held(NamedTuple):
+    """A monitor that an actor of this node has set.
+
+    Attributes:
+        process: The actor that set it.
+        target: What it monitors, as the `Down` names it.
+        peer: The link to the target's node, or `here`.
+        ticket: Its place in the link's outbox, or `NOT_SENT`.
+        incarnation: For a node, its incarnation, which is 0 before the first contact.
+            None for an actor.
+    """
+
+    process: Process
+    target: str
+    peer: Any
+    ticket: int
+    incarnation: int | None
+
+
+class Monitors:
+    """The monitors that actors of this node have set, and those set on them.
+
+    Args:
+        runtime: The node's.
+    """
+
+    def __init__(self, runtime: Runtime) -> None:
+        self._runtime = runtime
+        self._ids = count(1)
+        # Set by actors of this node: by number, and the numbers by actor and by peer.
+        self._ours: dict[int, Held] = {}
+        self._of_process: dict[Process, dict[int, None]] = {}
+        self._of_peer: dict[Any, dict[int, None]] = {}
+        # Set on actors of this node. By the name of the actor: the peer that set the
+        # monitor, and the number that it has there, with the watching actor if known.
+        # And the names by peer and number.
+        self._theirs: dict[str, dict[tuple[Any, int], str | None]] = {}
+        self._of_origin: dict[Any, dict[int, str]] = {}
+
+    def add(self, process: Process, target: str) -> int:
+        """Monitor an actor for `process`; return the number of the monitor.
+
+        Raises:
+            ConfigError: The target is not valid, or its node is known at another
+                address.
+            NodeDown: This node has shut down.
+        """
+        actor, node = parse_target(self._runtime.kernel, target)
+        if node == OWNER:
+            raise ConfigError(
+                f"{target} is an entity, which cannot be monitored: it moves and ends by "
+                "itself, and the next message starts it again"
+            )
+        monitor = next(self._ids)
+        peer = self._reach(process, monitor, target, node)
+        if peer is None:
+            return monitor
+        if peer is self._runtime.here:
+            self._keep(monitor, Held(process, target, peer, NOT_SENT, None))
+            self.watch(peer, monitor, actor)
+        else:
+            record = [m.MONITOR, monitor, actor, process.name]
+            # Added before it is sent, since it keeps the link open.
+            self._keep(monitor, Held(process, target, peer, NOT_SENT, None))
+            ticket = self._runtime.post_control(peer, record)
+            self._ours[monitor] = Held(process, target, peer, ticket, None)
+        return monitor
+
+    def add_node(self, process: Process, node: str) -> int:
+        """Monitor a node for `process`; return the number of the monitor.
+
+        Raises:
+            ConfigError: The name is not valid, or the node is known at another address.
+            NodeDown: This node has shut down.
+        """
+        name = check_name(node_name(self._runtime.kernel, node), "node name")
+        monitor = next(self._ids)
+        peer = self._reach(process, monitor, f"@{name}", name)
+        if peer is not None:
+            incarnation = (
+                0 if peer is self._runtime.here else peer.conversations.incarnation
+            )
+            self._keep(monitor, Held(process, f"@{name}", peer, NOT_SENT, incarnation))
+            peer.wake()
+        return monitor
+
+    def remove(self, process: Process, monitor: int) -> None:
+        """Remove a monitor, if this process has set it."""
+        held = self._ours.get(monitor)
+        if held is None or held.process is not process:
+            return
+        self._drop(monitor, held)
+        if held.peer is self._runtime.here:
+            self.unwatch(held.peer, monitor)
+        elif held.ticket and not held.peer.outbox.withdraw(held.ticket):
+            self._runtime.post_control(held.peer, [m.DEMONITOR, monitor])
+
+    def release(self, process: Process) -> None:
+        """Remove all monitors that a process has set."""
+        for monitor in list(self._of_process.get(process, ())):
+            self.remove(process, monitor)
+
+    def watch(
+        self, origin: Any, monitor: int, actor: str, watcher: str | None = None
+    ) -> None:
+        """Add the monitor of a peer, or of this node, on an actor of this node.
+
+        The Down stays behind the casts that are held for the peer's actor `watcher`.
+        """
+        self.unwatch(origin, monitor)  # the number may have been used before
+        here = origin is self._runtime.here
+        if not here and len(self._of_origin.get(origin, ())) >= MAX_MONITORS:
+            self._refuse(origin, monitor, "busy", watcher)
+        elif self._runtime.registry.get(actor) is None:
+            self._refuse(origin, monitor, "noproc", watcher)
+        else:
+            self._theirs.setdefault(actor, {})[origin, monitor] = watcher
+            self._of_origin.setdefault(origin, {})[monitor] = actor
+
+    def unwatch(self, origin: Any, monitor: int) -> None:
+        """Remove such a monitor."""
+        actor = _take(self._of_origin, origin, monitor)
+        if actor is not None:
+            _take(self._theirs, actor, (origin, monitor))
+
+    def ended(self, actor: str, reason: str) -> None:
+        """Fire all monitors on an actor of this node, which has stopped."""
+        for (origin, monitor), watcher in self._theirs.pop(actor, {}).items():
+            _take(self._of_origin, origin, monitor)
+            self._tell(origin, monitor, reason, watcher)
+
+    def fire(self, peer: Any, monitor: int, reason: str) -> None:
+        """Report a Down from `peer` to the actor that set the monitor.
+
+        Unknown numbers are ignored: they belong to monitors that were removed.
+        """
+        held = self._ours.get(monitor)
+        if held is None or held.peer is not peer:
+            return
+        self._drop(monitor, held)
+        held.process.tell(Down(monitor, held.target, reason))
+
+    def lost(self, peer: Peer) -> None:
+        """Fire all monitors on a peer that is down, and on its actors."""
+        for monitor in list(self._of_peer.get(peer, ())):
+            peer.outbox.withdraw(self._ours[monitor].ticket)
+            self.fire(peer, monitor, "noconnection")
+
+    def lost_sent(self, peer: Peer) -> None:
+        """Fire the monitors that a restarted peer had received before the restart."""
+        incarnation = peer.conversations.incarnation
+        for monitor in list(self._of_peer.get(peer, ())):
+            held = self._ours[monitor]
+            if held.incarnation is None:
+                if peer.outbox.has_left(held.ticket):
+                    self.fire(peer, monitor, "noconnection")
+            elif held.incarnation not in {0, incarnation}:
+                self.fire(peer, monitor, "restarted")
+            else:
+                self._ours[monitor] = held._replace(incarnation=incarnation)
+
+    def held_by(self, peer: Any) -> bool:
+        """Return whether a peer monitors an actor of this node."""
+        return peer in self._of_origin
+
+    def forget(self, peer: Any) -> None:
+        """Remove all monitors of a peer that no longer has them itself."""
+        for monitor, actor in self._of_origin.pop(peer, {}).items():
+            _take(self._theirs, actor, (peer, monitor))
+
+    def _reach(self, process: Process, monitor: int, target: str, node: str) -> Any:
+        """Return the link to a node, or `here`. If it is down, fire and return None."""
+        try:
+            peer = self._runtime.route(node)
+        except NodeUnknown:
+            peer = None
+        if isinstance(peer, Link) and (peer.down or peer.given_up is not None):
+            peer = None
+        if peer is None:
+            process.tell(Down(monitor, target, "noconnection"))
+        return peer
+
+    def _keep(self, monitor: int, held: Held) -> None:
+        self._ours[monitor] = held
+        self._of_process.setdefault(held.process, {})[monitor] = None
+        self._of_peer.setdefault(held.peer, {})[monitor] = None
+        held.peer.dependents += 1
+
+    def _drop(self, monitor: int, held: Held) -> None:
+        del self._ours[monitor]
+        _take(self._of_process, held.process, monitor)
+        _take(self._of_peer, held.peer, monitor)
+        held.peer.dependents -= 1
+
+    def _refuse(self, origin: Any, monitor: int, reason: str, to: str | None) -> None:
+        if origin is self._runtime.here or not origin.has_stopped_reading:
+            self._tell(origin, monitor, reason, to)
+
+    def _tell(self, origin: Any, monitor: int, reason: str, to: str | None) -> None:
+        if origin is self._runtime.here:
+            self.fire(origin, monitor, reason)
+        else:
+            origin.post(self._runtime.encode([m.DOWN, monitor, reason]), m.DOWN, to)
+            origin.wake()
+
+
+def _take(index: dict[Any, Any], key: Any, member: Any) -> Any:
+    """Remove and return an item of a dict of dicts; remove the dict if it is empty."""
+    members = index.get(key, {})
+    value = members.pop(member, None)
+    if not members:
+        index.pop(key, None)
+    return value

@@ -1,0 +1,1 @@
+"""One running actor: its mailbox, message loop, crashes and restarts."""

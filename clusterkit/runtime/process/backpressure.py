@@ -1,0 +1,223 @@
+"""Backpressure: what happens to a sender when a mailbox is full.
+
+The policy of the actor decides:
+
+- `wait`: `cast` waits for room. Other nodes receive a Choke, so that their senders wait
+  there and send nothing.
+- `raise`: other nodes receive a Choke, too, but `cast` raises `MailboxFull` at once.
+- `drop_oldest`: the oldest cast in the mailbox is dropped. No Choke is sent.
+
+Calls never wait for room and are never dropped: a call that does not fit is answered
+with `MailboxFull`. That is so at twice the *mark*, the size at which a mailbox is full.
+
+Casts that were on their way before the Choke have been accepted by their senders. So a
+mailbox takes an *allowance* of them from each peer, whatever its mark. Only a peer that
+ignores the Choke can exceed that, and has its casts refused. Working off such a surplus
+can take longer than `busy_wait`, so the Choke is repeated as a sign of progress.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.actors.class_options import setting
+from clusterkit.config import Config
+from clusterkit.errors import MailboxFull
+from clusterkit.wire import messages as m
+
+if TYPE_CHECKING:
+    from clusterkit.actors.server import GenServer
+    from clusterkit.config import Policy
+    from clusterkit.net.peer import Peer
+    from clusterkit.runtime.process.process import Process
+    from clusterkit.runtime.runtime import Runtime
+    from clusterkit.wire.messages import Record
+
+_FULL: Final = "the mailbox is full"
+
+MIN_ALLOWANCES: Final = 16
+"""Allowances that a mailbox holds in all, or one for each peer if that is more. Clients
+that come and go would otherwise fill the memory, each with an allowance of its own."""
+
+
+class Excess:
+    """The casts that a peer has sent to a full mailbox.
+
+    Args:
+        conversation: The conversation in which the peer was sent a Choke.
+    """
+
+    __slots__ = ("bytes", "casts", "conversation", "is_surplus")
+
+    def __init__(self, conversation: int) -> None:
+        self.conversation = conversation
+        self.casts = self.bytes = 0
+        self.is_surplus = False  # whether some came at twice the mark
+
+    def __repr__(self) -> str:
+        return f"<Excess casts={self.casts} bytes={self.bytes}>"
+
+
+class Backpressure:
+    """Applies the policies of actors to their full mailboxes.
+
+    Args:
+        runtime: The node's.
+    """
+
+    def __init__(self, runtime: Runtime) -> None:
+        self._runtime = runtime
+        # Two windows arrive before a Choke takes effect, at worst. A peer sends its outbox
+        # too if it shuts down or is of an earlier release. Its limits are not known here.
+        configs = runtime.config, Config()
+        self._casts = max(c.outbox_messages + 2 * c.window_records for c in configs)
+        self._bytes = max(
+            c.outbox_bytes + 2 * c.window_bytes + c.max_message for c in configs
+        )
+
+    def policy(self, server: GenServer) -> Policy:
+        """Return the policy of an actor: its own, or the default of the node."""
+        own: Policy | None = setting(server, "mailbox_policy")
+        return own or self._runtime.config.mailbox_policy
+
+    def accepts(self, process: Process, peer: Peer, cast: int | None = None) -> bool:
+        """Return whether a full mailbox accepts one more message from a peer.
+
+        If no room can be made, the peer receives a Choke, or with the policy
+        `drop_oldest` a refusal.
+
+        Args:
+            process: The actor.
+            peer: The sender.
+            cast: The size of a cast in bytes; None for a call or stream.
+        """
+        if self.make_room(process):
+            return True
+        policy, mailbox = self.policy(process.server), process.mailbox
+        if policy == "drop_oldest":
+            return False  # only calls are left, which are never dropped
+        excess = self.choke(mailbox.chokes(), peer, process.name, policy)
+        if cast is None:
+            return not mailbox.overfull
+        if policy == "wait" and mailbox.overfull and not excess.is_surplus:
+            excess.is_surplus = True
+            self._runtime.spawn(self._report_progress, process, peer, excess)
+        beyond = len(mailbox.queue) - mailbox.mark, mailbox.bytes - mailbox.byte_mark
+        return self.allows(excess, cast, beyond)
+
+    async def _report_progress(
+        self, process: Process, peer: Peer, excess: Excess
+    ) -> None:
+        """Repeat a Choke after each `refused_interval` in which the mailbox has shrunk."""
+        mailbox, before = process.mailbox, -inf
+        while (mailbox.choked or {}).get(peer) is excess and not peer.gone:
+            beyond = len(mailbox.queue) - mailbox.mark
+            if beyond < before and peer.connection is not None:
+                self._runtime.post_control(peer, [m.CHOKE, process.name])
+            before = beyond
+            await trio.sleep(self._runtime.config.refused_interval)
+
+    def choke(
+        self, choked: dict[Peer, Excess], peer: Peer, actor: str, policy: Policy
+    ) -> Excess:
+        """Send a peer a Choke unless it is in `choked`; return its entry there."""
+        excess, conversation = choked.get(peer), peer.conversations.outgoing.id
+        if excess is None or excess.conversation != conversation:
+            excess = choked[peer] = Excess(conversation)
+            extra = [policy] if policy == "raise" else []
+            self._runtime.post_control(peer, [m.CHOKE, actor, *extra])
+        return excess
+
+    def allows(self, excess: Excess, size: int, beyond: tuple[int, int]) -> bool:
+        """Count a cast of a choked peer; return whether it is within the allowance.
+
+        Args:
+            excess: What the peer has sent before.
+            size: Bytes of the cast.
+            beyond: Messages and bytes of all peers that wait beyond the mark.
+        """
+        kernel = self._runtime.kernel
+        peers = max(MIN_ALLOWANCES, len(kernel.peers) + len(kernel.clients))
+        if (
+            max(excess.casts, beyond[0] / peers) >= self._casts
+            or max(excess.bytes, beyond[1] / peers) >= self._bytes
+        ):
+            return False
+        excess.casts += 1
+        excess.bytes += size
+        return True
+
+    def make_room(self, process: Process) -> bool:
+        """Drop from a full mailbox what may be dropped; return whether there is room.
+
+        Calls whose callers have given up go first, then casts, if the policy is to drop
+        them.
+        """
+        if process.make_room():
+            return True
+        policy = self.policy(process.server)
+        return policy == "drop_oldest" and self._drop_oldest(process)
+
+    async def wait_for_room(self, process: Process, event: str) -> None:
+        """Wait until a cast from this node fits into a full mailbox.
+
+        Raises:
+            MailboxFull: The policy is not to wait, there was no room within
+                `busy_wait`, or the actor waits for the sender, and so cannot make room.
+        """
+        if self.make_room(process):
+            return
+        mine = process.waits_for(trio.lowlevel.current_task())
+        if self.policy(process.server) == "wait" and not mine:
+            with trio.move_on_after(self._runtime.config.busy_wait):
+                while process.mailbox.full:
+                    await process.mailbox.wait_for_room()
+                return
+        raise self.full(self._runtime.name, process.name, event)
+
+    def full(self, node: str, actor: str, event: str) -> MailboxFull:
+        """Count a message refused by a full mailbox; return the error to raise."""
+        self._runtime.drop_counts.refuse("mailbox_full", peer=node, actor=actor)
+        to = actor if node == self._runtime.name else f"{actor}@{node}"
+        return MailboxFull(_FULL, to=to, event=event)
+
+    def refuse(self, process: Process, peer: Peer, record: Record) -> None:
+        """Refuse a peer's message: answer a call, count a cast.
+
+        The peer receives the number of its refused casts after `refused_interval`.
+        """
+        runtime = self._runtime
+        if record[m.KIND] in m.ASKS:
+            runtime.drop_counts.refuse(
+                "mailbox_full", peer=peer.name, actor=process.name
+            )
+            runtime.inbound_calls.refuse(peer, record, MailboxFull(_FULL))
+            return
+        process.dropped += 1
+        runtime.drop_counts.drop("mailbox_full", peer=peer.name, actor=process.name)
+        if process.mailbox.refused is None:
+            process.mailbox.refused = {}
+        refused = process.mailbox.refused
+        if peer not in refused:
+            runtime.spawn(self._report_refused, process.name, refused, peer)
+        refused[peer] = refused.get(peer, 0) + 1
+
+    async def _report_refused(
+        self, actor: str, refused: dict[Peer, int], peer: Peer
+    ) -> None:
+        await trio.sleep(self._runtime.config.refused_interval)
+        self._runtime.post_control(peer, [m.REFUSED, actor, refused.pop(peer)])
+
+    def _drop_oldest(self, process: Process) -> bool:
+        """Drop the oldest casts until there is room; return whether there is."""
+        mailbox, drop_counts = process.mailbox, self._runtime.drop_counts
+        while mailbox.full:
+            item = mailbox.drop_oldest_cast()
+            if item is None:
+                return False
+            process.dropped += 1
+            drop_counts.drop("mailbox_oldest", peer=item[1].name, actor=process.name)
+        return True

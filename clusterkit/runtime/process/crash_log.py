@@ -1,0 +1,117 @@
+"""Log lines about handlers that raise, and about answers that cannot be sent."""
+
+from __future__ import annotations
+
+import logging
+from typing import TYPE_CHECKING, Any
+
+from clusterkit.actors.reminder import REMIND
+from clusterkit.actors.secrecy import is_secret
+from clusterkit.logs import Confidential, log
+from clusterkit.runtime.faults import describe, text_of
+from clusterkit.wire import messages as m
+
+if TYPE_CHECKING:
+    from clusterkit.actors.server import GenServer
+    from clusterkit.runtime.process.loop import Loop
+
+logger = logging.getLogger("clusterkit.actors")
+
+
+def hint_for(error: BaseException) -> str | None:
+    """Return what may have caused an error whose own text does not say it."""
+    if isinstance(error, RuntimeError) and error.args == ("no running event loop",):
+        return "this needs asyncio, but actors run on trio"
+    if isinstance(error, (TypeError, AttributeError)) and "'coroutine'" in text_of(
+        error
+    ):
+        return "an await is missing"
+    return None
+
+
+def as_logged(
+    error: BaseException, cls: type[GenServer] | None, event: str | None
+) -> BaseException | Confidential:
+    """Return the error of a message as `log` takes it, given the actor's class."""
+    return Confidential(error) if cls is not None and is_secret(cls, event) else error
+
+
+def handler_of(record: list[Any] | None) -> str:
+    """Return the name of the method that handles a message; `init` without one."""
+    if record is None:
+        return "init"
+    if len(record) <= m.EVENT:
+        return "handle_info"
+    return "handle_reminder" if record[m.EVENT] == REMIND else str(record[m.EVENT])
+
+
+def log_crash(
+    loop: Loop,
+    event: str | None,
+    error: BaseException,
+    hint: str | None,
+    handler: str | None,
+) -> None:
+    """Log a crash with its traceback.
+
+    Args:
+        loop: The actor.
+        event: The event that it was handling; None outside of calls and casts.
+        error: The exception.
+        hint: What may have caused it.
+        handler: The method that raised; None if that is the event.
+    """
+    fields = {
+        "actor": loop.name,
+        "event": event,
+        "error": describe(error),
+        "hint": hint,
+    }
+    raised = as_logged(error, type(loop.server), event)
+    handler = handler or event
+    fields["_handler" if handler == event else "handler"] = handler
+    log(logger, logging.ERROR, "actor_crashed", raised, **fields)
+
+
+def log_not_started(actor: str) -> None:
+    """Log that a handler wanted to start an actor while the node ends."""
+    log(logger, logging.INFO, "start_refused", actor=actor, reason="the node is ending")
+
+
+def log_node_ended(loop: Loop, record: list[Any] | str, error: BaseException) -> None:
+    """Log which handler ended the process, since Python is silent about `SystemExit`.
+
+    Does nothing if the error is no `SystemExit` and no group with one.
+
+    Args:
+        loop: The actor.
+        record: The message that it was handling, or the name of the method that ran.
+        error: The exception.
+    """
+    while isinstance(error, BaseExceptionGroup):
+        group = error.subgroup(SystemExit)
+        if group is None:
+            return
+        error = group.exceptions[0]
+    if not isinstance(error, SystemExit):
+        return
+    handler = record if isinstance(record, str) else handler_of(record)
+    fields = {"actor": loop.name, "handler": handler, "error": describe(error)}
+    raised = as_logged(error, type(loop.server), handler)
+    log(logger, logging.ERROR, "node_ended_by_handler", raised, **fields)
+
+
+def log_unsent(loop: Loop, record: list[Any], peer: str, error: Exception) -> None:
+    """Log an answer that could not be sent.
+
+    Args:
+        loop: The actor.
+        record: The call.
+        peer: The caller's node.
+        error: Why the answer could not be sent.
+    """
+    event = record[m.EVENT]
+    fields = {"actor": loop.name, "event": event, "peer": peer, "error": error}
+    fields["_event_"] = event  # its former name, which programs may read
+    raised = as_logged(error, type(loop.server), event)
+    log(logger, logging.ERROR, "answer_not_sent", raised, **fields)

@@ -1,0 +1,102 @@
+"""The start and the stop of an actor, as results that other tasks wait for."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import trio
+
+from clusterkit.errors import NodeDown
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from clusterkit.runtime.process.process import Process
+
+
+class Startup:
+    """The first `init` of an actor, for the task that waits for it in `start`.
+
+    Args:
+        process: The actor.
+
+    Attributes:
+        scope: Cancel scope around `init`; cancelled when the waiting task is.
+        done: Set when `init` has returned or failed.
+        failure: What `init` raised.
+    """
+
+    __slots__ = ("_process", "done", "failure", "scope")
+
+    def __init__(self, process: Process) -> None:
+        self._process = process
+        self.scope = trio.CancelScope()
+        self.done = trio.Event()
+        self.failure: BaseException | None = None
+
+    async def wait(self) -> None:
+        """Wait until `init` has returned; raise what it raised.
+
+        Cancellation:
+            Cancels `init` and stops the actor.
+        """
+        try:
+            await self.done.wait()
+            if self.failure is None:
+                await trio.lowlevel.checkpoint_if_cancelled()
+        except trio.Cancelled:
+            self.scope.cancel()
+            if self._process.startup is None:  # `init` returned at the same time
+                self._process.disown()
+            raise
+        if self.failure is not None:
+            raise self.failure
+
+
+class StopRequest:
+    """A request to stop an actor for good, and whether it has stopped.
+
+    Attributes:
+        done: Set when the actor has stopped.
+        cut: Whether the node shut down before the actor had stopped.
+    """
+
+    __slots__ = ("cut", "done")
+
+    def __init__(self) -> None:
+        self.done = trio.Event()
+        self.cut = False
+
+    async def wait(self) -> None:
+        """Wait until the actor has stopped.
+
+        Raises:
+            NodeDown: The node has shut down without waiting for the actor.
+        """
+        await self.done.wait()
+        if self.cut:
+            raise NodeDown("this node has ended", "unknown")
+
+
+async def stop_in_turn(actors: Sequence[Process], until: float) -> None:
+    """Ask actors to stop, one after the other.
+
+    An actor is asked to stop when the one before it has stopped, or has used half of
+    the time that was left. So an actor can rely on those after it in the list until it
+    has stopped, and one that hangs leaves time for the others. The children of a
+    supervisor take their turns before its own, by the same rule.
+
+    Args:
+        actors: In the order in which they stop.
+        until: Latest time at which this returns. By then all have been asked to stop.
+    """
+    for process in actors:
+        request = process.request_stop()
+        await process.hurry_children(until)
+        with trio.move_on_at(halfway_to(until)):
+            await request.done.wait()
+
+
+def halfway_to(until: float) -> float:
+    """Return the end of one actor's turn, if all turns have to be over at a time."""
+    return (trio.current_time() + until) / 2

@@ -1,0 +1,285 @@
+"""The mailbox of an actor: a queue with a high-water mark, and the task that reads it.
+
+At the mark, senders are choked and wait on their side; `backpressure` decides on the
+messages that were already on their way. Any number of messages that arrive together
+wake the actor once.
+
+The messages of running concurrent handlers count as if they were still queued, since
+nothing else would limit the number of handlers. Internal messages, such as timers and
+`Down`, do not count.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from math import inf
+from typing import TYPE_CHECKING, Any, Final, cast as typed
+
+import trio
+
+from clusterkit.trio_internals import is_parked, park, unpark
+from clusterkit.wire import messages as m
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Iterable
+
+    from clusterkit.net.peer import Peer
+    from clusterkit.runtime.process.backpressure import Excess
+
+Item = tuple[list[Any], Any, int, float]
+"""A record, its origin (a `Peer`, or the runtime's `LocalPeer`), its size in bytes, and
+the time after which a call need not be run."""
+
+_NONE: Final = typed("deque[Item]", ())
+"""Stands in for the queue of an idle mailbox: always empty, and nothing can be
+added."""
+
+_NOBODY: Final = typed("trio.lowlevel.Task", object())
+"""Stands in for a task: there is none to wake, but the queue has to be created."""
+
+
+class Mailbox:
+    """The queued messages of one actor.
+
+    Most actors are idle most of the time, and an empty deque takes as much memory as
+    the rest of an actor. So an idle actor has no queue. To add a message without `put`,
+    first call `wake` if `task` is set, and only then read `queue`.
+
+    Args:
+        mark: Messages at which senders are choked.
+        byte_mark: Bytes at which they are.
+
+    Attributes:
+        queue: The messages, oldest first.
+        bytes: Encoded size of the messages that are queued or in concurrent handlers.
+            Local messages count 0.
+        mark: Length of `queue` at which senders are choked. It is raised for each
+            internal message in the queue and lowered for each concurrent handler, so
+            that one comparison tells whether the mailbox is full.
+        byte_mark: As given.
+        choked: The peers that received a Choke, and what they have sent since.
+        refused: Casts refused since the last report, by peer.
+        abandoned: Upper bound for the queued calls whose callers have given up.
+        waited_for: Whether `release` has to be called when there is room again.
+        task: The task of the actor, from `park` until `wake`.
+    """
+
+    __slots__ = (
+        "_ahead",
+        "_messages",
+        "_waiting",
+        "abandoned",
+        "byte_mark",
+        "bytes",
+        "choked",
+        "mark",
+        "queue",
+        "refused",
+        "task",
+        "waited_for",
+    )
+
+    def __init__(self, mark: int, byte_mark: int) -> None:
+        self.queue = _NONE
+        self.bytes = 0
+        self.mark = self._messages = mark
+        self.byte_mark = byte_mark
+        self.task: trio.lowlevel.Task | None = _NOBODY
+        self.choked: dict[Peer, Excess] | None = None
+        self.refused: dict[Peer, int] | None = None
+        self.abandoned = 0
+        self.waited_for = False
+        self._waiting: trio.lowlevel.ParkingLot | None = None
+        # The number of messages known to be in front of the oldest cast, and the last
+        # of them. With it, a mailbox full of calls is not searched from the start for
+        # each cast that arrives. `release` resets it.
+        self._ahead: tuple[int, Item] | None = None
+
+    def __repr__(self) -> str:
+        return f"<Mailbox messages={len(self.queue)} bytes={self.bytes}>"
+
+    @property
+    def full(self) -> bool:
+        """Whether the mailbox is at its mark, and senders have to wait."""
+        return len(self.queue) >= self.mark or self.bytes >= self.byte_mark
+
+    @property
+    def overfull(self) -> bool:
+        """Whether the mailbox is at twice its mark, and calls are refused."""
+        length, twice = len(self.queue), self.mark + self._messages
+        return length >= twice or self.bytes >= 2 * self.byte_mark
+
+    @property
+    def half_empty(self) -> bool:
+        """Whether the mailbox is down to half its mark, and senders may continue."""
+        messages = len(self.queue) - self.mark + self._messages
+        return 2 * messages <= self._messages and 2 * self.bytes <= self.byte_mark
+
+    @property
+    def is_parked(self) -> bool:
+        """Whether the actor's task waits in `park`."""
+        task = self.task
+        return task is not None and task is not _NOBODY and is_parked(task, self)
+
+    def put(self, item: Item) -> None:
+        """Queue an item, and wake the actor if it waits."""
+        if self.task is not None:
+            self.wake()
+        self.queue.append(item)
+        self.bytes += item[2]
+
+    def put_back(self, items: list[Item]) -> None:
+        """Queue items that were taken out, in front of all others."""
+        self.wake()
+        self.queue.extendleft(reversed(items))
+        self.bytes += sum(item[2] for item in items)
+        self._ahead = None
+
+    def put_internal(self, record: list[Any]) -> None:
+        """Queue an internal message, which does not count towards the mark."""
+        self.mark += 1
+        self.put((record, None, 0, inf))
+
+    def begin_handler(self, size: int) -> None:
+        """Count the message of a concurrent handler that starts."""
+        self.mark -= 1
+        self.bytes += size
+
+    def end_handler(self, size: int) -> None:
+        """Stop counting the message of a concurrent handler that has ended."""
+        self.mark += 1
+        self.bytes -= size
+
+    def wake(self) -> None:
+        """Wake the actor if it waits, and create the queue if there is none."""
+        task = self.task
+        if task is not None and task is not _NOBODY:
+            # This comes first because it raises in a wrong thread, where nothing may
+            # change.
+            unpark(task, self)
+        self.task = None
+        if self.queue is _NONE:
+            self.queue = deque()
+
+    def park(self, task: trio.lowlevel.Task) -> Awaitable[Any]:
+        """Return an awaitable that ends with the next `put` or `wake`.
+
+        Args:
+            task: The task of the actor, which is the current one.
+        """
+        self.task = task
+        if not self.queue:
+            self.queue = _NONE
+        return park(task, self)
+
+    async def wait_for_room(self) -> None:
+        """Wait until a local sender may continue."""
+        if self._waiting is None:
+            self._waiting = trio.lowlevel.ParkingLot()
+        self.waited_for = True
+        await self._waiting.park()
+
+    def chokes(self) -> dict[Peer, Excess]:
+        """Return `choked`, to add a peer that needs an Unchoke when there is room."""
+        if self.choked is None:
+            self.choked = {}
+        self.waited_for = True
+        return self.choked
+
+    def release(self) -> list[Peer]:
+        """Let local senders continue; return the peers that need an Unchoke."""
+        if self._waiting is not None:
+            self._waiting.unpark_all()
+            self._waiting = None
+        choked, self.choked = self.choked, None
+        self.waited_for = False
+        self._ahead = None
+        return list(choked or ())
+
+    def drop_oldest_cast(self) -> Item | None:
+        """Remove and return the oldest queued cast; None if there is none."""
+        queue, ahead = self.queue, self._known_ahead()
+        while ahead < len(queue) and queue[ahead][0][m.KIND] != m.CAST:
+            ahead += 1
+        self._ahead = (ahead, queue[ahead - 1]) if ahead else None
+        self.waited_for = True  # so that `release` resets `_ahead`
+        if ahead == len(queue):
+            return None
+        item = queue[ahead]
+        del queue[ahead]
+        self.bytes -= item[2]
+        return item
+
+    def _known_ahead(self) -> int:
+        """Return how many messages at the front are known not to be casts."""
+        if self._ahead is None:
+            return 0
+        count, last = self._ahead
+        # Messages were handled since, so `last` may have moved towards the front.
+        for index in range(min(count, len(self.queue)) - 1, -1, -1):
+            if self.queue[index] is last:
+                return index + 1
+        return 0
+
+    def clear(self) -> tuple[int, int]:
+        """Remove all messages; return the numbers of casts and of abandoned calls."""
+        queue, self.queue = self.queue, _NONE
+        self.reset()
+        return count(queue)
+
+    def remove_all(self) -> list[Item]:
+        """Remove and return all queued messages, while the actor still runs."""
+        items = list(self.queue)
+        if items:
+            self.queue.clear()  # in place, since the message loop has this object
+        self.bytes -= sum(item[2] for item in items)
+        self.mark -= sum(item[1] is None for item in items)  # see `put_internal`
+        self.abandoned, self._ahead = 0, None
+        return items
+
+    def take_calls(self) -> list[Item]:
+        """Remove and return the queued calls, while the actor does not run."""
+        calls = [item for item in self.queue if item[0][m.KIND] in m.ASKS]
+        if calls:
+            rest = [item for item in self.queue if item[0][m.KIND] not in m.ASKS]
+            self.queue.clear()
+            self.queue.extend(rest)
+            self.bytes -= sum(item[2] for item in calls)
+            self.abandoned, self._ahead = 0, None
+        return calls
+
+    def reset(self) -> None:
+        """Keep only the calls and casts, for the next run of the actor."""
+        kept = deque(item for item in self.queue if item[1] is not None)
+        self.queue, self.bytes = kept or _NONE, sum(item[2] for item in kept)
+        self.mark, self.task = self._messages, _NOBODY
+        self.abandoned, self._ahead = len(kept), None
+
+    def purge(self) -> int:
+        """Remove calls whose callers have given up; return how many."""
+        if not self.abandoned:
+            return 0
+        self.abandoned = 0
+        gone = [item for item in self.queue if abandoned(item[0], item[1])]
+        if gone:
+            alive = [item for item in self.queue if not abandoned(item[0], item[1])]
+            self.queue.clear()
+            self.queue.extend(alive)
+            self.bytes -= sum(item[2] for item in gone)
+        return len(gone)
+
+
+def count(items: Iterable[Item]) -> tuple[int, int]:
+    """Return how many messages are casts, and how many are abandoned calls."""
+    casts = calls = 0
+    for record, origin, *_ in items:
+        casts += record[m.KIND] == m.CAST
+        calls += abandoned(record, origin)
+    return casts, calls
+
+
+def abandoned(record: list[Any], origin: Any) -> bool:
+    """Return whether a message is a call whose caller has given up."""
+    return record[m.KIND] in m.ASKS and (
+        origin.open_calls.get(record[m.CALL_ID]) is not record
+    )

@@ -1,0 +1,574 @@
+"""A running actor: its start, stop, crashes and restarts under one name.
+
+The message loop is in `loop`. When it ends, `Process` answers the callers, fires the
+monitors and counts the messages that are lost. Then it creates a new instance under the
+same name, if the restart policy and intensity allow it.
+"""
+
+from __future__ import annotations
+
+import logging
+from typing import TYPE_CHECKING, Any
+
+import trio
+
+from clusterkit.actors.class_options import (
+    check_settings,
+    has_settings,
+    setting,
+    settings_of,
+)
+from clusterkit.actors.handlers import own_handlers
+from clusterkit.actors.plain_functions import result_of
+from clusterkit.actors.server import GenServer, concurrent_caller
+from clusterkit.actors.statistics import ActorStatistics
+from clusterkit.actors.time_limits import waiting_line
+from clusterkit.actors.unknown_handler import unknown_handler
+from clusterkit.errors import ActorDown, CallError, ConfigError, NodeDown, NoSuchHandler
+from clusterkit.events import ActorGaveUp, ActorRestarted, ActorWaits
+from clusterkit.logs import log
+from clusterkit.runtime.crash_barrier import is_crash, split_crash
+from clusterkit.runtime.fastpath.inline import DirectLoop
+from clusterkit.runtime.faults import describe
+from clusterkit.runtime.process.concurrent_handlers import ConcurrentHandlers
+from clusterkit.runtime.process.crash_log import handler_of, log_node_ended
+from clusterkit.runtime.process.lifecycle import StopRequest
+from clusterkit.runtime.process.loop import INFO, STOP
+from clusterkit.runtime.process.mailbox import abandoned, count
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.actors.ref import ActorRef
+    from clusterkit.runtime.process.lifecycle import Startup
+    from clusterkit.runtime.runtime import Runtime
+
+logger = logging.getLogger("clusterkit.actors")
+
+_DEFAULTS = settings_of(GenServer)  # taken before a program can change them
+
+
+class Process(DirectLoop):
+    """One actor under its name, across restarts.
+
+    Args:
+        runtime: The node's.
+        factory: Creates an instance for each restart; None if there shall be none.
+        server: The first instance.
+
+    Attributes:
+        task: The actor's task, which runs all handlers that are not concurrent.
+        state: `running`, `restarting`, or `waiting` before a restart.
+        startup: The first `init`, until it has returned; None afterwards, or if no task
+            waits for it.
+        stop_request: Set when the actor is asked to stop for good.
+        drain_aborted: Whether the actor stops without waiting for concurrent handlers
+            and promised answers.
+        timers: Scopes of the timers that have not fired; None until the first one.
+    """
+
+    __slots__ = (
+        "_factory",
+        "drain_aborted",
+        "startup",
+        "state",
+        "stop_request",
+        "task",
+        "timers",
+    )
+
+    def __init__(
+        self,
+        runtime: Runtime,
+        factory: Callable[[], GenServer] | None,
+        server: GenServer,
+    ) -> None:
+        self._factory = factory
+        super().__init__(runtime, self._prepared(server, runtime))
+        if factory is None:  # the caller has the instance and may add handlers
+            own_handlers(self.server)
+        self.task: trio.lowlevel.Task | None = None
+        self.state = "running"
+        self.startup: Startup | None = None
+        self.stop_request: StopRequest | None = None
+        self.drain_aborted = False
+        self.timers: dict[trio.CancelScope, None] | None = None
+
+    def __repr__(self) -> str:
+        return f"<Process {self.name} {self.state} {self.mailbox!r}>"
+
+    @property
+    def ref(self) -> ActorRef[Any]:
+        """A reference to the actor."""
+        return self.runtime.ref(self.name, self.runtime.here.name)
+
+    def statistics(self) -> ActorStatistics:
+        """Return a snapshot of the actor's statistics."""
+        window, pause = self.window, 0.0
+        if window is not None and self.state == "waiting":
+            pause = max(window.due - trio.current_time(), 0.0)
+        return ActorStatistics(
+            name=self.name,
+            type=type(self.server).__name__,
+            state="paused" if self.paused else self.state,
+            mailbox=len(self.mailbox.queue),
+            handled=self.handled,
+            dropped=self.dropped,
+            restarts=window.restarts if window is not None else 0,
+            supervisor=self.supervisor,
+            error=window.error if window is not None else "",
+            pause=pause,
+        )
+
+    def pause(self) -> None:
+        """Stop handling messages, but keep those that arrive."""
+        self.runtime.thread.require()
+        self.paused = True
+
+    def resume(self) -> None:
+        """Continue after `pause`; do nothing if the actor is not paused."""
+        self.runtime.thread.require()
+        self.paused = False
+        self.mailbox.wake()
+
+    def restart(self) -> None:
+        """Restart after the current message, whatever the policy and intensity say.
+
+        Queued messages are lost, as in a crash.
+
+        Raises:
+            ConfigError: It was started from an instance, or is not running.
+        """
+        if self._factory is None:
+            raise ConfigError(f"cannot restart {self.name!r}: {self._limit()}")
+        if self.state != "running" or self.startup is not None:
+            raise ConfigError(f"cannot restart {self.name!r}: it is about to start")
+        self.past_restarts().is_ordered = True
+        self.paused = False
+        self.exit("shutdown")
+
+    def make_room(self) -> bool:
+        """Drop queued calls that were given up; return whether there is room."""
+        self.count_abandoned(None, self.mailbox.purge())
+        return not self.mailbox.full
+
+    async def stop(self) -> None:
+        """Stop the actor and wait until it has stopped.
+
+        Before it stops, the actor handles its queued messages, lets its concurrent
+        handlers finish, and gives the answers that `later()` has promised. In a handler
+        of the actor itself, or of one below it, this returns at once.
+
+        Raises:
+            NodeDown: The node has shut down without waiting for the actor.
+        """
+        ending = self.request_stop()
+        if not self.has_in_tree(trio.lowlevel.current_task()):
+            await self.runtime.wait_for(self, ending)
+
+    def request_stop(self) -> StopRequest:
+        """Ask the actor to stop, as `stop` does, without waiting for it."""
+        if self.stop_request is None:
+            self.stop_request = StopRequest()
+            if self.runtime.registry.get(self.name) is not self:  # it has ended
+                self.stop_request.done.set()
+            self.resume()
+            self.mailbox.put_internal([STOP])
+        return self.stop_request
+
+    def apart_from(self, task: trio.lowlevel.Task) -> list[Process]:
+        """Return the largest parts of its tree that can stop while a task goes on."""
+        return [] if self.has_in_tree(task) else [self]
+
+    async def hurry_children(self, until: float) -> None:
+        """Ask all its children to stop by a time; a hook for supervisors."""
+
+    def limit_children(self, deadline: float) -> None:
+        """Keep time for `terminate` before the node ends; a hook for supervisors."""
+
+    def disown(self) -> None:
+        """Stop the actor soon, since the task that started it was cancelled."""
+        self.request_stop()
+        self.exit("shutdown")
+
+    def abort_drain(self) -> None:
+        """Let the actor stop without its concurrent handlers and promised answers."""
+        self.drain_aborted = True
+        self.recheck_drain()
+
+    def recheck_drain(self) -> None:
+        """Let a stopping actor check again whether it still has to wait."""
+        if self.draining:
+            self.exit("shutdown")
+
+    def give_up(self) -> None:
+        """Answer callers and fire monitors of an actor that did not stop in time."""
+        at = self.task and waiting_line(self.task)
+        log(logger, logging.WARNING, "actor_cut", actor=self.name, at=at)
+        self.runtime.inbound_calls.fail_calls_to(self.name, "shutdown")
+        self.runtime.monitors.ended(self.name, "shutdown")
+
+    @property
+    def supervisor(self) -> str:
+        """Name of the actor's supervisor, "" without one."""
+        return ""
+
+    def has_in_tree(self, task: trio.lowlevel.Task | None) -> bool:
+        """Return whether a task belongs to the actor or to one below it."""
+        return self.owns(task)
+
+    def owns(self, task: trio.lowlevel.Task | None) -> bool:
+        """Return whether a task is the actor's own, or a descendant of it."""
+        while task is not None and task is not self.task:
+            nursery = task.parent_nursery
+            task = nursery.parent_task if nursery is not None else None
+        return task is not None
+
+    def waits_for(self, task: trio.lowlevel.Task) -> bool:
+        """Return whether the actor can handle no message until a task has ended.
+
+        That is the actor's own task, and those in nurseries that its present handler
+        has opened. Concurrent handlers are not waited for, and neither are tasks in a
+        nursery that the actor keeps open between messages.
+        """
+        if task is self.task:
+            return True
+        nurseries = self.task.child_nurseries if self.task is not None else ()
+        while nurseries and (nursery := task.parent_nursery) is not None:
+            if nursery in nurseries:
+                return nurseries.index(nursery) >= self.open_nurseries
+            task = nursery.parent_task
+        return False
+
+    def tell(self, message: Any) -> None:
+        """Queue a message for `handle_info`."""
+        self.mailbox.put_internal([INFO, message])
+
+    def expect_cast(self, event: str, args: list[Any]) -> None:
+        """Check whether a handler takes a cast, before it is sent.
+
+        Raises:
+            NoSuchHandler, BadArguments: None does.
+        """
+        server = self.server
+        handler = server._clusterkit_handlers.get(event)  # noqa: SLF001
+        if handler is not None:
+            if handler.mark != "cast":
+                raise NoSuchHandler(f"{event!r} is a {handler.mark}, not a cast")
+            handler.check(args, None)
+        elif type(server).handle_cast is GenServer.handle_cast:
+            raise unknown_handler(server, event, "cast")
+
+    async def run(self) -> None:
+        """Run the actor, and restart it as often as it is allowed."""
+        self.task = trio.lowlevel.current_task()
+        if concurrent_caller.get() is not None:  # inherited from a concurrent handler
+            concurrent_caller.set(None)
+        try:
+            while True:
+                # While an actor is idle, it only has this frame and that of
+                # `handle_messages`. Each further frame would take a quarter of a
+                # kilobyte.
+                try:
+                    reason = await self._begin()
+                    if reason is None:
+                        if self.server._has_concurrent:  # noqa: SLF001
+                            reason = await self._handle_concurrently()
+                        else:
+                            reason = await self.handle_messages()
+                            reason = await self._drain(reason)
+                        await self._terminate(reason)
+                except BaseExceptionGroup as group:
+                    reason = self._split_crash(group)
+                self._clean_up(reason)
+                if not await self._renew(reason):
+                    if self.mailbox.queue:  # there is no next run to handle them
+                        self._lose(self.mailbox.clear(), reason)
+                    break
+        except BaseException:  # the node shuts down without waiting for the actor
+            self._cut()
+            raise
+        self.runtime.release(self)
+        if self.stop_request is not None:
+            self.stop_request.done.set()
+
+    def _cut(self) -> None:
+        """Wake the tasks that wait for this actor, because the node has shut down."""
+        if self.startup is not None:
+            self.startup.failure = NodeDown("this node has ended", "unknown")
+        if self.stop_request is not None:
+            self.stop_request.cut = True
+            self.stop_request.done.set()
+        self.runtime.drop_counts.drop_waiting(self)
+        self.runtime.release(self)
+
+    async def _begin(self) -> str | None:
+        """Run `init`; return why the actor has to stop if it fails, None otherwise."""
+        server, startup = self.server, self.startup
+        try:
+            if startup is not None:
+                with startup.scope:
+                    await result_of(server.init())
+            elif type(server).init is not GenServer.init:
+                await result_of(server.init())
+        except BaseException as error:  # the crash barrier
+            if not is_crash(error):
+                log_node_ended(self, "init", error)
+                raise
+            if startup is not None:  # `start` raises it, so it is not logged
+                self.crash = error
+                return type(error).__name__
+            if self.window is not None and self.window.pauses:
+                self.end_run()  # or casts would pile up until the cause is gone
+            return self.report_crash(error, None)
+        self.state = "running"
+        if self.window is not None:
+            self.window.began(trio.current_time())
+        if startup is not None:
+            self.startup = None
+            startup.done.set()
+            if startup.scope.cancel_called:  # its starter was cancelled
+                self.disown()
+        return None
+
+    async def _handle_concurrently(self) -> str:
+        """Handle messages, with a nursery for concurrent handlers."""
+        async with trio.open_nursery() as nursery:
+            self.concurrent_handlers = ConcurrentHandlers(self, nursery)
+            reason = await self._drain(await self.handle_messages())
+            self.end_run()  # before other tasks can run
+            nursery.cancel_scope.cancel()
+        return reason
+
+    async def _drain(self, reason: str) -> str:
+        """Wait for concurrent handlers after the loop has ended.
+
+        If the actor was asked to stop, wait for the answers that it has promised, too.
+        Meanwhile the actor refuses calls but handles all other messages, since an
+        answer may depend on them. A handler that is not concurrent always runs to its
+        end. After a crash there is no wait.
+
+        Returns:
+            The reason, or another one if the actor has crashed meanwhile.
+        """
+        if not self._must_drain():
+            return reason
+        timer, self.draining = trio.CancelScope(), True
+        self.runtime.spawn(self._abort_drain_later, timer, name=self.name)
+        try:
+            while self._must_drain():
+                self.exit_reason = None
+                await self.handle_messages()
+        finally:
+            timer.cancel()
+        return reason if self.crash is None else type(self.crash).__name__
+
+    def _must_drain(self) -> bool:
+        """Return whether the actor has to wait for anything before it stops."""
+        server = self.server
+        lingers = server._lingers  # noqa: SLF001
+        if self.crash is not None or self.drain_aborted or not lingers:
+            return False
+        if self._has_to_finish():
+            return True
+        return (
+            self.stop_request is not None
+            and self.runtime.inbound_calls.has_calls_to(self.name)
+        )
+
+    def _grace(self) -> float:
+        """Return the seconds for which `_drain` waits at most."""
+        return self.runtime.config.drain_timeout
+
+    async def _abort_drain_later(self, scope: trio.CancelScope) -> None:
+        with scope:
+            await trio.sleep(self._grace())
+        if not scope.cancel_called:  # otherwise the actor has stopped
+            self.abort_drain()
+
+    async def _terminate(self, reason: str) -> None:
+        self.current = self.current_caller = None
+        self.end_run()
+        try:
+            await result_of(self.server.terminate(reason))
+        except BaseException as error:  # the crash barrier
+            if not is_crash(error):
+                log_node_ended(self, "terminate", error)
+                raise
+            self.log_crash(error, "terminate")
+
+    def _split_crash(self, group: BaseExceptionGroup[BaseException]) -> str:
+        """Log the crash in an exception group, and raise the rest of the group.
+
+        A handler that crashes while it is cancelled raises both.
+        """
+        crash, rest = split_crash(group)
+        if crash is not None:
+            self.end_run()
+            self.crash = crash
+            handler = handler_of(self.current[0]) if self.current else None
+            self.log_crash(crash, None, handler=handler)
+        if rest is not None:
+            raise rest
+        return type(crash).__name__
+
+    def _clean_up(self, reason: str) -> None:
+        """Answer callers, fire monitors, count lost messages, and reset the state."""
+        self.current = self.current_caller = None
+        self.exit_reason = None
+        self.draining = self.drain_aborted = False
+        for scope in self.timers or ():
+            scope.cancel()
+        self.timers = None
+        ended, self.ended = self.ended or (), None
+        self.mailbox.reset()
+        self._lose(count(ended), reason)
+        self.runtime.monitors.ended(self.name, reason)
+        self.runtime.monitors.release(self)
+
+    def _lose(self, lost: tuple[int, int], reason: str) -> None:
+        """Count lost casts and abandoned calls; fail all calls that are not queued."""
+        casts, calls = lost
+        self.dropped += casts
+        self.runtime.drop_counts.drop("actor_ended", actor=self.name, n=casts)
+        self.count_abandoned(None, calls)
+        self.release_senders()
+        queued = {id(item[0]) for item in self.mailbox.queue}
+        self.runtime.inbound_calls.fail_calls_to(self.name, reason, queued)
+
+    async def _renew(self, reason: str) -> bool:
+        """Prepare the next run if there shall be one; return whether there is.
+
+        Does not yield to other tasks, unless there is a pause.
+        """
+        crash, self.crash = self.crash, None
+        if self.startup is not None:
+            self.startup.failure = crash
+            return False
+        restarts = self.past_restarts()
+        ordered, restarts.is_ordered = restarts.is_ordered, False
+        again = self.stop_request is None and (ordered or self._wants_restart(crash))
+        excused = ordered or (crash is not None and crash is restarts.excused)
+        restarts.excused = None
+        while again and self._factory is not None:
+            why = describe(crash) if crash is not None else reason
+            if crash is not None:  # also one that does not count
+                restarts.error = why
+            pause = 0.0 if excused else self._pause_after(why)
+            if pause is None:
+                break
+            if not await self._may_begin(pause, why):
+                return False
+            try:
+                self.server = self._prepared(self._factory(), self.runtime)
+            except BaseException as error:  # the crash barrier
+                if not is_crash(error):
+                    log_node_ended(self, "__init__", error)
+                    raise
+                self.log_crash(error, "__init__")
+                crash, excused = error, False
+            else:
+                restarts.restarts += 1
+                self.state = "restarting"
+                self.runtime.notify(ActorRestarted(self.name, why))
+                return True
+        if again or crash is not None:
+            self.runtime.crashes.give_up(self)
+            self._give_up(describe(crash) if crash is not None else reason)
+        return False
+
+    def _pause_after(self, why: str) -> float | None:
+        """Count a crash; return the seconds until the restart, None if there is none.
+
+        Args:
+            why: Class and text of the exception.
+        """
+        restarts = self.past_restarts()
+        restarts.error = why
+        return restarts.crashed(trio.current_time(), self.runtime.kernel.rng)
+
+    async def _may_begin(self, pause: float, why: str) -> bool:
+        """Pause before a restart; return whether the actor is still wanted then."""
+        if pause:
+            self._report_pause(pause, why)
+            due = trio.current_time() + pause
+            await self._wait(lambda: due if self.stop_request is None else 0.0)
+        return self.stop_request is None
+
+    def _report_pause(self, seconds: float, why: str) -> None:
+        self.runtime.notify(ActorWaits(self.name, why, seconds))
+        log(logger, logging.WARNING, "actor_waits", actor=self.name, seconds=seconds)
+
+    async def _wait(self, until: Callable[[], float]) -> None:
+        """Wait between two runs. Calls fail at once; casts wait for the next run.
+
+        Args:
+            until: Returns a time. Once it has passed, the wait is over. It is called
+                again at that time, after each message, and after `mailbox.wake`.
+        """
+        self.state = "waiting"
+        me = trio.lowlevel.current_task()
+        while (due := until()) > trio.current_time():
+            # Nobody knows when the actor runs again.
+            self.refuse_calls(ActorDown("the actor is down, and is restarted later"))
+            with trio.move_on_at(due):
+                await self.mailbox.park(me)
+        self.mailbox.reset()
+
+    def refuse_calls(self, error: CallError) -> None:
+        """Fail all queued calls, while the actor does not run."""
+        for record, origin, *_ in self.mailbox.take_calls():
+            if abandoned(record, origin):
+                self.count_abandoned(origin)
+            else:
+                self.runtime.inbound_calls.fail(origin, record, error)
+                origin.flush()
+
+    def _give_up(self, why: str) -> None:
+        """Report that the actor is not restarted any more."""
+        if self.stop_request is None and setting(self.server, "restart") != "temporary":
+            self.runtime.given_up |= {self.name} & self.runtime.required
+        self.runtime.notify(ActorGaveUp(self.name, why))
+        fields = {"actor": self.name, "error": why, "reason": self._limit()}
+        log(logger, logging.ERROR, "actor_gave_up", **fields)
+
+    def _limit(self) -> str:
+        """Return what keeps the actor from another restart."""
+        if self._factory is None:
+            return "it was started from an instance, not from its class"
+        if self.stop_request is None and setting(self.server, "restart") != "temporary":
+            most, seconds, *_ = setting(self.server, "intensity")
+            return f"more than {most} restarts in {seconds:g} s, its intensity"
+        return f"its restart is {setting(self.server, 'restart')}"
+
+    def _prepared(self, server: GenServer, runtime: Runtime) -> GenServer:
+        """Return a new instance, which now belongs to this process.
+
+        Raises:
+            ConfigError: It is no `GenServer`, one of its class attributes is not valid,
+                or it is running already.
+        """
+        if not isinstance(server, GenServer):
+            raise ConfigError(
+                f"a {type(server).__name__} is not a GenServer, so it cannot be an "
+                "actor; let its class inherit from clusterkit.GenServer"
+            )
+        if not has_settings(server, _DEFAULTS):
+            check_settings(server, type(server))
+        # Read and written without the attribute methods that its class may define, and
+        # without `vars`, which would take more memory for as long as the actor lives.
+        former = object.__getattribute__(server, "_clusterkit_process")
+        if (
+            isinstance(former, Process)
+            and former is not self
+            and runtime.registry.get(former.name) is former
+        ):
+            raise ConfigError(f"this instance is already running as {former.name!r}")
+        object.__setattr__(server, "_clusterkit_process", self)
+        return server
+
+    def _wants_restart(self, crash: BaseException | None) -> bool:
+        policy = setting(self.server, "restart")
+        return self._factory is not None and (
+            policy == "permanent" or (policy == "transient" and crash is not None)
+        )

@@ -1,0 +1,1 @@
+"""The way in: records from other nodes, to mailboxes and waiting callers."""

@@ -1,0 +1,224 @@
+"""Calls that this node has received, from their arrival to their answer.
+
+A received call stays in `open_calls` of the peer that sent it until it is over. It is
+over exactly once: when it is answered with a value or an error, or when its caller has
+stopped waiting.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import trio
+
+from clusterkit.errors import ActorDown, EncodeError, MessageTooLarge
+from clusterkit.runtime.faults import fault_forms, from_fault
+from clusterkit.runtime.local_peer import LocalPeer, Origin
+from clusterkit.runtime.streams.server import SERVER_END
+from clusterkit.wire import messages as m
+from clusterkit.wire.bulk import MAX_WHOLE
+from clusterkit.wire.messages import REPLY
+from clusterkit.wire.streams import ASKED, about
+
+if TYPE_CHECKING:
+    from collections.abc import Container
+
+    from clusterkit.net.peer import Peer
+    from clusterkit.runtime.runtime import Runtime
+
+
+class _Cancellable:
+    """Keeps a cancel scope in a table while a handler runs.
+
+    It is no `@contextmanager`: that sets the traceback of errors, which a frozen
+    dataclass refuses.
+    """
+
+    __slots__ = ("_call", "_scopes")
+
+    def __init__(self, scopes: dict[int, trio.CancelScope], call: int) -> None:
+        self._scopes = scopes
+        self._call = call
+
+    def __enter__(self) -> trio.CancelScope:
+        scope = self._scopes[self._call] = trio.CancelScope()
+        return scope
+
+    def __exit__(self, *_: object) -> None:
+        del self._scopes[self._call]
+
+
+class InboundCalls:
+    """Answers, refuses and cancels the calls that this node has received.
+
+    Args:
+        runtime: The node's.
+    """
+
+    def __init__(self, runtime: Runtime) -> None:
+        self._runtime = runtime
+        # The scopes of handlers that may be cancelled, by the id() of their call.
+        self._scopes: dict[int, trio.CancelScope] = {}
+
+    def reply(self, origin: Origin, record: list[Any], value: Any) -> None:
+        """Answer a call, if its caller still waits. Only queues the answer.
+
+        Raises:
+            EncodeError, MessageTooLarge: The value cannot be sent. The caller has
+                received this error; the handler is at fault.
+        """
+        call_id = record[m.CALL_ID]
+        if origin.open_calls.get(call_id) is not record:
+            self.count_late_reply(origin)
+            return
+        runtime = self._runtime
+        if type(origin) is LocalPeer:
+            if runtime.copies:
+                value = runtime.localise([REPLY, call_id, value])[m.VALUE]
+            del origin.open_calls[call_id]
+            runtime.calls.resolve(call_id, origin, value)
+            return
+        try:
+            data = runtime.encode([REPLY, call_id, value], origin.max_message)
+        except (EncodeError, MessageTooLarge) as error:
+            self.fail(origin, record, error)
+            raise
+        del origin.open_calls[call_id]
+        outbox = origin.outbox
+        size = len(data)
+        if (
+            outbox.bulk is None and outbox.burst is None and size <= MAX_WHOLE
+        ):  # `append`, inlined
+            outbox.queue.append((data, REPLY, call_id))
+            outbox.bytes += size
+        else:
+            # The answer of a stream stays behind its chunks; see `wire/streams.py`.
+            outbox.append(data, REPLY, call_id, about(call_id, ASKED))
+
+    def fail(self, origin: Origin, record: list[Any], error: BaseException) -> None:
+        """Answer a call with an error, if its caller still waits."""
+        call_id = record[m.CALL_ID]
+        if origin.open_calls.get(call_id) is not record:
+            self.count_late_reply(origin)
+            return
+        del origin.open_calls[call_id]
+        self._send_fault(origin, call_id, error)
+
+    def refuse(self, peer: Peer, record: list[Any], error: BaseException) -> None:
+        """Answer a call that was never accepted, unless the peer reads no answers."""
+        if peer.has_stopped_reading:
+            return
+        self._send_fault(peer, record[m.CALL_ID], error)
+        peer.wake()
+
+    def reply_now(self, origin: Origin, record: list[Any], value: Any) -> None:
+        """Answer a call for `Caller.reply`, and send the answer at once.
+
+        Raises:
+            EncodeError, MessageTooLarge: As `reply`.
+        """
+        try:
+            self.reply(origin, record, value)
+        finally:
+            origin.flush()
+            process = self._runtime.registry.get(record[m.ACTOR])
+            if process is not None:
+                process.recheck_drain()
+
+    def count_late_reply(self, origin: Origin) -> None:
+        """Count an answer that arrived after its caller had stopped waiting."""
+        self._runtime.drop_counts.drop("late_reply", peer=origin.name)
+
+    def _send_fault(self, origin: Origin, call_id: int, error: BaseException) -> None:
+        """Send an error, shortened as far as it takes to fit.
+
+        Never raises, since it runs while records of a peer are being processed. The
+        last, shortest form fits into the smallest message that a peer may accept.
+        """
+        for fields in fault_forms(error, partial(self._attempt, origin)):
+            try:
+                self._send_fields(origin, [m.FAULT, call_id, *fields])
+            except (EncodeError, MessageTooLarge):
+                continue  # the next form is shorter
+            return
+
+    def _attempt(self, origin: Origin, record: list[Any]) -> None:
+        if isinstance(origin, LocalPeer):
+            self._runtime.localise(record)
+        else:
+            self._runtime.encode(record, origin.max_message)
+
+    def _send_fields(self, origin: Origin, record: list[Any]) -> None:
+        runtime, call_id = self._runtime, record[m.ANSWERS]
+        if isinstance(origin, LocalPeer):
+            _, _, code, details, *beside = runtime.localise(record)
+            pending = runtime.calls.pending.get(call_id)
+            where = pending.where() if pending is not None else {}
+            runtime.calls.fail(
+                call_id, origin, from_fault(code, details, where, beside)
+            )
+        else:
+            data = runtime.encode(record, origin.max_message)
+            origin.outbox.append(data, m.FAULT, call_id, about(call_id, ASKED))
+
+    def expire(self, origin: Origin, record: list[Any]) -> None:
+        """Forget a call that is past its timeout; its caller has timed out, too."""
+        origin.open_calls.pop(record[m.CALL_ID], None)
+
+    def cancel(self, origin: Origin, call_id: int) -> None:
+        """Forget a call whose caller gave up; cancel its handler if that is allowed."""
+        record = origin.open_calls.pop(call_id, None)
+        if record is None:
+            return  # answered already
+        scope = self._scopes.get(id(record))
+        if scope is not None:
+            scope.cancel()
+        elif (process := self._runtime.registry.get(record[m.ACTOR])) is not None:
+            process.mailbox.abandoned += 1
+            process.recheck_drain()
+        if record[m.KIND] == m.OPEN:
+            record[SERVER_END].opener_gone()
+
+    def cancel_all_of(self, origin: Origin) -> None:
+        """Cancel all open calls of a peer that is gone."""
+        for call_id in list(origin.open_calls):
+            self.cancel(origin, call_id)
+
+    def cancellable(self, record: list[Any]) -> _Cancellable:
+        """Return a context with a scope that is cancelled when the caller gives up."""
+        return _Cancellable(self._scopes, id(record))
+
+    def _origins(self) -> list[Origin]:
+        runtime = self._runtime
+        return [runtime.here, runtime.tools, *runtime.kernel.all_peers()]
+
+    def has_calls_to(self, actor: str) -> bool:
+        """Return whether any caller waits for an actor of this node."""
+        return any(
+            record[m.ACTOR] == actor
+            for origin in self._origins()
+            for record in origin.open_calls.values()
+        )
+
+    def fail_calls_to(
+        self, actor: str, reason: str, queued: Container[int] = ()
+    ) -> None:
+        """Answer the open calls to an actor that has stopped with `ActorDown`.
+
+        Args:
+            actor: The actor's name.
+            reason: Why it has stopped.
+            queued: The `id()` of the calls that its next run will handle.
+        """
+        error = ActorDown(f"the actor stopped ({reason}) before it answered")
+        for origin in self._origins():
+            records = [
+                record
+                for record in origin.open_calls.values()
+                if record[m.ACTOR] == actor and id(record) not in queued
+            ]
+            for record in records:
+                self.fail(origin, record, error)
+            if records:
+                origin.wake()

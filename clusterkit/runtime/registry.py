@@ -1,0 +1,117 @@
+"""The registry of a node: its actors, by name."""
+
+from __future__ import annotations
+
+from itertools import count
+from typing import TYPE_CHECKING, Final
+
+from clusterkit.errors import NameTaken
+from clusterkit.names import check_name
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from clusterkit.runtime.process.process import Process
+
+
+MAX_FORMER: Final = 4096
+"""Names of former actors that are remembered."""
+
+_MADE_UP: Final = "actor-"
+"""How a generated name begins."""
+
+
+class Registry:
+    """The names of the local actors. Each name belongs to at most one actor.
+
+    Attributes:
+        table: The actors and entities, by name or alias; only to be read.
+    """
+
+    __slots__ = ("_count", "_former", "_named", "get", "table")
+
+    def __init__(self) -> None:
+        self.table: dict[str, Process] = {}
+        # The actors that are no entities: the same dict until there is an entity.
+        self._named = self.table
+        self._count = count(1)
+        self._former: set[str] = set()
+        self.get = self.table.get
+        """Return the actor with a name, or None. The dict's own method, for speed."""
+
+    def __len__(self) -> int:
+        return len(self._named)
+
+    def __iter__(self) -> Iterator[Process]:
+        return iter([p for name, p in self._named.items() if name == p.name])
+
+    def claim(
+        self, name: str | None, process: Process, *, reserved: bool = False
+    ) -> str:
+        """Register an actor under a name.
+
+        Args:
+            name: The name; None to have one generated.
+            process: The actor.
+            reserved: Whether the name may be one of the node's own, which begin with
+                `_`.
+
+        Returns:
+            The name.
+
+        Raises:
+            NameTaken: Another actor on this node has the name, not only as an alias.
+            ConfigError: The name is not valid.
+        """
+        if name is None:
+            while name is None or name in self.table:
+                name = f"{_MADE_UP}{next(self._count)}"
+        elif not reserved:
+            check_name(name, "actor name")
+        holder = self.table.get(name)
+        if holder is not None and holder.name == name:
+            raise NameTaken(f"an actor named {name!r} runs on this node already")
+        self.table[name] = self._named[name] = process
+        return name
+
+    def add_entity(self, process: Process) -> None:
+        """Let `get` find an entity. Iteration leaves them out, as there are so many."""
+        if self._named is self.table:
+            self._named = {p.name: p for p in self}
+        self.table[process.name] = process
+
+    def remove_entity(self, process: Process) -> None:
+        """Remove an entity that `add_entity` has added."""
+        del self.table[process.name]
+
+    def alias(self, name: str, process: Process) -> None:
+        """Register an actor under an additional name, unless another actor has it."""
+        self.table.setdefault(name, process)
+
+    def unalias(self, name: str) -> None:
+        """Remove a name that `alias` added; do nothing if there is none."""
+        holder = self.table.get(name)
+        if holder is not None and holder.name != name:
+            del self.table[name]
+
+    def release(self, process: Process) -> None:
+        """Free the name of an actor, if it still has it."""
+        if self.table.get(process.name) is process:
+            del self.table[process.name]
+            self._named.pop(process.name, None)
+            made_up = process.name.startswith(_MADE_UP)
+            if not made_up and len(self._former) < MAX_FORMER:
+                self._former.add(process.name)
+
+    def had(self, name: str) -> bool:
+        """Return whether an actor that has stopped is known to have had a name."""
+        return name in self._former
+
+    def may_have_had(self, name: str) -> bool:
+        """Return whether an actor that has stopped may have had a name.
+
+        A cast to such an actor is no mistake of its sender: it may have been on its way
+        when the actor stopped.
+        """
+        known = self.had(name) or name.startswith(_MADE_UP)
+        return known or len(self._former) >= MAX_FORMER

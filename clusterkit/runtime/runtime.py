@@ -1,0 +1,446 @@
+"""The runtime of a node: its actors, and the parts that carry their messages.
+
+`outbound` sends calls and casts, `inbound` receives what peers send, `calls` has the
+calls that wait for an answer, `inbound_calls` those that this node has to answer, and
+`registry` finds an actor by its name. The runtime uses the links of the kernel and has
+no sockets of its own.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+import trio
+
+from clusterkit.actors.entity import Entity
+from clusterkit.actors.ref import ActorRef
+from clusterkit.actors.server import GenServer
+from clusterkit.actors.stream import OpenStream
+from clusterkit.actors.supervisor import Supervisor
+from clusterkit.actors.typecheck.handlers import check_arguments
+from clusterkit.errors import ConfigError, NodeDown, NoSuchActor
+from clusterkit.runtime.drop_counts import DropCounts, DroppedCasts
+from clusterkit.runtime.elsewhere import Elsewhere
+from clusterkit.runtime.fastpath.send import NoQuickCasts, QuickCasts
+from clusterkit.runtime.local_peer import LocalPeer
+from clusterkit.runtime.middleware.chain import MiddlewareChain
+from clusterkit.runtime.monitors import Monitors
+from clusterkit.runtime.process.backpressure import Backpressure
+from clusterkit.runtime.process.crash_history import CrashMemory
+from clusterkit.runtime.process.lifecycle import Startup, StopRequest, stop_in_turn
+from clusterkit.runtime.process.process import Process
+from clusterkit.runtime.process.stuck_handlers import StuckHandlers
+from clusterkit.runtime.process.supervised import SupervisedProcess
+from clusterkit.runtime.receive.inbound import Inbound
+from clusterkit.runtime.receive.open_calls import InboundCalls
+from clusterkit.runtime.registry import Registry
+from clusterkit.runtime.send.call_cycles import Cycles
+from clusterkit.runtime.send.entity_router import Router
+from clusterkit.runtime.send.observed_outbound import ObservedOutbound
+from clusterkit.runtime.send.outbound import Outbound, no_actor
+from clusterkit.runtime.send.pending_calls import Calls
+from clusterkit.runtime.send.streams import ClientEnd
+from clusterkit.runtime.start_gate import Ending
+from clusterkit.runtime.thread_guard import ThreadGuard
+from clusterkit.wire import messages as m
+from clusterkit.wire.frame import array_header
+
+if TYPE_CHECKING:
+    from collections.abc import (
+        Awaitable,
+        Callable,
+        Collection,
+        Coroutine,
+        Iterator,
+        Mapping,
+        Sequence,
+    )
+
+    from clusterkit.actors.middleware import Middleware
+    from clusterkit.config import Config
+    from clusterkit.events import Event
+    from clusterkit.net.kernel import Kernel
+    from clusterkit.net.link import Link
+    from clusterkit.net.peer import Peer
+    from clusterkit.node.node import ClusterNode
+    from clusterkit.runtime.process.restart_strategy import Children
+
+S = TypeVar("S", bound=GenServer)
+
+DRAIN_SHARE: Final = 0.8
+"""Share of the time for stopping all actors in which their concurrent handlers may
+finish and promised answers may be given. The rest is for `terminate`."""
+
+
+class Runtime:
+    """Runs the actors of a node.
+
+    Args:
+        name: The node's.
+        config: Limits and timeouts.
+        first_call_id: A random number. Answers to calls of an earlier process of this
+            node then match no call of this one.
+        notify: Publishes an event.
+        copy_local: Whether messages within the node are encoded and decoded, too.
+        middleware: Runs around the messages.
+
+    Attributes:
+        node: The `ClusterNode`; actors have it as `self.node`.
+        kernel: The node's links; see `attach`.
+        thread: Guard for the thread that runs the node.
+        elsewhere: Takes what references are asked for in other threads.
+        here: The peer that stands for this node itself.
+        tools: The peer that stands for the tools whose calls and casts this node makes.
+        for_tools: Sends these; `outbound` sends those of actors and programs.
+        quick_casts: What a reference tries before `cast`.
+        registry: The actors, by name.
+        router: Sends messages to entities, wherever they are.
+        activate: Returns a new entity for a name that is not in the registry; None if
+            this node hosts no such kind. Raises `MailboxFull` if it has no room.
+        activate_for_cast: The same for a cast from this node, which may wait for room.
+        copies: As `copy_local`.
+        calls: The calls of this node that wait for an answer.
+        cycles: Explains the timeouts of calls that wait for each other.
+        awaited: The actor whose start or stop a task waits for, by that task.
+        inbound_calls: The calls that actors of this node have not answered yet.
+        crashes: The latest crashes of actors.
+        stuck: The handlers that await for too long.
+        drop_counts: Counts messages that were dropped or refused.
+        dropped_casts: Logs casts that no actor or no handler took.
+        spent_at_once: Seconds that messages have taken since one last had to take the
+            mailbox; see `DirectLoop`.
+        absent: The members of the ring that are dead or have left. It always shows the
+            present ones.
+        ending: Refuses new actors, from `begin_ending` on.
+        required: Names of the actors without which the node is not ready.
+        given_up: Those that were given up, and perhaps started again since.
+    """
+
+    node: ClusterNode
+    kernel: Kernel
+    _nursery: trio.Nursery  # from `run` on
+
+    def __init__(
+        self,
+        name: str,
+        config: Config,
+        first_call_id: int,
+        notify: Callable[[Event], None],
+        *,
+        copy_local: bool = False,
+        middleware: Sequence[Middleware] = (),
+    ) -> None:
+        self.name = name
+        self.config = config
+        self.notify = notify
+        self.copies = copy_local
+        self.thread = ThreadGuard.here()
+        self.elsewhere = Elsewhere(self.thread)
+        self.here = LocalPeer(name)
+        self.tools = LocalPeer(name)
+        self.registry = Registry()
+        self.crashes = CrashMemory()
+        self.stuck = StuckHandlers(self.registry, config.stuck_after)
+        self.drop_counts = DropCounts(self.spawn, notify, config.refused_interval)
+        self.dropped_casts = DroppedCasts(trio.current_time)
+        self.backpressure = Backpressure(self)
+        self.middleware = MiddlewareChain(self, middleware)
+        sender = ObservedOutbound if self.middleware.outgoing else Outbound
+        self.outbound = sender(self, self.here)
+        self.quick_casts: QuickCasts | NoQuickCasts = (
+            NoQuickCasts() if self.middleware.outgoing else self.outbound.quick_casts
+        )
+        self.for_tools = sender(self, self.tools)
+        self.inbound = Inbound(self)
+        self.inbound_calls = InboundCalls(self)
+        self.monitors = Monitors(self)
+        self.cycles = Cycles(self)
+        self.awaited: dict[trio.lowlevel.Task, Process] = {}
+        self.calls = Calls(
+            first_call_id,
+            self.outbound.abandon,
+            self.inbound_calls.count_late_reply,
+            self.cycles.suspect,
+        )
+        # The clock's own method: `trio.current_time` adds two calls to it, and this is
+        # used for every message.
+        self.now = trio.lowlevel.current_clock().current_time
+        self.router = Router(self)
+        self.activate: Callable[[str], Process | None] = lambda _: None
+        self.activate_for_cast: Callable[[str], Process | None] = self.activate
+        self.call: Callable[..., Coroutine[Any, Any, Any]] = self.outbound.call
+        self.cast = self.outbound.cast
+        self.cast_nowait: Callable[..., None] = self.outbound.cast_nowait
+        self.open_call = self.outbound.open_call
+        self.cast_if_room = self.outbound.cast_if_room
+        self.spent_at_once = 0.0
+        self.absent: Collection[str] = ()
+        self.ending: Ending | None = None
+        self.required: set[str] = set()
+        self.given_up: set[str] = set()
+        self._ended = False
+
+    def __repr__(self) -> str:
+        return f"<Runtime {self.name} actors={len(self.registry)}>"
+
+    def attach(self, kernel: Kernel) -> None:
+        """Send with `kernel` from now on. Before this call nothing can be sent."""
+        self.kernel = kernel
+        # Bound once, since both are used for every message.
+        self.link_to = kernel.route
+        self.encode = kernel.codec.encode
+        self.outbound.attach(kernel)
+        self.for_tools.attach(kernel)
+
+    async def run(
+        self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+    ) -> None:
+        """Run all actors until cancelled."""
+        async with trio.open_nursery() as nursery:
+            self._nursery = nursery
+            if self.kernel.me.role != "client":  # a client has no actors
+                nursery.start_soon(self.stuck.run)
+            task_status.started()
+            try:
+                await self.calls.reap()
+            finally:
+                self._ended = True  # the nursery is about to take no more tasks
+                self.drop_counts.publish()
+
+    def spawn(
+        self,
+        task: Callable[..., Awaitable[Any]],
+        *args: Any,
+        name: str | None = None,
+    ) -> None:
+        """Start a task that ends with the runtime; do nothing when that has ended.
+
+        Args:
+            task: An async function.
+            args: Its arguments.
+            name: Name of the trio task, by default that of the function.
+        """
+        if not self._ended:
+            self._nursery.start_soon(task, *args, name=name)
+
+    def start(
+        self, name: str, server: Callable[[], S] | S, *, reserved: bool = False
+    ) -> Coroutine[Any, Any, ActorRef[S]]:
+        """Start an actor that takes no arguments; see `start_process`."""
+        return self.start_process(name, server, (), {}, reserved=reserved)
+
+    async def start_process(
+        self,
+        name: str | None,
+        server: Callable[..., S] | S,
+        args: tuple[Any, ...],
+        kwargs: dict[str, Any],
+        *,
+        reserved: bool = False,
+        siblings: Children | None = None,
+    ) -> ActorRef[S]:
+        """Start an actor, perhaps as the child of a supervisor.
+
+        Args:
+            name: As for `ClusterNode.start`, like the next three.
+            server: The class, a function or an instance.
+            args: Arguments for the class.
+            kwargs: Keyword arguments for the class.
+            reserved: As for `Registry.claim`.
+            siblings: The children of its supervisor; None for a root.
+        """
+        self.thread.require()
+        if self._ended:
+            raise NodeDown("this node has ended", "not sent")
+        if self.ending is not None:
+            self.ending.check(name)
+        factory = _factory(server, args, kwargs)
+        if self.config.check_arguments and not reserved:
+            factory = partial(_checked, factory)
+        first = factory()
+        if isinstance(first, Entity):
+            raise ConfigError(
+                f"{type(first).__name__} is an Entity, which its first message starts; "
+                "name it in create_cluster(entities=…), and use node.ref(…, key=…)"
+            )
+        # An instance that was given cannot be made again.
+        again = None if first is server else factory
+        if siblings is None and not isinstance(first, Supervisor):
+            process = Process(self, again, first)
+            process.name = self.registry.claim(name, process, reserved=reserved)
+        else:
+            process = supervised = SupervisedProcess(self, again, first, siblings)
+            process.name = self.registry.claim(name, process, reserved=reserved)
+            if siblings is not None:
+                siblings.add(supervised)
+        self.crashes.given_up.pop(process.name, None)
+        if self.ending is not None:
+            self.ending.add(process)
+        self._nursery.start_soon(process.run, name=process.name)
+        if type(process.server).init is not GenServer.init:
+            process.startup = startup = Startup(process)
+            await self.wait_for(process, startup)
+        return ActorRef(self, process.name, self.name, None, type(process.server))
+
+    async def wait_for(self, process: Process, change: Startup | StopRequest) -> None:
+        """Wait for the start or the stop of an actor, and note that in `awaited`."""
+        task = trio.lowlevel.current_task()
+        self.awaited[task] = process
+        try:
+            await change.wait()
+        finally:
+            del self.awaited[task]
+
+    async def stop(self, name: str) -> None:
+        """Stop an actor; see `ClusterNode.stop`."""
+        self.thread.require()
+        process = self.registry.get(name)
+        if process is not None:
+            await process.stop()
+
+    def missing_actors(self) -> list[str]:
+        """Return the names of required actors that were given up."""
+        given_up = tuple(self.given_up)  # it may change while another thread reads
+        return sorted(n for n in given_up if self.registry.get(n) is None)
+
+    def begin_ending(self) -> Ending:
+        """Refuse new actors from now on, except those that others need to finish."""
+        if self.ending is None:
+            self.ending = Ending(self.registry)
+        return self.ending
+
+    async def stop_all(self, deadline: float) -> None:
+        """Stop the application's actors, the one that was started last first.
+
+        They stop one after the other; see `stop_in_turn`. After `DRAIN_SHARE` of the
+        time, those that still run no longer wait for concurrent handlers and promised
+        answers, so that there is time left for `terminate`. An actor that has not
+        stopped at the deadline is treated as if it had: its callers get `ActorDown`,
+        its monitors fire, and its task is cancelled with the node. An actor that calls
+        this itself is asked to stop, but not waited for.
+
+        Args:
+            deadline: Time at which this returns at the latest.
+        """
+        began, me = trio.current_time(), trio.lowlevel.current_task()
+        drain_until = began + DRAIN_SHARE * (deadline - began)
+        asked: set[Process] = set()
+        stopped = self.begin_ending().stopped
+        with trio.move_on_at(deadline):
+            while fresh := [p for p in self._roots() if p not in asked]:
+                asked.update(fresh)
+                stopped.update(p.name for p in fresh)
+                for process in fresh:
+                    if process.has_in_tree(me):
+                        process.request_stop()
+                others = [p for root in reversed(fresh) for p in root.apart_from(me)]
+                await stop_in_turn(others, drain_until)
+                with trio.move_on_at(drain_until):
+                    await _all_stopped(others)
+                for process in others:
+                    process.abort_drain()
+                    process.limit_children(deadline)
+                await _all_stopped(others)
+        for process in list(self._of_the_user()):
+            if not process.has_in_tree(me):
+                process.give_up()
+
+    def _roots(self) -> Iterator[Process]:
+        """Return the application's actors that have no supervisor to end them."""
+        return (p for p in self._of_the_user() if not p.supervisor)
+
+    def _of_the_user(self) -> Iterator[Process]:
+        return (p for p in self.registry if not p.name.startswith("_"))
+
+    def local(self, name: str) -> Process:
+        """Return the process of an actor of this node.
+
+        Raises:
+            NoSuchActor: No actor has this name.
+        """
+        process = self.registry.get(name)
+        if process is None:
+            raise NoSuchActor(no_actor(self, name))
+        return process
+
+    def release(self, process: Process) -> None:
+        """Free the name of an actor that has stopped for good."""
+        self.registry.release(process)
+        if process.startup is not None:
+            process.startup.done.set()
+
+    def stream(
+        self,
+        node: str,
+        actor: str,
+        event: str,
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        timeout: float | None,
+    ) -> OpenStream[Any]:
+        """Return a stream that `async with` opens; see `ActorRef.stream`."""
+        target = (node, actor)
+        return OpenStream(ClientEnd(self, target, event, args, kwargs, timeout))
+
+    def ref(self, name: str, node: str) -> ActorRef[Any]:
+        """Return an untyped reference."""
+        return ActorRef(self, name, node)
+
+    def route(self, node: str) -> Link | LocalPeer:
+        """Return the link to a node, or `here` for this one.
+
+        Raises:
+            NodeUnknown: No address is known for the node.
+            NodeDown: This node has shut down.
+        """
+        return self.here if node == self.name else self.kernel.route(node)
+
+    def post_control(self, peer: Peer, record: list[Any]) -> int:
+        """Send a record that even a full outbox accepts; return its ticket."""
+        ticket = peer.post(self.encode(record), record[m.KIND], None)
+        peer.wake()
+        return ticket
+
+    def localise(self, record: list[Any]) -> list[Any]:
+        """Return a record that stays on this node as its receiver gets it.
+
+        That is the record itself, or with `copy_local` a copy that went through the
+        codec, as if it had come from another node.
+
+        Raises:
+            EncodeError, MessageTooLarge: It could not be sent to another node.
+        """
+        if not self.copies:
+            return record
+        body = array_header(1) + self.encode(record)
+        copy: list[Any] = self.kernel.codec.decode(body)[0]
+        return copy
+
+
+async def _all_stopped(actors: list[Process]) -> None:
+    for process in actors:
+        await process.request_stop().done.wait()
+
+
+def _factory(
+    server: Callable[..., S] | S, args: tuple[Any, ...], kwargs: dict[str, Any]
+) -> Callable[[], S]:
+    """Return a function that makes the instance, or returns the one that was given.
+
+    Raises:
+        ConfigError: `server` is neither an instance nor callable.
+    """
+    if isinstance(server, GenServer):
+        return lambda: server
+    if not callable(server):
+        raise ConfigError(f"an actor is a GenServer class or instance, not {server!r}")
+    return partial(server, *args, **kwargs) if args or kwargs else server
+
+
+def _checked(factory: Callable[[], S]) -> S:
+    """Return a new instance that refuses arguments which do not fit."""
+    server = factory()
+    if isinstance(server, GenServer):  # otherwise `Process` says so
+        check_arguments(server)
+    return server

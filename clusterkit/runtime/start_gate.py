@@ -1,0 +1,65 @@
+"""Which actors can still be started while the node ends.
+
+Handlers may finish their work with the help of new actors. But the end must not go on
+for ever: nobody else starts actors, and those that the node has stopped stay stopped.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import trio
+
+from clusterkit.actors.down import Down
+from clusterkit.errors import NodeDown
+
+if TYPE_CHECKING:
+    from clusterkit.runtime.process.process import Process
+    from clusterkit.runtime.registry import Registry
+
+
+class StartRefused(NodeDown):
+    """The node ends, so it does not start this actor."""
+
+
+class Ending:
+    """The end of a node, from the start of its `shutdown`.
+
+    Args:
+        registry: The node's actors.
+
+    Attributes:
+        stopped: Names of the actors that the node has asked to stop.
+    """
+
+    def __init__(self, registry: Registry) -> None:
+        self.stopped: set[str] = set()
+        self._registry = registry
+        self._late: set[Process] = set()
+
+    def check(self, name: str | None) -> None:
+        """Check that the current task may start an actor with this name.
+
+        Raises:
+            StartRefused: It belongs to no actor; it would revive an actor that the node
+                has stopped; or its own actor was started during the end, and is being
+                stopped.
+        """
+        task = trio.lowlevel.current_task()
+        starter = next((p for p in self._registry if p.owns(task)), None)
+        if (
+            starter is None
+            or name in self.stopped
+            or (self.stopped and _handles_down(starter))
+            or (starter in self._late and starter.stop_request is not None)
+        ):
+            raise StartRefused("this node is ending", "not sent")
+
+    def add(self, process: Process) -> None:
+        """Note an actor that is started during the end."""
+        self._late.add(process)
+
+
+def _handles_down(process: Process) -> bool:
+    record = process.current[0] if process.current is not None else ()
+    return any(isinstance(part, Down) for part in record[:2])

@@ -1,0 +1,180 @@
+"""The handler's end of a stream, and the start of the handler.
+
+A request to open a stream (Open) is queued in the mailbox like a call. When the actor
+takes it, the handler starts beside the others, and the caller receives credit to send.
+The record of the request carries the handler's end, so both are forgotten together.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import TYPE_CHECKING, Any, Final
+
+from clusterkit.actors.handlers import LATER
+from clusterkit.actors.stream import Stream
+from clusterkit.actors.unknown_handler import unknown_handler
+from clusterkit.errors import CallError, NoSuchHandler, StreamClosed
+from clusterkit.runtime.streams.end import StreamEnd
+from clusterkit.wire import messages as m
+
+if TYPE_CHECKING:
+    from clusterkit.actors.handlers import Handler
+    from clusterkit.actors.server import GenServer
+    from clusterkit.runtime.local_peer import Origin
+    from clusterkit.runtime.process.loop import Loop
+    from clusterkit.runtime.thread_guard import ThreadGuard
+    from clusterkit.wire.messages import Record
+
+SERVER_END: Final = m.WINDOW + 2
+"""Index of the `ServerEnd` in the record of an open stream, after its metadata."""
+
+
+MAX_AHEAD: Final = 64 * 1024 * 1024
+"""Bytes that the streams of one peer may send ahead of their readers, all together.
+With many streams each gets a smaller window. Otherwise a peer could make this node
+store `stream_bytes` for each of its `inbound_calls`."""
+
+
+def idle_timeout_of(record: Record) -> float:
+    """Return the idle timeout in seconds that a request gives for both ends."""
+    idle_timeout: int = record[m.IDLE_TIMEOUT]
+    return idle_timeout / 1000 if idle_timeout > 0 else inf
+
+
+class ServerEnd(StreamEnd):
+    """The handler's end of a stream.
+
+    Args:
+        thread: Guard for the node's thread.
+        origin: The peer that opened the stream.
+        window: Bytes that the caller may send ahead of the handler.
+        credit: Bytes that the handler may send at once.
+        idle_timeout: Seconds that the handler may wait while nothing moves.
+
+    Attributes:
+        record: The request that opened the stream.
+    """
+
+    __slots__ = ("_origin", "record")
+
+    record: Record
+
+    def __init__(
+        self,
+        thread: ThreadGuard,
+        origin: Origin,
+        window: int,
+        credit: int,
+        idle_timeout: float,
+    ) -> None:
+        super().__init__(thread, window, idle_timeout)
+        self._origin = origin
+        self.outflow.grant(credit)
+
+    def check_sending(self) -> None:
+        """Raise an error if nothing can be sent any more."""
+        if not self._open and self.failure is None:  # the handler is being cancelled
+            self.failure = self._no_opener()
+        super().check_sending()
+
+    def end(self, error: BaseException | None = None) -> None:
+        """Send no more; `error` tells the other end why. Further calls do nothing."""
+        if self._open:
+            super().end(error)
+
+    def opener_gone(self) -> None:
+        """Close the stream, since its caller has left.
+
+        The handler is cancelled as well. But it may be shielded, or have passed the
+        stream to other tasks, which must not wait for ever.
+        """
+        self.close(None if self.inflow.ended else self._no_opener())
+
+    def _leave(self) -> None:
+        """Close the stream for other tasks that use it: its handler has ended."""
+        whole = self.inflow.ended and not self.inflow.chunks
+        self.inflow.discard()
+        what = "the handler has ended"
+        self.close(None if whole else StreamClosed(what, **self.where))
+
+    def _no_opener(self) -> StreamClosed:
+        return StreamClosed("the other end has left the stream", **self.where)
+
+    async def run(self, handler: Handler, server: GenServer) -> Any:
+        """Run the handler; return its value.
+
+        Raises:
+            Exception: What the handler raised. Errors of the stream itself are removed
+                from a group with other errors. If a group has nothing else, the first
+                of them is raised.
+        """
+        kwargs = self.record[m.KWARGS] or {}
+        self._begin()
+        try:
+            value = await handler.run(
+                server, [Stream(self), *self.record[m.ARGS]], kwargs
+            )
+        except BaseExceptionGroup as group:
+            # `split` accepts a function, but not a bound method.
+            own, rest = group.split(lambda error: self.owns(error))  # noqa: PLW0108
+            if own is None:
+                raise
+            raise _leaf(own) if rest is None else rest from None
+        finally:
+            self._origin.dependents -= 1
+            self._leave()
+        if value is LATER:
+            raise RuntimeError(
+                "a @stream handler cannot return later(): it answers by returning"
+            )
+        return value
+
+    @property
+    def _open(self) -> bool:
+        return self._origin.open_calls.get(self.record[m.CALL_ID]) is self.record
+
+    def _begin(self) -> None:
+        """Grant the caller its first credit."""
+        self._origin.dependents += 1  # keeps the link open, and reports when it is down
+        if not self.inflow.ended:
+            share = max(1, MAX_AHEAD // self._origin.dependents)
+            self.inflow.window = min(self.inflow.window, share)
+            self.transport.send_credit(self.inflow.open())
+        self._origin.wake()
+
+
+def serve(loop: Loop, record: Record, origin: Any) -> None:
+    """Start the handler for a request to open a stream that the actor has taken."""
+    if loop.draining or origin.open_calls.get(record[m.CALL_ID]) is not record:
+        loop.decline(record, origin)
+        return
+    try:
+        handler = _handler_of(loop.server, record)
+    except CallError as error:
+        loop.runtime.inbound_calls.fail(origin, record, error)
+        origin.flush()
+    else:
+        loop.concurrent_handlers.begin(handler, record, origin)
+
+
+def _handler_of(server: GenServer, record: Record) -> Handler:
+    """Return the handler for a request to open a stream.
+
+    Raises:
+        NoSuchHandler: The actor has no such handler.
+        BadArguments: The arguments do not fit it.
+    """
+    event = record[m.EVENT]
+    handler = server._clusterkit_handlers.get(event)  # noqa: SLF001
+    if handler is None:
+        raise unknown_handler(server, event, "stream")
+    if not handler.is_stream:
+        raise NoSuchHandler(f"{event!r} is a {handler.mark}, not a stream")
+    handler.check(record[m.ARGS], record[m.KWARGS])
+    return handler
+
+
+def _leaf(group: BaseExceptionGroup[BaseException]) -> BaseException:
+    """Return the first error in a group, or in its subgroups."""
+    first = group.exceptions[0]
+    return _leaf(first) if isinstance(first, BaseExceptionGroup) else first

@@ -1,0 +1,64 @@
+"""Tracebacks for a text log or a terminal, in which no error's text can forge a line.
+
+The layout is Python's, since log collectors recognise it. Only Python's own lines begin
+in the first column: notes and the further lines of a message have a margin.
+"""
+
+from __future__ import annotations
+
+import re
+from traceback import TracebackException, format_tb
+from typing import TYPE_CHECKING, Final
+
+from clusterkit.text.lines import MARGIN, continued, escaped
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+MAX_TRACEBACK: Final = 32_768
+"""Characters of a traceback that are logged."""
+
+
+def escaped_traceback(error: BaseException) -> str:
+    """Return an error with its traceback, causes and notes, cut to `MAX_TRACEBACK`."""
+    try:
+        parts = _parts(error)
+    except Exception:  # noqa: BLE001 - the application's class may raise anywhere
+        parts = [*format_tb(error.__traceback__), type(error).__name__]
+    return shortened("\n".join(_escaped(shortened(part)) for part in parts))
+
+
+def shortened(traceback: str) -> str:
+    """Return a traceback without its last line end, cut to `MAX_TRACEBACK`."""
+    if len(traceback) > MAX_TRACEBACK:
+        return f"{traceback[:MAX_TRACEBACK]}…"
+    return traceback.removesuffix("\n")
+
+
+def _parts(error: BaseException) -> list[str]:
+    """Return each heading, frame, message and line of a note."""
+    whole = TracebackException.from_exception(error, compact=True)
+    for each in _linked(whole):
+        # An error may have set its notes to anything.
+        notes: object = getattr(each, "__notes__", None)
+        if notes is not None:
+            listed = notes if isinstance(notes, (list, tuple)) else [notes]
+            each.__notes__ = [MARGIN + continued(str(note)) for note in listed]
+    return list(whole.format())
+
+
+def _linked(first: TracebackException) -> Iterator[TracebackException]:
+    """Yield an error, its causes and the errors of its groups."""
+    left: list[TracebackException | None] = [first]
+    while left:
+        if (each := left.pop()) is not None:
+            yield each
+            left += [each.__cause__, each.__context__, *(each.exceptions or ())]
+
+
+def _escaped(part: str) -> str:
+    if part.startswith("\n"):  # the sentence between an error and its cause
+        return part
+    if part.startswith(" "):  # indented by Python, except for a file's name or source
+        return re.sub(r"\n(?! )", f"\n{MARGIN}", escaped(part, keep="\n"))
+    return continued(part)

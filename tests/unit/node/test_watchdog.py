@@ -1,0 +1,116 @@
+"""The watchdog: which actor blocks the event loop, and for how long."""
+
+import logging
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+import trio
+
+from clusterkit import Entity, GenServer, call, create_cluster
+from clusterkit.config import Config
+from clusterkit.node.watchdog import culprit
+
+
+def look(node):
+    """Ask for the culprit from another thread, while this one is blocked."""
+    registry, thread = node._runtime.registry, threading.get_ident()
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(culprit, registry, thread).result()
+
+
+class Hog(GenServer):
+    @call
+    async def spin(self, seconds: float) -> None:
+        until = time.monotonic() + seconds
+        while time.monotonic() < until:
+            pass
+
+    @call
+    async def look(self) -> dict[str, object]:
+        return look(self.node)
+
+    @call
+    def plain(self) -> dict[str, object]:
+        return look(self.node)
+
+    @call
+    async def ask(self, other: str, event: str) -> dict[str, object]:
+        return await self.node.call(other, event)
+
+
+class Piglet(Entity):
+    @call
+    async def look(self) -> dict[str, object]:
+        return look(self.node)
+
+
+@pytest.mark.parametrize("event", ["look", "plain"])
+async def test_culprit_is_the_actor_that_runs_and_not_one_that_awaits(event):
+    actors = {"first": Hog, "hog": Hog, "last": Hog}
+    async with create_cluster("a", port=0, cookie="c", actors=actors) as node:
+        for found in (
+            await node.call("hog", event),
+            await node.call("first", "ask", "hog", event),
+            await node.call("last", "ask", "hog", event),
+        ):
+            assert (found["actor"], found["handling"]) == ("hog", event)
+        assert look(node).keys() == {"at"}
+
+
+async def test_culprit_may_be_an_entity():
+    async with create_cluster(
+        "a", port=0, cookie="c", entities={"pig": Piglet}
+    ) as node:
+        found = await node.ref(Piglet, "pig", key="babe").call(Piglet.look)
+    assert "babe" in found["actor"]
+
+
+async def test_culprit_has_the_line_at_which_the_thread_is():
+    async with create_cluster("a", port=0, cookie="c") as node:
+        waiting = threading.Lock()
+        waiting.acquire()
+
+        def blocked():
+            waiting.acquire()
+
+        thread = threading.Thread(target=blocked)
+        thread.start()
+        line = {"at": f"{__file__}:{blocked.__code__.co_firstlineno + 1}"}
+        try:
+            with trio.fail_after(60):
+                while culprit(node._runtime.registry, thread.ident) != line:
+                    await trio.sleep(0.01)
+        finally:
+            waiting.release()
+            thread.join()
+        assert culprit(node._runtime.registry, thread.ident) == {}
+
+
+async def test_a_blocked_loop_is_measured_and_logged_with_the_actor(caplog):
+    config = Config(held_after=0.2)
+    with caplog.at_level(logging.WARNING, "clusterkit.cluster"):
+        async with create_cluster(
+            "a", port=0, cookie="c", actors={"hog": Hog}, config=config
+        ) as node:
+            await node.call("hog", "spin", 0.7)
+            with trio.fail_after(10):
+                while not node.statistics().loop_lag:
+                    await trio.sleep(0.01)
+            assert node.statistics().loop_lag >= 0.2
+    [line] = [r.getMessage() for r in caplog.records if "loop_held" in r.getMessage()]
+    assert "actor=hog" in line
+    assert "handling=spin" in line
+
+
+async def test_an_actor_that_is_being_created_is_no_error():
+    found = []
+
+    class SlowToBuild(GenServer):
+        def __init__(self) -> None:
+            found.append(look(node).keys())
+
+    async with create_cluster("a", port=0, cookie="c") as node:
+        await node.start("slow", SlowToBuild)
+    assert found == [{"at"}]
