@@ -21,28 +21,7 @@ Most programs need only the names below. `errors`, `events`, `discovery`, `testi
 `clusterkit.aio` or `clusterkit.blocking`.
 """
 
-# Layers. Each imports only from those below it; import-linter checks that.
-#
-#   cli       testing      the command line; the network simulator
-#   aio                    nodes and clients for programs on asyncio
-#   blocking               nodes and clients for programs without an event loop
-#   bridge                 a node or client in a thread of its own, for these two
-#   web                    health checks and operator control over HTTP
-#   settings               settings from a file, the environment and arguments
-#   httpcluster            clusters whose nodes speak HTTP only
-#   client                 programs that use a cluster without being a member
-#   cluster                nodes, the ring, membership, services, masters
-#   discovery              finding other nodes: beacons, DNS, files, lists
-#   locks                  locks, semaphores and jobs, as leases in the store
-#   store                  state that outlives nodes, in SQLite or PostgreSQL
-#   actors                 GenServer, mailboxes, calls, casts, streams
-#   net                    TCP, TLS, links: the only layer that awaits sockets
-#   wire                   the protocol without I/O: bytes <-> records
-#   core                   algorithms without I/O: hash ring, clocks, SWIM
-#   errors names events config logs json_logs frozen introspection text tracebacks
-#   mistakes trio_internals
-#
-# docs/explanation/architecture.md follows one remote call through them.
+# docs/explanation/architecture.md lists the layers, and follows a message through them.
 
 from __future__ import annotations
 

@@ -15,10 +15,10 @@ from clusterkit.blocking.setups import reusable
 from clusterkit.bridge.creation import make_thread
 from clusterkit.client.assembly import running_client
 from clusterkit.client.creation import create_client
+from clusterkit.cluster.ring.seeds import checked_seeds
 from clusterkit.errors import ConfigError
 from clusterkit.introspection import signature_of
 from clusterkit.node.creation import create_cluster
-from clusterkit.node.options import checked_seeds
 from clusterkit.node.placeholders import differs_by_process
 
 if TYPE_CHECKING:

@@ -16,6 +16,7 @@ from clusterkit.client.view import View
 from clusterkit.cluster.cookies.keyring import Keyring
 from clusterkit.cluster.cookies.lookup import found_cookies
 from clusterkit.cluster.platform import Platform
+from clusterkit.cluster.ring.seeds import checked_seeds
 from clusterkit.errors import ConfigError
 from clusterkit.names import MAX_NAME, check_name
 from clusterkit.net.kernel import Kernel
@@ -47,7 +48,7 @@ async def running_client(
 
     See `create_client` for the arguments.
     """
-    given = options.checked_seeds(nodes, "nodes")
+    given = checked_seeds(nodes, "nodes")
     if not given:
         raise ConfigError("nodes must have at least one name@host:port")
     limits = options.checked_config(config)

@@ -6,7 +6,7 @@ An invalid option raises a `ConfigError` that names the option.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from clusterkit.actors.server import GenServer
@@ -14,7 +14,7 @@ from clusterkit.cluster.reserved_names import COMMAND
 from clusterkit.config import Config
 from clusterkit.core import HashRing
 from clusterkit.errors import ConfigError, NameTaken
-from clusterkit.names import Address, NodeInfo, check_name, node_info
+from clusterkit.names import Address, check_name
 from clusterkit.net.tcp import is_unspecified
 from clusterkit.net.tls.certificate_reload import reloading_credentials
 from clusterkit.net.tls.config import Tls, TlsContexts
@@ -49,29 +49,6 @@ def checked_actors(actors: object) -> dict[str, ActorFactory]:
                 f"instance, not {factory!r:.100}"
             )
     return dict(actors)
-
-
-def checked_seeds(seeds: object, what: str = "seeds") -> list[NodeInfo]:
-    """Return the seeds as `NodeInfo`s.
-
-    Args:
-        seeds: The option.
-        what: Its name.
-
-    Raises:
-        ConfigError: They are not a list, or one of them is not `name@host:port`.
-    """
-    if isinstance(seeds, str):
-        raise ConfigError(f"{what} must be a list: [{seeds!r:.100}]")
-    if not isinstance(seeds, Iterable):
-        raise ConfigError(
-            f"{what} must be a list of name@host:port, not {seeds!r:.100}"
-        )
-    found = list(seeds)
-    for seed in found:
-        if not isinstance(seed, (str, NodeInfo)):
-            raise ConfigError(f"a seed must be name@host:port, not {seed!r:.100}")
-    return [node_info(seed) for seed in found]
 
 
 def checked_factors(rfactor: object, pfactor: object) -> tuple[int, int]:

@@ -16,6 +16,7 @@ from clusterkit.cluster.joining.listen_address import (
     outward,
     placed,
 )
+from clusterkit.cluster.ring.seeds import checked_seeds
 from clusterkit.config import DEFAULT_PFACTOR, DEFAULT_WEIGHT
 from clusterkit.entities.kind import checked_entities
 from clusterkit.frozen import frozen
@@ -123,7 +124,7 @@ async def planned(
         middleware=checked_middleware(middleware),
         sources=placed(sources, host),
     )
-    meetings = options.checked_seeds(seeds)
+    meetings = checked_seeds(seeds)
     return Planned(plan, meetings, options.checked_actors(actors))
 
 

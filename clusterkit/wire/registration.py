@@ -1,6 +1,6 @@
 """The classes that an application has registered, so that their instances can be sent.
 
-They travel as the extension type `RECORD`; `conversions.py` takes them apart.
+They travel as the extension type `RECORD`; `class_codecs.py` takes them apart.
 """
 
 from __future__ import annotations

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 NAMES: Final = ("foo", "bar", "baz")
 
 ACTORS: Final = tuple(
-    f"--actor={name.lower()}={__package__}.demo_actors:{name}"
+    f"--actor={name.lower()}=clusterkit.cli.demo_actors:{name}"
     for name in ("Counter", "Journal", "Guide")
 )
 
@@ -73,7 +73,7 @@ class NodeProcess:
         with (self.folder / f"{self.name}.log").open("ab") as log:
             self.process = subprocess.Popen(  # noqa: S603 - our own program
                 [
-                    *(sys.executable, "-m", f"{__package__}.demo_node"),
+                    *(sys.executable, "-m", f"{__package__}.node"),
                     *(str(self.folder), "run", self.name),
                     *(f"--port={self.port}", f"--state={state}", *self.options),
                 ],

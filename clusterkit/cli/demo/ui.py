@@ -32,8 +32,8 @@ DOWN: Final = 12.0
 """Seconds for which it stays away: enough for the others to declare it dead."""
 
 _SHOP: Final = (
-    f"--actor=shop={__package__}.demo_shop:Shop",
-    f"--entity=cart={__package__}.demo_shop:Cart",
+    f"--actor=shop={__package__}.shop:Shop",
+    f"--entity=cart={__package__}.shop:Cart",
 )
 
 

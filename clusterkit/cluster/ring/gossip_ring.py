@@ -18,12 +18,12 @@ from clusterkit.cluster.ring.fragments import Fragments
 from clusterkit.cluster.ring.meetings import Meetings
 from clusterkit.cluster.ring.member_addresses import as_listed
 from clusterkit.cluster.ring.partings import Partings
+from clusterkit.cluster.ring.seeds import checked_seeds
 from clusterkit.core.hash_ring_validation import check_number
 from clusterkit.core.ring.state import is_join, is_only_if_wanted
 from clusterkit.errors import AlreadyInRing, ConfigError, NotInRing
 from clusterkit.events import LinkUp
 from clusterkit.names import Duration, check_name, check_timeout, node_info
-from clusterkit.node.options import checked_seeds
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

@@ -18,7 +18,7 @@ from clusterkit.cli.parsing.command_table import COMMANDS
 from clusterkit.cli.reference import reference
 from clusterkit.errors import ClusterError, subclasses
 
-PAGE = Path(__file__).parents[3] / "docs" / "reference" / "cli.md"
+PAGE = Path(__file__).parents[4] / "docs" / "reference" / "cli.md"
 
 
 @pytest.mark.parametrize("name", COMMANDS)
