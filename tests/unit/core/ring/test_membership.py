@@ -22,7 +22,7 @@ from clusterkit.core.ring.effects import (
 from clusterkit.core.ring.registers import MAX_NAMES
 from clusterkit.core.ring.state import Kind, Message, RingState, hash_of
 
-from .ring_playbook import Playbook, address, only
+from .playbook import Playbook, address, only
 
 # The rules, in the order of the table in docs/explanation/ring.md.
 

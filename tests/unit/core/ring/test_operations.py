@@ -9,7 +9,7 @@ from clusterkit.core.ring.registers import MAX_NAMES
 from clusterkit.errors import ConfigError, RingError
 from clusterkit.names import NodeInfo
 
-from .ring_playbook import Playbook, address, only
+from .playbook import Playbook, address, only
 
 BAD_WEIGHTS = [0, -1, float("nan"), True, False, 1.5, "3", 65_537]
 

@@ -17,7 +17,7 @@ from clusterkit.core.ring.state import Kind, Message
 from clusterkit.core.validation import U64
 from clusterkit.errors import StateError
 
-from .ring_playbook import Playbook, address, only
+from .playbook import Playbook, address, only
 
 DAY = 86_400.0
 
