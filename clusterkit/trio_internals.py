@@ -35,6 +35,8 @@ from trio.lowlevel import (
     wait_task_rescheduled,
 )
 
+from clusterkit.shortcuts import Shortcut, is_on
+
 PROBE_SECONDS: Final = 10.0
 """Time after which a probe counts as hung. It needs a millisecond, but a machine may
 stall."""
@@ -294,17 +296,19 @@ async def _probe_task() -> None:
     expect(f"threads are told apart: {failure}", holds=failure is None)
 
 
-_PROBES: Final[dict[str, Callable[[], object]]] = {
+_PROBES: Final[dict[Shortcut, Callable[[], object]]] = {
     "sleep": _probe_sleep,
     "task": partial(trio.run, _probe_task),
     "wake": partial(trio.run, _probe_wake),
 }
 
 FAILED: Final[dict[str, str]] = {}
-"""The shortcuts that do not work with the installed trio, each with the cause."""
+"""The shortcuts that are off, each with the cause."""
 
 for _name, _probe in _PROBES.items():
-    if _name == "wake" and FAILED:
+    if not is_on(_name):
+        FAILED[_name] = "it is switched off"
+    elif _name == "wake" and FAILED:
         FAILED[_name] = "it needs the other two"
     elif (_failure := failure_of(_probe)) is not None:
         FAILED[_name] = _failure

@@ -1,0 +1,42 @@
+"""The names of the shortcuts, and the switch that turns them off for tests and benchmarks.
+
+`_CLUSTERKIT_SHORTCUTS_OFF` holds `all`, or names with commas between them. It is a variable
+of the environment so that it reaches child processes. It is no setting of a node.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import Final, Literal, get_args
+
+VARIABLE: Final = "_CLUSTERKIT_SHORTCUTS_OFF"
+
+Shortcut = Literal[
+    "cast",  # queues a cast without an envelope or a coroutine
+    "burst",  # writes casts that are alike into one frame
+    "ref_burst",  # a reference adds to that frame by itself
+    "call",  # opens a call without an envelope
+    "deliver_casts",  # queues the leading casts of a frame at once
+    "resolve_leading",  # resolves the leading answers of a frame at once
+    "take_now",  # runs a plain handler in the task that brings its call
+    "handle_burst",  # does the same for casts that are alike
+    "loop",  # the actor's loop runs usual handlers without `dispatch`
+    "sleep",  # this and the next two: see `trio_internals`
+    "task",
+    "wake",
+]
+NAMES: Final[tuple[Shortcut, ...]] = get_args(Shortcut)
+
+
+def is_on(name: Shortcut) -> bool:
+    """Return whether a shortcut may be taken. Ask when a node is built, not per message.
+
+    Raises:
+        ValueError: The variable names something that is no shortcut.
+    """
+    off = set(os.environ.get(VARIABLE, "").replace(",", " ").split())
+    if unknown := off - {"all", *NAMES}:
+        raise ValueError(
+            f"{VARIABLE} names {min(unknown)!r}; use all, or some of {', '.join(NAMES)}"
+        )
+    return not off & {"all", name}
