@@ -151,18 +151,27 @@ class Backpressure:
         return True
 
     def make_room(self, process: Process) -> bool:
-        """Drop from a full mailbox what may be dropped; return whether there is room.
+        """Return whether a mailbox has room; from a full one, drop what may be dropped.
 
         Calls whose callers have given up go first, then casts, if the policy is to drop
         them.
         """
-        if process.make_room():
+        if not process.mailbox.full or process.make_room():
             return True
         policy = self.policy(process.server)
         return policy == "drop_oldest" and self._drop_oldest(process)
 
+    def require_room(self, process: Process, event: str) -> None:
+        """Make room for a message from this node that cannot wait.
+
+        Raises:
+            MailboxFull: There is none.
+        """
+        if not self.make_room(process):
+            raise self.full(self._runtime.name, process.name, event)
+
     async def wait_for_room(self, process: Process, event: str) -> None:
-        """Wait until a cast from this node fits into a full mailbox.
+        """Wait until a cast from this node fits into a mailbox.
 
         Raises:
             MailboxFull: The policy is not to wait, there was no room within
