@@ -38,11 +38,10 @@ import clusterkit.cli.startup as _startup  # noqa: F401
 
 # isort: split
 from clusterkit.actors.down import Down as Down
-from clusterkit.actors.entity import Entity as Entity
+from clusterkit.actors.entity import Entity as Entity, Reminder as Reminder
 from clusterkit.actors.handlers import call as call, cast as cast, later as later
 from clusterkit.actors.middleware import Message as Message, Middleware as Middleware
 from clusterkit.actors.ref import ActorRef as ActorRef
-from clusterkit.actors.reminder import Reminder as Reminder
 from clusterkit.actors.server import Caller as Caller, GenServer as GenServer
 from clusterkit.actors.stream import OpenStream as OpenStream, Stream as Stream
 from clusterkit.actors.stream_handlers import stream as stream

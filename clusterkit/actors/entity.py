@@ -1,21 +1,25 @@
 """`Entity`, an actor for each key that lives on whichever node owns the key.
 
-`router` sends messages to entities, and `cluster.entities` runs them.
+`runtime.send.entity_router` sends messages to entities. `entities` runs them, and
+delivers each `Reminder` that they have set.
 """
 
 from __future__ import annotations
 
+from datetime import datetime, timedelta  # noqa: TC003 - for `get_type_hints`
 from typing import TYPE_CHECKING, Any, ClassVar, Final, cast as typed
 
+from clusterkit.actors.callables import is_async
 from clusterkit.actors.server import GenServer, reserve
-from clusterkit.actors.unfit_functions import is_async
 from clusterkit.errors import ConfigError
+from clusterkit.frozen import frozen
 from clusterkit.names import Duration, to_seconds
+from clusterkit.wire.class_codecs import Conversion
+from clusterkit.wire.registration import register_conversion
 
 if TYPE_CHECKING:
-    from datetime import datetime, time, timedelta, tzinfo
+    from datetime import time, tzinfo
 
-    from clusterkit.actors.reminder import Reminder
     from clusterkit.entities.activation import Activation
 
 _OWN: Final = frozenset(
@@ -23,6 +27,50 @@ _OWN: Final = frozenset(
     | {"remind", "cancel_reminder", "list_reminders", "handle_reminder"}
 )
 """Names that a handler cannot have, because `Entity` uses them."""
+
+REMIND: Final = "_remind"
+"""The call that lets an entity handle a reminder, if that is due. It has the name. The
+answer is True; that of a release without cron reminders is None."""
+
+
+@frozen
+class Reminder:
+    """A reminder of an entity; see `Entity.remind`.
+
+    Attributes:
+        name: The name that it was set with.
+        due: The earliest of its times that is not handled yet, in UTC. It stays the same
+            if the delivery is repeated.
+        missed: How many further times have passed since `due`. They are not delivered
+            one by one.
+        every: Its period; None if it has none.
+        cron: Its cron line or time of day, in place of a period; None if it has none.
+        zone: The time zone of `cron`: a name, or an offset such as "+02:00".
+    """
+
+    name: str
+    due: datetime
+    missed: int = 0
+    every: timedelta | None = None
+    cron: str | None = None
+    zone: str | None = None
+
+
+# So that a handler can return its reminders. Applications keep the plain name.
+register_conversion(
+    Reminder,
+    "clusterkit.Reminder",
+    Conversion(
+        lambda r: [
+            r.name,
+            r.due,
+            r.missed,
+            r.every,
+            *([r.cron, r.zone] if r.cron else ()),
+        ],
+        lambda fields, _: Reminder(*fields[:6]),
+    ),
+)
 
 
 class Entity(GenServer):

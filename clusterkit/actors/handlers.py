@@ -23,9 +23,7 @@ from typing import (
     overload,
 )
 
-from clusterkit.actors.stream_generators import send_yielded
-from clusterkit.actors.time_limits import check_time_limit, within
-from clusterkit.actors.unfit_functions import (
+from clusterkit.actors.callables import (
     COROUTINES,
     is_async,
     is_plain,
@@ -33,6 +31,8 @@ from clusterkit.actors.unfit_functions import (
     unfit,
     yields,
 )
+from clusterkit.actors.stream_generators import send_yielded
+from clusterkit.actors.time_limits import check_time_limit, within
 from clusterkit.errors import BadArguments, ConfigError
 from clusterkit.introspection import signature_of
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar
 
-from clusterkit.actors.handler_hints import HandlerHints, not_a_handler
+from clusterkit.actors.handler_errors import not_a_handler
 from clusterkit.actors.handlers import CallHandler, CastHandler
 from clusterkit.actors.proxy import Proxy
 from clusterkit.actors.stream_handlers import StreamHandler
@@ -24,7 +24,7 @@ R = TypeVar("R")
 S_co = TypeVar("S_co", bound="GenServer", covariant=True)
 
 
-class ActorRef(HandlerHints, Generic[S_co]):
+class ActorRef(Generic[S_co]):
     """The name of an actor of class `S`, on this node or another.
 
     A reference is a name and not a connection: the actor may restart or stop, or not

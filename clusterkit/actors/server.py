@@ -21,11 +21,10 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, ClassVar, Literal, TypeVar, cast as typed
 
 from clusterkit.actors.class_options import check_settings
-from clusterkit.actors.handler_hints import add_hints
+from clusterkit.actors.handler_errors import unknown_handler
 from clusterkit.actors.handlers import Handler, Marked, event_name, own_handlers
 from clusterkit.actors.metadata import metadata_of
 from clusterkit.actors.timers import start_timer
-from clusterkit.actors.unknown_handler import unknown_handler
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
@@ -172,7 +171,6 @@ class GenServer:
                     del table[name]  # overridden by something unmarked
         cls._clusterkit_handlers = table
         cls._clusterkit_process = typed("Process", _NotYet(cls.__name__))
-        add_hints(cls)
         cls._has_concurrent = any(handler.concurrent for handler in table.values())
 
     @property

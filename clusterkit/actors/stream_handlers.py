@@ -17,9 +17,9 @@ from typing import (
     overload,
 )
 
+from clusterkit.actors.callables import yields
 from clusterkit.actors.handlers import Handler, Marked, event_of
 from clusterkit.actors.stream import Stream
-from clusterkit.actors.unfit_functions import yields
 from clusterkit.errors import ConfigError
 
 if TYPE_CHECKING:

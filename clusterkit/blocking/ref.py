@@ -6,7 +6,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Generic, ParamSpec, TypeVar
 
 from clusterkit.actors.addressing import node_name
-from clusterkit.actors.handler_hints import not_a_handler
+from clusterkit.actors.handler_errors import not_a_handler
 from clusterkit.actors.handlers import CallHandler, CastHandler
 from clusterkit.actors.stream_handlers import StreamHandler
 from clusterkit.blocking.streams import BlockingStream

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from clusterkit.actors.reminder import REMIND
+from clusterkit.actors.entity import REMIND
 from clusterkit.entities.entity_process import EntityProcess
 from clusterkit.entities.handover import hand_over
 from clusterkit.entities.last_save import repeat_last_save

@@ -13,8 +13,8 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast as typed
 
+from clusterkit.actors.callables import result_of
 from clusterkit.actors.entity import Entity
-from clusterkit.actors.plain_functions import result_of
 from clusterkit.actors.typecheck.handlers import check_arguments
 from clusterkit.entities.last_save import LastSave
 from clusterkit.entities.stored_value import StoredValue

@@ -21,9 +21,9 @@ from clusterkit.errors import (
     subclasses,
 )
 from clusterkit.runtime.crash_barrier import is_crash
-from clusterkit.runtime.rejection_classes import rejection_class
 from clusterkit.text.tracebacks import MAX_TRACEBACK
 from clusterkit.wire import messages as m
+from clusterkit.wire.registration import same_source
 from clusterkit.wire.validation import MAX_DEPTH, holds_undecodable, too_deep
 
 if TYPE_CHECKING:
@@ -44,6 +44,8 @@ of its own."""
 
 _NOT_SENT: Final = frozenset({*dir(Rejected), "call_id", "to", "event"})
 """Names of attributes that the caller's error has from elsewhere."""
+
+_joints: Final[dict[tuple[type[Rejected], ...], type[Rejected]]] = {}
 
 
 def text_of(error: object, most: int = MAX_TEXT) -> str:
@@ -181,7 +183,7 @@ def from_fault(
     if code == Rejected.code and len(details) >= 2 and isinstance(details[1], list):
         attributes = beside[0] if beside and type(beside[0]) is dict else {}
         sent = text_of(details[0]), attributes.get(CLASS)
-        error = rebuilt(rejection_class(*sent), details[1], where)
+        error = rebuilt(_rejection_class(*sent), details[1], where)
         if error.code != details[0]:
             object.__setattr__(error, "code", sent[0])
         _set_attributes(error, attributes)
@@ -216,3 +218,73 @@ def _text_if_invalid(value: Any) -> Any:
         return f"(nested deeper than {MAX_DEPTH})"
     bad = holds_undecodable(value)
     return value if bad is None else f"({bad.reason})"
+
+
+def _rejection_class(code: str, name: object = None) -> type[Rejected]:
+    """Return the class for a rejection; `Rejected` if this process has none for it.
+
+    Args:
+        code: Its code.
+        name: The name of its class, if that has no code of its own.
+    """
+    found = subclasses(Rejected).get(code, Rejected)
+    if name is not None:
+        named = (c for c in _below(found) if c.__name__ == name and c.code == code)
+        found = next(named, found)
+    return _with_twins(found)
+
+
+def _with_twins(found: type[Rejected]) -> type[Rejected]:
+    # A script is imported again if its own actors import it. Its classes exist twice
+    # then, and either of both may be the one that the caller expects.
+    twins = [c for c in _below(Rejected) if c is not found and _is_twin(c, found)]
+    return _joint((found, *twins)) if twins else found
+
+
+def _below(cls: type[Rejected]) -> Iterator[type[Rejected]]:
+    """Yield a class and its subclasses, those nearest to it first."""
+    level = [cls]
+    while level:
+        yield from level
+        level = [sub for cls in level for sub in cls.__subclasses__()]
+
+
+def _is_twin(cls: type[Rejected], other: type[Rejected]) -> bool:
+    return (
+        cls.__qualname__ == other.__qualname__
+        and cls.__module__ != other.__module__
+        and same_source(cls, other)
+    )
+
+
+def _joint(classes: tuple[type[Rejected], ...]) -> type[Rejected]:
+    """Return a class whose instances `except` takes for instances of each class."""
+    joint = _joints.get(classes)
+    if joint is None:
+        first = classes[0]
+        names = {
+            "__module__": first.__module__,
+            "__qualname__": first.__qualname__,
+            "__reduce_ex__": _reduce_joint,
+        }
+        try:
+            joint = type(first.__name__, classes, names)
+        except TypeError:  # they have slots
+            joint = first
+        _joints[classes] = joint
+    return joint
+
+
+def _reduce_joint(error: Rejected, protocol: int) -> Any:
+    """Pickle an error of a joint class, which no module has, by its first class."""
+    joint = type(error)
+    first: type[Rejected] = joint.__bases__[0]
+    reduced: Any = first.__reduce_ex__(error, protocol)
+    make, args, *rest = reduced
+    if make is rebuilt:
+        return _rebuilt_joint, (first, *args[1:]), *rest
+    return first if make is joint else make, args, *rest
+
+
+def _rebuilt_joint(cls: type[Rejected], *parts: Any) -> Rejected:
+    return rebuilt(_with_twins(cls), *parts)

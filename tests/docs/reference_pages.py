@@ -26,7 +26,6 @@ import clusterkit.discovery
 import clusterkit.testing
 import clusterkit.web
 from clusterkit import create_cluster, errors, events
-from clusterkit.actors.handler_hints import HandlerHints
 from clusterkit.actors.server import GenServer
 from clusterkit.actors.statistics import ActorStatistics
 from clusterkit.client.channels import ClientChannels
@@ -339,7 +338,6 @@ class Shown:
 
     def rows(self) -> list[tuple[str, str]]:
         bases = [b for b in self.thing.__mro__ if b.__module__.startswith("clusterkit")]
-        bases = [base for base in bases if base is not HandlerHints]
         named = dict(self.told)
         for base in bases:
             named |= section(base, "Class attributes") | section(base, "Attributes")

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 
 import trio
 
-from clusterkit.actors.plain_functions import result_of
+from clusterkit.actors.callables import result_of
 from clusterkit.cluster.joining.address_check import check_address
 from clusterkit.cluster.joining.candidates import HEARD_AGAIN, Candidates
 from clusterkit.discovery.address_list import read_found

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from clusterkit.actors.plain_functions import result_of
+from clusterkit.actors.callables import result_of
 from clusterkit.logs import log
 from clusterkit.runtime.crash_barrier import is_crash
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import trio
 
-from clusterkit.actors.plain_functions import result_of
+from clusterkit.actors.callables import result_of
 from clusterkit.events import ServiceFailed
 from clusterkit.frozen import frozen
 from clusterkit.logs import log

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeAlias
 
 import trio
 
-from clusterkit.actors.plain_functions import result_of
+from clusterkit.actors.callables import result_of
 from clusterkit.core.channel_pattern import matches
 from clusterkit.frozen import frozen
 from clusterkit.logs import log

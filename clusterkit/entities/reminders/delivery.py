@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
-from clusterkit.actors.plain_functions import result_of
+from clusterkit.actors.callables import result_of
 from clusterkit.entities.reminders.schedule import ended, followed, handled
 from clusterkit.errors import NotSaved, Rejected, StoreError
 

@@ -28,7 +28,7 @@ from clusterkit.logs import log
 from clusterkit.names import is_key
 
 if TYPE_CHECKING:
-    from clusterkit.actors.reminder import Reminder
+    from clusterkit.actors.entity import Reminder
     from clusterkit.entities.activation import Activation
     from clusterkit.entities.host import EntityHost
     from clusterkit.entities.reminders.table import ReminderTable

@@ -11,7 +11,7 @@ from datetime import UTC, timedelta
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from clusterkit.actors.reminder import Reminder
+from clusterkit.actors.entity import Reminder
 from clusterkit.errors import ConfigError
 from clusterkit.locks.schedule import as_datetime, decode_calendar
 

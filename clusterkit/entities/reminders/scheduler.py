@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import trio
 
-from clusterkit.actors.reminder import REMIND
+from clusterkit.actors.entity import REMIND
 from clusterkit.entities.reminders.gate import Gate
 from clusterkit.entities.reminders.schedule import (
     LEASE,

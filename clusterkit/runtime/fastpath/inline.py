@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from trio.lowlevel import Task
 
-from clusterkit.actors.unfit_functions import COROUTINES, not_awaited
+from clusterkit.actors.callables import COROUTINES, not_awaited
 from clusterkit.net.peer import GATHER
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.middleware.sampler import NO_PASS

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING, Any
 
-from clusterkit.actors.reminder import REMIND
+from clusterkit.actors.entity import REMIND
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.logs import Confidential, log
 from clusterkit.runtime.faults import describe, text_of

@@ -18,13 +18,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
+from clusterkit.actors.callables import COROUTINES, not_awaited, result_of
 from clusterkit.actors.class_options import setting
+from clusterkit.actors.handler_errors import MAX_TEXT
 from clusterkit.actors.handlers import LATER, LIFECYCLE, Handler
-from clusterkit.actors.plain_functions import result_of
 from clusterkit.actors.server import Caller, GenServer
 from clusterkit.actors.typecheck.arguments import misfit_behind
-from clusterkit.actors.unfit_functions import COROUTINES, not_awaited
-from clusterkit.actors.unknown_handler import MAX_TEXT
 from clusterkit.core.restarts import RestartWindow
 from clusterkit.errors import (
     ActorDown,

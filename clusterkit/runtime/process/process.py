@@ -12,18 +12,18 @@ from typing import TYPE_CHECKING, Any
 
 import trio
 
+from clusterkit.actors.callables import result_of
 from clusterkit.actors.class_options import (
     check_settings,
     has_settings,
     setting,
     settings_of,
 )
+from clusterkit.actors.handler_errors import unknown_handler
 from clusterkit.actors.handlers import own_handlers
-from clusterkit.actors.plain_functions import result_of
 from clusterkit.actors.server import GenServer, concurrent_caller
 from clusterkit.actors.statistics import ActorStatistics
 from clusterkit.actors.time_limits import waiting_line
-from clusterkit.actors.unknown_handler import unknown_handler
 from clusterkit.errors import ActorDown, CallError, ConfigError, NodeDown, NoSuchHandler
 from clusterkit.events import ActorGaveUp, ActorRestarted, ActorWaits
 from clusterkit.logs import log

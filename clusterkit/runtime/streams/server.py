@@ -10,9 +10,9 @@ from __future__ import annotations
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
+from clusterkit.actors.handler_errors import unknown_handler
 from clusterkit.actors.handlers import LATER
 from clusterkit.actors.stream import Stream
-from clusterkit.actors.unknown_handler import unknown_handler
 from clusterkit.errors import CallError, NoSuchHandler, StreamClosed
 from clusterkit.runtime.streams.end import StreamEnd
 from clusterkit.wire import messages as m

@@ -101,23 +101,12 @@ async def test_the_method_of_an_instance_in_place_of_a_handler():
 
 
 @virtual
-async def test_a_handler_as_an_attribute_of_a_reference():
+async def test_a_reference_lists_no_handlers_among_its_attributes():
     async with pair(actors={"counter": Counter}) as (a, _):
-        typed = a.ref(Counter, "counter", at="b")
-        started = await a.start("mine", Counter)
-        for ref in (typed, typed.within(1), started):
-            with pytest.raises(AttributeError) as caught:
-                ref.add(1)
-            assert str(caught.value) == (
-                "'ActorRef' object has no attribute 'add'; write ref.call(Counter.add, …)"
-            )
-            assert not hasattr(ref, "put")
-        travelled = await typed.call(Counter.take, started)
-        with pytest.raises(AttributeError, match=r"write ref\.ca.+\(.+\.take, …\)"):
-            travelled.take(1)
-        for name in ("nothing", "_hidden"):
-            with pytest.raises(AttributeError, match=f"has no attribute '{name}'$"):
-                getattr(typed, name)
+        ref = a.ref(Counter, "counter", at="b")
+        assert not {"add", "put", "take"}.intersection(dir(ref))
+        with pytest.raises(AttributeError, match="has no attribute 'add'"):
+            ref.add(1)
 
 
 @virtual

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from clusterkit import GenServer, call
-from clusterkit.actors.plain_functions import result_of
+from clusterkit.actors.callables import result_of
 from tests.unit.nodes import alone, statistics_of, virtual
 from tests.waiting import until
 

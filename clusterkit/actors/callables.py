@@ -1,4 +1,4 @@
-"""Which functions can be handlers, and the errors for those that cannot."""
+"""The functions that applications write: plain or async, fit for a handler or not."""
 
 from __future__ import annotations
 
@@ -45,6 +45,21 @@ def yields(function: object) -> bool:
         inspect.isgeneratorfunction(each) or inspect.isasyncgenfunction(each)
         for each in (function, inspect.unwrap(function))
     )
+
+
+async def result_of(returned: Any) -> Any:
+    """Return the result of a function that the application has written.
+
+    Args:
+        returned: What a call of the function has returned: the result, or a coroutine
+            that is still to be awaited.
+
+    Raises:
+        TypeError: The function has a `yield`, so it has not run.
+    """
+    if inspect.isasyncgen(returned):
+        raise TypeError(f"{returned.__qualname__} must not yield")
+    return await returned if inspect.isawaitable(returned) else returned
 
 
 def not_awaited(event: str, coroutine: Coroutine[Any, Any, Any]) -> TypeError:

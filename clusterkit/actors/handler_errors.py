@@ -1,0 +1,105 @@
+"""The errors for a handler that does not exist, or is used in a wrong way.
+
+Each shows the right way, or the names that exist. Their length is bounded, because the
+name in a message can have any length.
+"""
+
+from __future__ import annotations
+
+from inspect import getattr_static, iscoroutine, isfunction
+from typing import TYPE_CHECKING, Final
+
+from clusterkit.actors.handlers import Marked
+from clusterkit.errors import NoSuchHandler
+
+if TYPE_CHECKING:
+    from clusterkit.actors.handlers import Handler
+    from clusterkit.actors.server import GenServer
+
+MAX_TEXT: Final = 128
+"""Characters of each name in the error."""
+
+MAX_SHOWN: Final = 10
+"""Handlers that the error names."""
+
+MAX_COMPARED: Final = 100
+"""Handlers that are compared to find the one that was probably meant."""
+
+
+class WrongMark(NoSuchHandler, TypeError):
+    """A reference was given a handler with another decorator.
+
+    It is a `NoSuchHandler`, too, as the actor would answer a message by name.
+    """
+
+
+def not_a_handler(thing: object, mark: str) -> TypeError:
+    """Return the error for a call, cast or stream of something that it does not take.
+
+    Args:
+        thing: What was given in place of a handler.
+        mark: The decorator that the handler needs: `call`, `cast` or `stream`.
+    """
+    if isinstance(thing, str):
+        return TypeError(
+            f"a reference needs a handler such as Counter.add, not the name {thing!r}; "
+            "to use names, call node.call(target, event, …) or node.cast"
+        )
+    if isinstance(thing, Marked):
+        other, name = thing.handler.mark, f"{thing.owner or '…'}.{thing.event}"
+        return WrongMark(
+            f"{name} is a {other}, not a {mark}; write ref.{other}({name}, …)"
+        )
+    if iscoroutine(thing):
+        name = thing.__qualname__
+        return TypeError(
+            f"{name}(…) was called here, and its coroutine is not a handler; write "
+            f"ref.{mark}({name}, …), with the arguments after the handler"
+        )
+    handler = _handler_of_method(thing)
+    if handler is not None:
+        name = f"{type(thing.__self__).__name__}.{handler.event}"  # type: ignore[attr-defined]
+        return TypeError(
+            f"a reference needs the handler of the class, not the method of an "
+            f"instance; write ref.{handler.mark}({name}, …)"
+        )
+    name = getattr(thing, "__qualname__", repr(thing))
+    return TypeError(f"{name} is not marked @{mark}")
+
+
+def _handler_of_method(thing: object) -> Handler | None:
+    """Return the handler that a bound method of an actor belongs to, if any."""
+    cls = type(getattr(thing, "__self__", None))
+    table: dict[str, Handler] = getattr(cls, "_clusterkit_handlers", {})
+    function = getattr(thing, "__func__", None)
+    return next((h for h in table.values() if h.function is function), None)
+
+
+def unknown_handler(server: GenServer, event: str, mark: str) -> NoSuchHandler:
+    """Return the error for an event without a handler, with the names that exist.
+
+    Args:
+        server: The actor.
+        event: The event in the message.
+        mark: The decorator that the handler would have: `call`, `cast` or `stream`.
+    """
+    from difflib import get_close_matches  # noqa: PLC0415 - rare, and 2 ms to load
+
+    event = event[:MAX_TEXT]
+    names = [n for n, h in server._clusterkit_handlers.items() if h.mark == mark]  # noqa: SLF001
+    near = get_close_matches(event, names[:MAX_COMPARED], n=1)
+    cls = type(server)
+    text = f"{cls.__name__} has no @{mark} handler {event!r}"
+    if isfunction(getattr_static(cls, event, None)):
+        near = []
+        text = (
+            f"{cls.__name__}.{event} is not marked @{mark}, or not by its first "
+            "decorator"
+        )
+    if near:
+        text += f"; did you mean {near[0]}?"
+    if names:
+        more = ", …" if len(names) > MAX_SHOWN else ""
+        shown = ", ".join(name[:MAX_TEXT] for name in names[:MAX_SHOWN])
+        text += f"{'' if near else '.'} It has: {shown}{more}"
+    return NoSuchHandler(text)
