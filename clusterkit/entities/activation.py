@@ -23,7 +23,7 @@ from clusterkit.actors.entity import REMIND
 from clusterkit.entities.entity_process import EntityProcess
 from clusterkit.entities.handover import hand_over
 from clusterkit.entities.last_save import repeat_last_save
-from clusterkit.entities.lookup import Search
+from clusterkit.entities.lookup import Lookup
 from clusterkit.errors import Moved
 from clusterkit.runtime.process.loop import INFO
 from clusterkit.runtime.send.entity_router import LOCATE
@@ -170,7 +170,7 @@ class Activation(EntityProcess):
                 await self.wait(inf)
             elif mailbox.queue and node is not None:
                 self.state = "asking"
-                await Search(self).run()
+                await Lookup(self).run()
             else:
                 if mailbox.queue:
                     self.refuse_calls(Moved())

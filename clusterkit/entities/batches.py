@@ -1,6 +1,6 @@
-"""Sends the `take` or `give` of many keys to a host in parcels, one call at a time.
+"""Sends the `take` or `give` of many keys to a host in batches, one call at a time.
 
-What is queued while a parcel travels goes into the next. A call for each key would exceed
+What is queued while a batch travels goes into the next. A call for each key would exceed
 the receiver's `inbound_calls` when thousands of keys move.
 """
 
@@ -38,7 +38,7 @@ RETRY: Final = 0.1
 """Seconds between two tries to reach a host."""
 
 TIMEOUT: Final = 5.0
-"""Seconds for the answer to a parcel, however short `call_timeout` is."""
+"""Seconds for the answer to a batch, however short `call_timeout` is."""
 
 _PASSING: Final = (LinkError, CallTimeout, MailboxFull, OutboxFull)
 
@@ -53,7 +53,7 @@ class NoAnswer(Enum):
 
 
 class Request:
-    """One item of a parcel, and its answer.
+    """One item of a batch, and its answer.
 
     Args:
         item: What is sent.
@@ -70,7 +70,7 @@ class Request:
         self.answer: Any = NoAnswer.PENDING
 
 
-class Parcels:
+class Batches:
     """The queues of one host's requests to the others.
 
     Args:
@@ -82,20 +82,20 @@ class Parcels:
         self._runtime = runtime
         self._directory = directory
         self._queues: dict[tuple[str, str], deque[Request]] = {}
-        # Random, so that a receipt for a former process matches no parcel of this one.
+        # Random, so that a receipt for a former process matches no batch of this one.
         self._numbers = count(runtime.kernel.rng.getrandbits(48))
 
     def __repr__(self) -> str:
-        return f"<Parcels queued={sum(map(len, self._queues.values()))}>"
+        return f"<Batches queued={sum(map(len, self._queues.values()))}>"
 
     def room(self, node: str) -> int:
-        """Return the bytes that a parcel to a node should not exceed."""
+        """Return the bytes that a batch to a node should not exceed."""
         limit = self._runtime.config.max_message
         link = self._runtime.kernel.peers.get(node)
         return min(MAX_BYTES, min(limit, link.max_message if link else limit) // 2)
 
     def send(self, node: str, event: str, request: Request) -> Request:
-        """Queue a request for the next parcel of `take` or `give`; return it."""
+        """Queue a request for the next batch of `take` or `give`; return it."""
         queue = self._queues.get((node, event))
         if queue is None:
             queue = self._queues[node, event] = deque()
@@ -105,22 +105,22 @@ class Parcels:
 
     async def _empty(self, queue: deque[Request], node: str, event: str) -> None:
         while queue:
-            parcel = [queue.popleft()]
-            room = self.room(node) - parcel[0].size
-            while queue and len(parcel) < MAX_KEYS and queue[0].size <= room:
+            batch = [queue.popleft()]
+            room = self.room(node) - batch[0].size
+            while queue and len(batch) < MAX_KEYS and queue[0].size <= room:
                 room -= queue[0].size
-                parcel.append(queue.popleft())
-            answers = await self._deliver(node, event, [r.item for r in parcel])
-            if type(answers) is not list or len(answers) != len(parcel):
+                batch.append(queue.popleft())
+            answers = await self._deliver(node, event, [r.item for r in batch])
+            if type(answers) is not list or len(answers) != len(batch):
                 failure = answers if isinstance(answers, NoAnswer) else NoAnswer.UNKNOWN
-                answers = [failure] * len(parcel)
-            for request, answer in zip(parcel, answers, strict=True):
+                answers = [failure] * len(batch)
+            for request, answer in zip(batch, answers, strict=True):
                 request.answer = answer
                 request.wake()
         del self._queues[node, event]
 
     async def _deliver(self, node: str, event: str, items: list[Any]) -> Any:
-        """Send a parcel; return its answers, or why there are none."""
+        """Send a batch; return its answers, or why there are none."""
         number, room = next(self._numbers), self.room(node)
         try:
             if event == "take":

@@ -79,16 +79,16 @@ class Exchange(GenServer):
             return False
         return not store.database().is_down and await store.database().probe()
 
-    def _sender_of(self, parcel: Any) -> str:
-        """Return the node that has sent a parcel. It need not be known as a member yet.
+    def _sender_of(self, batch: Any) -> str:
+        """Return the node that has sent a batch. It need not be known as a member yet.
 
         Raises:
-            NotHeard: It is a client or a tool, or the parcel is not valid.
+            NotHeard: It is a client or a tool, or the batch is not valid.
         """
         if self.caller.origin.role != "member" or self.caller.node == self.node.name:
             raise NotHeard("only other hosts may call this actor")
-        if type(parcel) is not list or len(parcel) > MAX_KEYS:
-            raise NotHeard(f"a parcel is a list of up to {MAX_KEYS} items")
+        if type(batch) is not list or len(batch) > MAX_KEYS:
+            raise NotHeard(f"a batch is a list of up to {MAX_KEYS} items")
         return self.caller.node
 
     def _take(self, name: Any, asker: str) -> Any:
@@ -105,8 +105,8 @@ class Exchange(GenServer):
                 return WAIT
             if activation.state == "asking" and host.runtime.name < asker:
                 return WAIT  # of two that ask each other, the first by name goes on
-        leads = host.trail.leads(name).items()
-        host.trail.add(name, asker)
+        leads = host.forwarding.leads(name).items()
+        host.forwarding.add(name, asker)
         return {n: i for n, i in leads if n != asker and not host.directory.is_gone(n)}
 
     def _accept(self, transfer: Transfer) -> bool:

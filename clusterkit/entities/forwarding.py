@@ -1,7 +1,7 @@
-"""The trail of keys: to which hosts a key has gone lately, and which have asked for it.
+"""Forwarding addresses of keys: the hosts that lately got a key or asked for it.
 
-A host that searches for a key asks the others one by one, while the key may move from
-one that it has not asked to one that it has. The trail sends it back there.
+A host that looks up a key asks the others one by one, while the key may move from
+one that it has not asked to one that it has. A lead sends it back there.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ KEPT_FOR: Final = 15.0
 """Seconds for which a lead is kept at least; at most twice as long."""
 
 
-class Trail:
+class Forwarding:
     """The leads that one host has. Each has a number, so that it is followed once."""
 
     def __init__(self) -> None:
@@ -22,7 +22,7 @@ class Trail:
         self._old: dict[str, dict[str, int]] = {}
 
     def __repr__(self) -> str:
-        return f"<Trail of {len(self._new) + len(self._old)} keys>"
+        return f"<Forwarding of {len(self._new) + len(self._old)} keys>"
 
     def add(self, name: str, node: str) -> None:
         """Note that an entity may be on a node from now on."""

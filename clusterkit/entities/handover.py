@@ -34,14 +34,14 @@ async def hand_over(activation: Activation, node: str) -> bool:
     if not has_value:
         _release(activation)
     size = sum(map(len, activation.values)) + len((save and save.data) or b"")
-    items, casts = _take_casts(activation, activation.host.parcels.room(node) - size)
+    items, casts = _take_casts(activation, activation.host.batches.room(node) - size)
     if not (has_value or casts):
         activation.refuse_calls(Moved(node))
         return True
     unsaved = None if save is None else save.for_transfer()
     transfer = Transfer(activation.name, [*activation.values], casts, unsaved)
     request = Request([*transfer], activation.mailbox.wake, size + sum(map(len, casts)))
-    activation.host.parcels.send(node, "give", request)
+    activation.host.batches.send(node, "give", request)
     try:
         while request.answer is NoAnswer.PENDING:
             await activation.wait(inf)
@@ -51,7 +51,7 @@ async def hand_over(activation: Activation, node: str) -> bool:
     if request.answer == OK:
         if activation.mailbox.choked:  # their held casts follow the Unchoke
             activation.host.last_stray = activation.runtime.now()
-        activation.host.trail.add(activation.name, node)
+        activation.host.forwarding.add(activation.name, node)
         activation.values, activation.last_save = (), None
         _release(activation)
         activation.release_senders()

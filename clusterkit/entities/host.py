@@ -13,11 +13,11 @@ import trio
 from clusterkit.cluster.reserved_names import ENTITIES
 from clusterkit.entities.activation import Activation
 from clusterkit.entities.autosave import Autosave
-from clusterkit.entities.batches import Parcels
+from clusterkit.entities.batches import Batches
 from clusterkit.entities.drain import Drain
 from clusterkit.entities.exchange import Exchange
-from clusterkit.entities.forwarding import KEPT_FOR, Trail
-from clusterkit.entities.host_discovery import Census
+from clusterkit.entities.forwarding import KEPT_FOR, Forwarding
+from clusterkit.entities.host_discovery import HostDiscovery
 from clusterkit.entities.kind import Kind
 from clusterkit.entities.passivation import Passivation
 from clusterkit.entities.rebalancer import rebalance
@@ -59,9 +59,9 @@ class EntityHost:
 
     Attributes:
         kinds: The kinds, by name.
-        census: Whether this node knows the other hosts yet.
-        parcels: Sends requests to them.
-        trail: Where keys have gone lately.
+        discovery: Whether this node knows the other hosts yet.
+        batches: Sends requests to them.
+        forwarding: Where keys have gone lately.
         waiting: The entities that have no room to start.
         reminders: Those of its entities.
         store_watch: Gives up kinds while this host alone cannot reach the store.
@@ -87,9 +87,9 @@ class EntityHost:
             name: Kind(name, factory, has_store=store.is_configured)
             for name, factory in factories.items()
         }
-        self.census = Census(runtime, directory, gossip)
-        self.parcels = Parcels(runtime, directory)
-        self.trail = Trail()
+        self.discovery = HostDiscovery(runtime, directory, gossip)
+        self.batches = Batches(runtime, directory)
+        self.forwarding = Forwarding()
         self.waiting = WaitingList(self)
         self.reminders = Reminders(self)
         needy = [
@@ -117,13 +117,13 @@ class EntityHost:
         return f"<EntityHost {list(self.kinds)} active={self._count}>"
 
     async def start(self) -> None:
-        """Announce the kinds, and accept messages. They wait for the census."""
+        """Announce the kinds, and accept messages. They wait for the discovery of hosts."""
         runtime = self.runtime
         self.reminders.start()
         await runtime.start(ENTITIES, partial(Exchange, self), reserved=True)
         self.directory.announce_kinds(self.kinds, has_store=self.store.is_configured)
         runtime.spawn(rebalance, self)
-        runtime.spawn(self._expire_trail)
+        runtime.spawn(self._expire_leads)
         for kind in self._passivation.kinds:
             runtime.spawn(self._passivation.sweep, kind)
         if any(kind.is_stored for kind in self.kinds.values()):
@@ -144,10 +144,10 @@ class EntityHost:
         fields = {"kind": kind.name, "peer": others[0], "remedy": remedy}
         log(logger, logging.ERROR, "store_missing", **fields)
 
-    async def _expire_trail(self) -> None:
+    async def _expire_leads(self) -> None:
         while True:
             await trio.sleep(KEPT_FOR)
-            self.trail.expire()
+            self.forwarding.expire()
 
     def statistics(self) -> tuple[EntityStatistics, ...]:
         """Return a snapshot of each kind."""

@@ -1,4 +1,4 @@
-"""The census that a host takes before it starts entities: who else hosts some?
+"""Finds the other hosts of entities, before this host starts any.
 
 A node that has just started, or has just met its first member, would otherwise own all
 keys, and start entities that already run elsewhere. Silence does not tell whether a
@@ -21,14 +21,14 @@ if TYPE_CHECKING:
     from clusterkit.runtime.runtime import Runtime
 
 PATIENCE: Final = 4.0
-"""Seconds after which a census ends without the missing answers. A call that waits for
+"""Seconds after which a round ends without the missing answers. A call that waits for
 it is then still answered within the default `call_timeout`."""
 
 LOOKS_AGAIN: Final = 0.01
 ASKS_AGAIN: Final = 0.1
 
 
-class Census:
+class HostDiscovery:
     """Finds out whether this node knows all hosts of its ring.
 
     Args:
@@ -37,7 +37,7 @@ class Census:
         gossip: The ring.
 
     Attributes:
-        complete: Set while this node knows the hosts. Another census replaces it.
+        complete: Set while this node knows the hosts. Another round replaces it.
     """
 
     def __init__(
@@ -50,18 +50,18 @@ class Census:
         self._was_alone = True
 
     def __repr__(self) -> str:
-        return f"<Census {'complete' if self.complete.is_set() else 'open'}>"
+        return f"<HostDiscovery {'complete' if self.complete.is_set() else 'open'}>"
 
     def begin(self, *, discovers: bool) -> None:
-        """Take the first census, now that the node seeks its seeds.
+        """Begin the first round, now that the node seeks its seeds.
 
         Args:
             discovers: Whether it also looks for members by discovery.
         """
-        self._runtime.spawn(self._take, discovers)
+        self._runtime.spawn(self._run_round, discovers)
 
     def refresh(self) -> None:
-        """Take another census if this node was alone, and is not any more."""
+        """Begin another round if this node was alone, and is not any more."""
         if self.complete.is_set():
             was_alone, self._was_alone = self._was_alone, self._is_alone()
             if was_alone and not self._was_alone:
@@ -71,7 +71,7 @@ class Census:
     def _is_alone(self) -> bool:
         return self._gossip.ring.number_nodes() <= 1
 
-    async def _take(self, discovers: bool) -> None:  # noqa: FBT001
+    async def _run_round(self, discovers: bool) -> None:  # noqa: FBT001
         named: dict[str, list[str] | None] = {self._runtime.name: []}
         with trio.move_on_after(PATIENCE) as scope:
             async with trio.open_nursery() as nursery:

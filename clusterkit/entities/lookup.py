@@ -1,4 +1,4 @@
-"""The search for a key: before a host starts an entity, it asks those that may have it.
+"""The lookup of a key: before a host starts an entity, it asks those that may have it.
 
 A host that has the key answers `wait`, stops the entity and gives it to the asker. One
 that does not answers with its leads. The key is new when all have said so.
@@ -18,15 +18,15 @@ FIRST_PAUSE: Final = 0.005
 """Seconds before a host is asked again. The pause doubles up to `RETRY`."""
 
 LOOKS_AGAIN: Final = 0.25
-"""Seconds after which a search checks whether a silent host is gone or settled."""
+"""Seconds after which a lookup checks whether a silent host is gone or settled."""
 
 PATIENCE: Final = 4.0
 """Seconds after which a host that cannot be reached counts as not having the key, though
 it is not reported dead: others may still reach it."""
 
 
-class Search:
-    """The search for the key of one activation.
+class Lookup:
+    """The lookup of the key of one activation.
 
     Args:
         activation: It waits for its key.
@@ -44,16 +44,16 @@ class Search:
         self._gives_up_at = activation.runtime.now() + PATIENCE
 
     def __repr__(self) -> str:
-        return f"<Search for {self._activation.name} at {list(self._asked)}>"
+        return f"<Lookup of {self._activation.name} at {list(self._asked)}>"
 
     async def run(self) -> None:
         """Return when the activation has its key, or another node is the owner."""
-        activation, census = self._activation, self._host.census
+        activation, discovery = self._activation, self._host.discovery
         runtime = activation.runtime
         while not activation.has_key and activation.destination() == runtime.name:
-            census.refresh()
-            if not census.complete.is_set():
-                await census.complete.wait()
+            discovery.refresh()
+            if not discovery.complete.is_set():
+                await discovery.complete.wait()
                 continue
             self._read_answers(runtime.now())
             suspects = self._suspects()
@@ -66,7 +66,7 @@ class Search:
     def _suspects(self) -> list[str]:
         """Return the hosts that may still have the key."""
         activation, directory = self._activation, self._host.directory
-        self._follow("", self._host.trail.leads(activation.name))
+        self._follow("", self._host.forwarding.leads(activation.name))
         nodes = (*directory.unsettled(activation.kind.name), *self._led_to)
         return [n for n in nodes if n not in self._cleared and not directory.is_gone(n)]
 
@@ -76,7 +76,7 @@ class Search:
             if self._again_at.get(node, now) > now:
                 return self._again_at[node]
             request = Request(self._activation.name, self._activation.mailbox.wake)
-            self._asked[node] = self._host.parcels.send(node, "take", request)
+            self._asked[node] = self._host.batches.send(node, "take", request)
         return now + LOOKS_AGAIN
 
     def _read_answers(self, now: float) -> None:

@@ -16,7 +16,7 @@ WAIT: Final = "wait"
 
 MAX_KEYS: Final = 500
 MAX_BYTES: Final = 1024 * 1024
-"""Keys and bytes in one parcel. A larger value travels alone."""
+"""Keys and bytes in one batch. A larger value travels alone."""
 
 
 class Transfer(NamedTuple):

@@ -1,7 +1,7 @@
 """The rebalancer: when the hosts change, it sends off the keys that belong elsewhere.
 
 It stops few entities at a time. The others go on answering where they are, and a key that
-is called at its new owner is fetched at once; see `search`.
+is called at its new owner is fetched at once; see `lookup`.
 """
 
 from __future__ import annotations

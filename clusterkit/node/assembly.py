@@ -221,7 +221,7 @@ class Assembly:
         self._features.readiness.begin()
         self._runtime.router.is_starting = False
         if self._features.entities is not None:
-            self._features.entities.census.begin(discovers=bool(self._plan.sources))
+            self._features.entities.discovery.begin(discovers=bool(self._plan.sources))
 
     def _publish(self, event: Event) -> None:
         self._event_bus.publish(event)

@@ -209,7 +209,7 @@ class Features:
     def _follow_ring(self) -> None:
         self.directory.refresh()
         if self.entities is not None:
-            self.entities.census.refresh()
+            self.entities.discovery.refresh()
 
     def _follow(self, turn: Turn, by: str) -> None:
         """Take note that the state of a member has changed."""

@@ -11,7 +11,7 @@ from clusterkit.errors import BadArguments, ClusterError, NodeDown, RemoteFault
 from clusterkit.node.overview.overview import overview_of
 from clusterkit.node.overview.plain import from_plain, to_plain
 from clusterkit.node.overview.snapshot import Snapshot
-from clusterkit.node.overview.tracer import LEASE, MAX_TRACES, PER_SECOND
+from clusterkit.node.overview.tracer import KEEPALIVE, MAX_TRACES, PER_SECOND
 from clusterkit.testing.sim import simulate
 
 from .rings import form, until
@@ -247,7 +247,7 @@ async def test_a_trace_is_bounded_keeps_failures_and_ends_by_itself(sim):
         await trace("b", f"cart/{number}", "", 0)
     with pytest.raises(Rejected, match="end one trace"):
         await trace("b", "cart/more", "", 0)
-    await trio.sleep(LEASE + 1)
+    await trio.sleep(KEEPALIVE + 1)
     assert not b._runtime.middleware.is_active
 
 

@@ -110,7 +110,7 @@ class Scheduler:
         ):
             self._runtime.spawn(run)
         while True:
-            await self._host.census.complete.wait()
+            await self._host.discovery.complete.wait()
             self._sleep = trio.CancelScope(deadline=self._runtime.now() + POLL)
             self._share = self._rng.random()
             try:

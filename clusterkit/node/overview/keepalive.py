@@ -14,11 +14,11 @@ if TYPE_CHECKING:
     from clusterkit.runtime.runtime import Runtime
 
 
-class Lease:
+class Keepalive:
     """Ends by itself, so that a viewer that vanishes leaves nothing behind.
 
     Args:
-        runtime: Runs the one task that a lease has while it is held.
+        runtime: Runs the one task that waits for its end.
         begin: Called each time that it begins, with a stack that is closed at its end.
     """
 
@@ -28,10 +28,10 @@ class Lease:
         self._until = -inf
 
     def __repr__(self) -> str:
-        return f"<Lease until {self._until}>"
+        return f"<Keepalive until {self._until}>"
 
     def extend(self, seconds: float) -> None:
-        """Hold the lease for at least so long from now."""
+        """Keep it on for at least so long from now."""
         if self._until == -inf:
             stack = ExitStack()
             self._begin(stack)

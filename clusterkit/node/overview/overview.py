@@ -15,7 +15,7 @@ from clusterkit.cluster.reserved_names import NODE
 from clusterkit.errors import ConfigError, NodeDown, NoSuchHandler, NotInRing
 from clusterkit.node.overview.actions import ACTIONS, act_here, log_action
 from clusterkit.node.overview.collector import MAX_TEXT, TIMEOUT, Collector
-from clusterkit.node.overview.keepalive import Lease
+from clusterkit.node.overview.keepalive import Keepalive
 from clusterkit.node.overview.member_rows import AWAY, member_row
 from clusterkit.node.overview.plain import from_plain
 from clusterkit.node.overview.queries import MAX_INTERVAL
@@ -74,7 +74,7 @@ class Overview:
         self._reporter = reporter
         self._shares_of = shares
         self._wall_clock = wall_clock
-        self._memory = Lease(runtime, lambda stack: stack.callback(self._forget))
+        self._memory = Keepalive(runtime, lambda stack: stack.callback(self._forget))
         self._changed = trio.lowlevel.ParkingLot()
         self._is_gathering = self._has_ended = False
         self._count = 0

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from clusterkit.node.overview.actor_rows import ActorCounts, first_rows
 from clusterkit.node.overview.event_log import latest_events
 from clusterkit.node.overview.handler_times import HandlerTimes
-from clusterkit.node.overview.keepalive import Lease
+from clusterkit.node.overview.keepalive import Keepalive
 from clusterkit.node.overview.snapshot import LinkRow, NodeReport, Traffic
 
 if TYPE_CHECKING:
@@ -57,8 +57,8 @@ class Reporter:
         self._entities = entities
         self._events = events
         self._lag = lag
-        self._memory = Lease(runtime, lambda stack: stack.callback(self._forget))
-        self._timing = Lease(
+        self._memory = Keepalive(runtime, lambda stack: stack.callback(self._forget))
+        self._timing = Keepalive(
             runtime,
             lambda stack: stack.enter_context(runtime.middleware.added(self._times)),
         )

@@ -13,7 +13,7 @@ from clusterkit.actors.middleware import Middleware
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.cluster.reserved_names import OWN
 from clusterkit.errors import Rejected
-from clusterkit.node.overview.keepalive import Lease
+from clusterkit.node.overview.keepalive import Keepalive
 from clusterkit.node.overview.trace_rows import TraceBatch, TracedMessage
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.faults import describe, is_an_answer, text_of
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 PER_SECOND: Final = 50
 """Messages that are recorded in a second. As many more are if they fail."""
 
-LEASE: Final = 3.0
+KEEPALIVE: Final = 3.0
 """Seconds after the last query at which a trace ends."""
 
 MAX_TRACES: Final = 16
@@ -43,7 +43,7 @@ class Tracer:
     def __init__(self, runtime: Runtime, wall_clock: Callable[[], float]) -> None:
         self._runtime = runtime
         self._wall_clock = wall_clock
-        self._traces: dict[str, tuple[_Recorder, Lease]] = {}
+        self._traces: dict[str, tuple[_Recorder, Keepalive]] = {}
         self._runs = count(1)
 
     def __repr__(self) -> str:
@@ -73,9 +73,12 @@ class Tracer:
                 )
             name = f"{runtime.name} {runtime.kernel.me.incarnation} {next(self._runs)}"
             recorder = _Recorder(name, runtime.now, self._wall_clock)
-            self._traces[actor] = recorder, Lease(runtime, partial(self._begin, actor))
-        recorder, lease = self._traces[actor]
-        lease.extend(LEASE)
+            self._traces[actor] = (
+                recorder,
+                Keepalive(runtime, partial(self._begin, actor)),
+            )
+        recorder, keepalive = self._traces[actor]
+        keepalive.extend(KEEPALIVE)
         kept = recorder.kept if run == recorder.run else ()
         messages = tuple(message for message in kept if message.number > after)
         return TraceBatch(
