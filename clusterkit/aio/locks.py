@@ -17,10 +17,10 @@ from clusterkit.bridge.requests import Ask, Task
 from clusterkit.errors import NodeDown
 from clusterkit.locks.blocks import OpenBlocks
 from clusterkit.locks.grant import TIMEOUT, TTL, Grant, JobRun, lease_of, locate
+from clusterkit.locks.job_time_limit import coroutine_probe
 from clusterkit.locks.jobs import Job, check_task
-from clusterkit.locks.run_watch import coroutine_probe
 from clusterkit.locks.terms import Terms, lock_terms, semaphore_terms
-from clusterkit.node.coordination import locks_of
+from clusterkit.node.lock_and_job_methods import locks_of
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable

@@ -19,11 +19,11 @@ from clusterkit.bridge.requests import Ask, Task
 from clusterkit.errors import ConfigError, NodeDown
 from clusterkit.locks.blocks import OpenBlocks
 from clusterkit.locks.grant import TIMEOUT, TTL, Grant, JobRun, locate
+from clusterkit.locks.job_time_limit import thread_probe
 from clusterkit.locks.jobs import Job, check_task
-from clusterkit.locks.run_watch import thread_probe
 from clusterkit.locks.terms import Terms, lock_terms, semaphore_terms
 from clusterkit.names import check_timeout
-from clusterkit.node.coordination import locks_of
+from clusterkit.node.lock_and_job_methods import locks_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from clusterkit.node.coordination import locks_of
+from clusterkit.node.lock_and_job_methods import locks_of
 
 if TYPE_CHECKING:
     from clusterkit.locks.claim import Claim

@@ -23,7 +23,7 @@ from clusterkit.net.kernel import Kernel
 from clusterkit.node import options
 from clusterkit.node.exception_groups import collapsed_groups
 from clusterkit.node.placeholders import DIGITS, filled_name, random_digits
-from clusterkit.node.planning import encrypted
+from clusterkit.node.startup_plan import encrypted
 from clusterkit.runtime.middleware.chain import checked_middleware
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.handshake import Identity

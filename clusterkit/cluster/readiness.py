@@ -14,7 +14,7 @@ import trio
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator
 
-    from clusterkit.cluster.state.store import StateStore
+    from clusterkit.cluster.state.replicas import StateStore
 
 Phase: TypeAlias = Literal["starting", "running", "ending", "ended"]
 """Stage of a node's life."""

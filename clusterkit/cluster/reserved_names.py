@@ -34,7 +34,7 @@ CLIENTS: Final = "_clients"
 """Shows the cluster to clients: `client_server`."""
 
 ENTITIES: Final = "_entities"
-"""Passes keys between the hosts of entities, and runs only there: `entities.exchange`."""
+"""Passes keys between the hosts of entities, and runs only there."""
 
 IN_BACKGROUND: Final = frozenset({STATE, MEMBERS})
 """Actors that call each other continuously, whatever the application does."""

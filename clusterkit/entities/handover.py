@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any
 import trio
 
 from clusterkit.actors.metadata import metadata_of
-from clusterkit.entities.batches import RETRY, NoAnswer, Request
-from clusterkit.entities.protocol import MAX_KEYS, OK, Transfer
+from clusterkit.entities.handover_batches import RETRY, NoAnswer, Request
+from clusterkit.entities.handover_protocol import MAX_KEYS, OK, Transfer
 from clusterkit.errors import EncodeError, MessageTooLarge, Moved
 from clusterkit.wire import messages as m
 from clusterkit.wire.stream_values import encode_value

@@ -13,10 +13,10 @@ import trio
 from clusterkit.cluster.reserved_names import ENTITIES
 from clusterkit.entities.activation import Activation
 from clusterkit.entities.autosave import Autosave
-from clusterkit.entities.batches import Batches
 from clusterkit.entities.drain import Drain
-from clusterkit.entities.exchange import Exchange
 from clusterkit.entities.forwarding import KEPT_FOR, Forwarding
+from clusterkit.entities.handover_actor import Exchange
+from clusterkit.entities.handover_batches import Batches
 from clusterkit.entities.host_discovery import HostDiscovery
 from clusterkit.entities.kind import Kind
 from clusterkit.entities.passivation import Passivation

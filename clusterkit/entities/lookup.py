@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from clusterkit.entities.batches import RETRY, NoAnswer, Request
-from clusterkit.entities.protocol import WAIT, read_leads
+from clusterkit.entities.handover_batches import RETRY, NoAnswer, Request
+from clusterkit.entities.handover_protocol import WAIT, read_leads
 
 if TYPE_CHECKING:
     from clusterkit.entities.activation import Activation

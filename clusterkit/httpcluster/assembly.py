@@ -11,7 +11,7 @@ from clusterkit.cluster.event_bus import EventBus
 from clusterkit.cluster.gossip.background import Background
 from clusterkit.cluster.readiness import Readiness
 from clusterkit.cluster.state.reconciliation import Answers, Reconciliation
-from clusterkit.cluster.state.store import StateStore
+from clusterkit.cluster.state.replicas import StateStore
 from clusterkit.core.heartbeats import Heartbeats
 from clusterkit.httpcluster.client import GossipClient
 from clusterkit.httpcluster.cluster import HttpCluster

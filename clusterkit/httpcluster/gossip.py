@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from random import Random
 
     from clusterkit.cluster.state.reconciliation import Reconciliation
-    from clusterkit.cluster.state.store import StateStore
+    from clusterkit.cluster.state.replicas import StateStore
     from clusterkit.httpcluster.client import GossipClient
     from clusterkit.httpcluster.members import HttpMembers
 

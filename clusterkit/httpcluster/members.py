@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from collections import Counter
     from collections.abc import Callable, Container, Mapping
 
-    from clusterkit.cluster.state.store import StateStore
+    from clusterkit.cluster.state.replicas import StateStore
     from clusterkit.core.heartbeats import Beat, Heartbeats
     from clusterkit.events import Event
     from clusterkit.httpcluster.url_allowlist import UrlAllowlist

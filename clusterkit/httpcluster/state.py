@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from clusterkit.cluster.state.keys import StateKeys
 
 if TYPE_CHECKING:
-    from clusterkit.cluster.state.store import StateStore
+    from clusterkit.cluster.state.replicas import StateStore
     from clusterkit.httpcluster.members import HttpMembers
     from clusterkit.runtime.thread_guard import ThreadGuard
 

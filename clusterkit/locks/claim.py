@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.errors import LockTimeout, StoreDown, StoreError
-from clusterkit.locks import claim_sql
+from clusterkit.locks import queue_sql
 from clusterkit.locks.lease import Lease
 from clusterkit.locks.owner import Owner
 from clusterkit.logs import log
@@ -89,7 +89,7 @@ class Claim:
         return self._wanted.cancel_called
 
     async def acquire(self, released: Sequence[Owner]) -> None:
-        """Join the queue, and wait for the grant; see `claim_sql.join`."""
+        """Join the queue, and wait for the grant; see `queue_sql.join`."""
         late = 0
         while late < LATE_GRANTS:
             if not await self._ask(released):
@@ -153,16 +153,16 @@ class Claim:
         if self._ticket:
             self._asked = trio.current_time()
             place = await transact(
-                partial(claim_sql.advance, terms, self.owner, self._ticket)
+                partial(queue_sql.advance, terms, self.owner, self._ticket)
             )
         if place is None:
             self._ticket, self._asked = 0, trio.current_time()
-            place = await transact(partial(claim_sql.join, terms, self.owner, released))
+            place = await transact(partial(queue_sql.join, terms, self.owner, released))
         self._ticket = place.ticket
         if place.clock_went_back:
             log(logger, logging.WARNING, "lock_clock_went_back", lock=terms.key)
         if place.other_size:
-            raise claim_sql.size_differs(terms, place.other_size)
+            raise queue_sql.size_differs(terms, place.other_size)
         return place.is_granted
 
     async def _wait(self) -> None:
@@ -179,7 +179,7 @@ class Claim:
             if trio.current_time() >= renewal:
                 return
             [(ahead, expiry_us)] = await self._database.read(
-                claim_sql.LIVING_AHEAD, name=terms.key, ticket=self._ticket
+                queue_sql.LIVING_AHEAD, name=terms.key, ticket=self._ticket
             )
             before, places = places, (ahead + terms.weight - terms.size) / terms.weight
             if places <= 0:
@@ -199,8 +199,8 @@ class Claim:
 
         This goes on after the lease is over, because a block may take long to end.
         """
-        place = claim_sql.Place(self._ticket, is_granted=True)
-        work = partial(claim_sql.renew, self.terms, self.owner, place)
+        place = queue_sql.Place(self._ticket, is_granted=True)
+        work = partial(queue_sql.renew, self.terms, self.owner, place)
         # Less than the lease, so that a connection that hangs leaves time for another.
         timeout = min(self._interval, self._database.timeout)
         due, is_failing = self._asked + self._interval, False
@@ -219,7 +219,7 @@ class Claim:
                 due, is_failing = asked + self._interval, False
 
     async def _remove(self) -> None:
-        work = partial(claim_sql.release, self.terms, self.owner, self._ticket)
+        work = partial(queue_sql.release, self.terms, self.owner, self._ticket)
         try:
             await self._database.transact(work, timeout=self.terms.ttl)
         except StoreError as error:  # the row expires by itself

@@ -9,8 +9,8 @@ from clusterkit.errors import LockLost
 if TYPE_CHECKING:
     from datetime import datetime
 
+    from clusterkit.locks.job_time_limit import Probe, RunWatch
     from clusterkit.locks.lease import Lease
-    from clusterkit.locks.run_watch import Probe, RunWatch
 
 TTL: Final = 30.0
 """Default seconds of a lease."""

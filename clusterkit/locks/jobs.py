@@ -12,7 +12,7 @@ import trio
 from clusterkit.actors.time_limits import check_time_limit
 from clusterkit.errors import ConfigError, NodeDown
 from clusterkit.introspection import signature_of
-from clusterkit.locks.runner import JobOptions, Runner
+from clusterkit.locks.job_runner import JobOptions, Runner
 from clusterkit.locks.schedule import parse_schedule
 from clusterkit.locks.terms import job_terms
 
@@ -20,8 +20,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from datetime import tzinfo
 
+    from clusterkit.locks.claim_registry import Locks
     from clusterkit.locks.grant import JobRun
-    from clusterkit.locks.locks import Locks
     from clusterkit.locks.schedule import Every
     from clusterkit.names import Duration
     from clusterkit.store.store import Store

@@ -13,7 +13,7 @@ from clusterkit.locks.grant import Grant
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-    from clusterkit.locks.locks import Locks
+    from clusterkit.locks.claim_registry import Locks
     from clusterkit.locks.status import LockStatus
     from clusterkit.locks.terms import Terms
 

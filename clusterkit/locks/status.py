@@ -49,7 +49,7 @@ class LockStatus:
 def status_of(
     terms: Terms, rows: Iterable[Row], released: Container[str]
 ) -> LockStatus:
-    """Return the status for the rows of `claim_sql.QUEUE`, without released words."""
+    """Return the status for the rows of `queue_sql.QUEUE`, without released words."""
     holders: list[Claimant] = []
     waiters: list[Claimant] = []
     total, in_use = 0, None

@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from clusterkit.net.link import Link
     from clusterkit.net.peer import Peer
     from clusterkit.net.transport import Stream
-    from clusterkit.wire.greetings import Hello, Proof
+    from clusterkit.wire.handshake_messages import Hello, Proof
     from clusterkit.wire.session import Session
 
 THROTTLED: Final = "too many wrong cookies came from this address lately"

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from clusterkit.errors import ProtocolError
 from clusterkit.net.retry_policy import SPENT
-from clusterkit.wire.greetings import COUNTER_LIMIT
+from clusterkit.wire.handshake_messages import COUNTER_LIMIT
 
 if TYPE_CHECKING:
     from clusterkit.net.link import Link

@@ -23,8 +23,8 @@ from clusterkit.net.handshake_io import ask, open_session, secure
 from clusterkit.net.peer import Peer
 from clusterkit.net.refusal import refusal_error
 from clusterkit.net.transport import StreamBroken
-from clusterkit.wire.greetings import NONCE_BYTES
 from clusterkit.wire.handshake import Challenged, Dialer, Identity, Refused, Welcomed
+from clusterkit.wire.handshake_messages import NONCE_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Sequence

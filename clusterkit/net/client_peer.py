@@ -17,7 +17,7 @@ from clusterkit.net.peer import Peer
 if TYPE_CHECKING:
     from clusterkit.net.kernel import Kernel
     from clusterkit.net.transport import Stream
-    from clusterkit.wire.greetings import Role
+    from clusterkit.wire.handshake_messages import Role
     from clusterkit.wire.messages import Record
     from clusterkit.wire.session import Session
 

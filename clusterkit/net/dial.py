@@ -16,7 +16,7 @@ from clusterkit.errors import (
     WrongNode,
 )
 from clusterkit.net.admission import next_session_number
-from clusterkit.net.dial_times import TimedDial
+from clusterkit.net.dial_timeout import TimedDial
 from clusterkit.net.handshake_io import ask, open_session, secure
 from clusterkit.net.refusal import refusal_error
 from clusterkit.net.retry_policy import Verdict

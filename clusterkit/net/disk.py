@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 import trio
 
 from clusterkit.errors import StateInUse
-from clusterkit.net.inheritance import Descriptor, keep_from_children
+from clusterkit.net.fork_safety import Descriptor, keep_from_children
 
 if TYPE_CHECKING:
     from collections.abc import Callable

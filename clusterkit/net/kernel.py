@@ -23,14 +23,14 @@ from clusterkit.names import Address, NodeInfo, node_info
 from clusterkit.net.acceptor import Acceptor
 from clusterkit.net.addresses import Addresses
 from clusterkit.net.busy_poll import BusyPoll
-from clusterkit.net.dial_times import DialTimes
+from clusterkit.net.dial_timeout import DialTimes
 from clusterkit.net.link import Link
 from clusterkit.net.node_identity import identify_node
 from clusterkit.net.refusal import Refusals
 from clusterkit.net.tcp import is_unspecified
 from clusterkit.net.transport import StreamBroken
-from clusterkit.wire.greetings import COUNTER_LIMIT, NONCE_BYTES
 from clusterkit.wire.handshake import Identity
+from clusterkit.wire.handshake_messages import COUNTER_LIMIT, NONCE_BYTES
 from clusterkit.wire.reassembly import Room
 from clusterkit.wire.seal import checked_cookie
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from clusterkit.errors import NodeDown
 from clusterkit.frozen import frozen
 from clusterkit.net.client import connect_as_client, look_up
-from clusterkit.net.dial_times import TimedDial
+from clusterkit.net.dial_timeout import TimedDial
 
 if TYPE_CHECKING:
     from clusterkit.names import Address
@@ -45,7 +45,7 @@ async def identify_node(kernel: Kernel, address: Address) -> NodeIdentity:
 
     Raises:
         NodeDown: The host's name cannot be resolved, or no node answers in time; see
-            `dial_times`.
+            `dial_timeout`.
         LinkError: The node refuses; see `connect_as_client`.
     """
     await look_up(kernel.transport, address)

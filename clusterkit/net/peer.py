@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from clusterkit.events import Event
     from clusterkit.net.connection import Connection
     from clusterkit.wire.burst import BurstWriter
-    from clusterkit.wire.greetings import Role
+    from clusterkit.wire.handshake_messages import Role
     from clusterkit.wire.messages import Record
     from clusterkit.wire.outbox_entry import RawEntry
     from clusterkit.wire.reassembly import Room

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any, cast
 import trio
 
 from clusterkit.names import Address
+from clusterkit.net.fork_safety import keep_from_children
 from clusterkit.net.host_lookup import LookupFailed, host_lookups
-from clusterkit.net.inheritance import keep_from_children
 from clusterkit.net.transport import StreamBroken, always
 
 if TYPE_CHECKING:

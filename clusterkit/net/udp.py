@@ -20,7 +20,7 @@ import trio
 
 from clusterkit.frozen import frozen
 from clusterkit.names import Address
-from clusterkit.net.inheritance import keep_from_children
+from clusterkit.net.fork_safety import keep_from_children
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable

@@ -27,8 +27,8 @@ from clusterkit.entities.host import EntityHost
 from clusterkit.errors import NodeDown
 from clusterkit.events import Event, LinkUp
 from clusterkit.frozen import frozen
+from clusterkit.locks.claim_registry import Locks
 from clusterkit.locks.jobs import Jobs
-from clusterkit.locks.locks import Locks
 from clusterkit.logs import log
 from clusterkit.names import Address, NodeInfo
 from clusterkit.net.kernel import Kernel
@@ -39,7 +39,6 @@ from clusterkit.node.commands.ring_shares import shares
 from clusterkit.node.commands.rows import actor_rows, link_rows
 from clusterkit.node.commands.server import CommandServer
 from clusterkit.node.exception_groups import collapsed_groups
-from clusterkit.node.features import Features
 from clusterkit.node.node import ClusterNode
 from clusterkit.node.node_actor import node_actor
 from clusterkit.node.overview.event_log import EventLog
@@ -47,6 +46,7 @@ from clusterkit.node.overview.overview import Overview
 from clusterkit.node.overview.queries import Queries
 from clusterkit.node.overview.reporter import Reporter
 from clusterkit.node.overview.tracer import Tracer
+from clusterkit.node.service_assembly import Features
 from clusterkit.node.shutdown import Shutdown
 from clusterkit.node.status_file import StatusFile
 from clusterkit.node.watchdog import Watchdog

@@ -126,7 +126,7 @@ async def create_cluster(
     from clusterkit.cluster.platform import Platform  # noqa: PLC0415
     from clusterkit.cluster.ring.seeds import know_seeds  # noqa: PLC0415
     from clusterkit.node.assembly import Assembly  # noqa: PLC0415
-    from clusterkit.node.planning import planned  # noqa: PLC0415
+    from clusterkit.node.startup_plan import planned  # noqa: PLC0415
 
     found = await planned(
         platform or Platform(),

@@ -17,7 +17,7 @@ from clusterkit.errors import ClusterError, ConfigError, RingError
 from clusterkit.events import Event
 from clusterkit.logs import log
 from clusterkit.names import Duration, NodeInfo, check_timeout
-from clusterkit.node.coordination import Coordination
+from clusterkit.node.lock_and_job_methods import Coordination
 from clusterkit.node.messaging import Messaging
 from clusterkit.node.node_statistics import NodeStatistics
 from clusterkit.node.shutdown import in_foreground, log_unsent, shut_down
@@ -32,11 +32,11 @@ if TYPE_CHECKING:
     from clusterkit.cluster.readiness import Phase
     from clusterkit.cluster.ring.gossip_ring import GossipRing
     from clusterkit.core import HashRing
+    from clusterkit.locks.claim_registry import Locks
     from clusterkit.locks.jobs import Jobs
-    from clusterkit.locks.locks import Locks
     from clusterkit.net.kernel import Kernel
-    from clusterkit.node.features import Features
     from clusterkit.node.overview.overview import Overview
+    from clusterkit.node.service_assembly import Features
     from clusterkit.node.shutdown import Shutdown
     from clusterkit.node.status_file import StatusFile
     from clusterkit.node.watchdog import Watchdog

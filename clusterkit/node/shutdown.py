@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from clusterkit.cluster.joining.auto_join import AutoJoin
     from clusterkit.locks.jobs import Jobs
     from clusterkit.net.kernel import Kernel
-    from clusterkit.node.features import Features
+    from clusterkit.node.service_assembly import Features
     from clusterkit.runtime.runtime import Runtime
 
 logger = logging.getLogger("clusterkit.cluster")

@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING, Final
 
 from clusterkit.errors import ConfigError, Stale, StoreDown, StoreError
 from clusterkit.store.batch import BatchQueue
-from clusterkit.store.row_sql import Save, load_all, save_all, save_with
+from clusterkit.store.compare_and_set import Save, load_all, save_all, save_with
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from clusterkit.store.compare_and_set import Versioned
     from clusterkit.store.database import Database
     from clusterkit.store.engine import Transaction
-    from clusterkit.store.row_sql import Versioned
 
 MAX_KIND: Final = 255
 """Most bytes of a kind in the store."""

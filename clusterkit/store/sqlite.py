@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from weakref import WeakSet
 
 from clusterkit.errors import ConfigError, StoreError, StoreFull, StoreReadOnly
-from clusterkit.net.inheritance import Descriptor, keep_from_children
+from clusterkit.net.fork_safety import Descriptor, keep_from_children
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.engine import Transaction, Unavailable
 from clusterkit.store.lease_clock import MachineClock

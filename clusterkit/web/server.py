@@ -17,7 +17,7 @@ import trio
 from clusterkit.errors import ConfigError, not_installed
 from clusterkit.logs import log
 from clusterkit.names import Duration, check_host, check_port, check_timeout
-from clusterkit.net.inheritance import Listener, keep_from_children
+from clusterkit.net.fork_safety import Listener, keep_from_children
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

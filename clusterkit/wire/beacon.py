@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.errors import ConfigError, not_installed
 from clusterkit.frozen import frozen
 from clusterkit.names import NodeInfo, check_host, check_name, check_port
-from clusterkit.wire.greetings import COUNTER_LIMIT
+from clusterkit.wire.handshake_messages import COUNTER_LIMIT
 from clusterkit.wire.seal import TAG_BYTES, Sealer, derive
 
 if TYPE_CHECKING:

@@ -3,7 +3,7 @@
 A conversion has two functions. `take` returns what is sent for an instance. `build`
 returns an instance for what has arrived, which may come from another version of the
 class. `register` in `registration.py` gives a class its conversion. Those of
-dataclasses and models are in `field_conversion.py`.
+dataclasses and models are in `dataclass_and_model_codecs.py`.
 """
 
 from __future__ import annotations
@@ -96,14 +96,14 @@ def conversion_of(cls: type[Any]) -> Conversion | None:
     if issubclass(cls, Enum):
         return _of_enum(cls)
     # Imported late: it would slow down `import clusterkit`.
-    from clusterkit.wire import field_conversion  # noqa: PLC0415
+    from clusterkit.wire import dataclass_and_model_codecs  # noqa: PLC0415
 
     if is_dataclass(cls):
-        return field_conversion.DataclassFields(cls).conversion()
+        return dataclass_and_model_codecs.DataclassFields(cls).conversion()
     # pydantic is not imported: only a program that uses it has it.
     validate = getattr(cls, "model_validate", None)
     if "by_name" in (getattr(validate, "__kwdefaults__", None) or ()):
-        return field_conversion.ModelFields(cls).conversion()
+        return dataclass_and_model_codecs.ModelFields(cls).conversion()
     return None
 
 

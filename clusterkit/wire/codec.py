@@ -24,6 +24,7 @@ from clusterkit.errors import (
 )
 from clusterkit.wire import extensions as ext, registration
 from clusterkit.wire.class_codecs import MISSING, Aside, Reader
+from clusterkit.wire.encoding_hints import plain_member, remedy
 from clusterkit.wire.frame import MAX_FRAME, array_header, bin_header
 from clusterkit.wire.messages import (
     ARGS,
@@ -38,7 +39,6 @@ from clusterkit.wire.messages import (
     REPLY,
     VALUE,
 )
-from clusterkit.wire.remedies import plain_member, remedy
 from clusterkit.wire.validation import (
     CONTAINERS,
     DEEPER,

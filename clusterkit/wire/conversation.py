@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from clusterkit.wire.burst import Burst
-    from clusterkit.wire.greetings import Proof, Welcome
+    from clusterkit.wire.handshake_messages import Proof, Welcome
 
 
 MAX_FORMER: Final = 16

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, ClassVar, Final
 from clusterkit.errors import ProtocolError
 from clusterkit.frozen import frozen
 from clusterkit.wire.frame import MAX_FRAME, FrameReader
-from clusterkit.wire.greetings import (
+from clusterkit.wire.handshake_messages import (
     MAX_GREETING,
     Challenge,
     Greeting,

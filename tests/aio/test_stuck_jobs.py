@@ -22,7 +22,7 @@ def warned(monkeypatch):
             event.set()
         return True
 
-    monkeypatch.setattr("clusterkit.locks.run_watch.logger.filters", [note])
+    monkeypatch.setattr("clusterkit.locks.job_time_limit.logger.filters", [note])
     return event
 
 

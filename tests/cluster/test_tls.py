@@ -17,8 +17,8 @@ from clusterkit.net.handshake_io import next_event, secure, send_all
 from clusterkit.net.tcp import TcpTransport
 from clusterkit.net.tls.credentials import _shake_hands
 from clusterkit.net.transport import StreamBroken
-from clusterkit.wire.greetings import Refusal, read_greeting
 from clusterkit.wire.handshake import Challenged, Dialer, Identity, Refused, Resume
+from clusterkit.wire.handshake_messages import Refusal, read_greeting
 from tests.certificates import contexts, files, secured
 from tests.waiting import until
 

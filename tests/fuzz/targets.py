@@ -24,7 +24,6 @@ from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.conversation import Conversations, Outgoing
 from clusterkit.wire.frame import HEADER, LENGTH, SEALED_OVERHEAD, FrameReader
-from clusterkit.wire.greetings import MAX_GREETING
 from clusterkit.wire.handshake import (
     Challenged,
     Dialer,
@@ -36,6 +35,7 @@ from clusterkit.wire.handshake import (
     Resume,
     Welcomed,
 )
+from clusterkit.wire.handshake_messages import MAX_GREETING
 from clusterkit.wire.seal import TAG_BYTES, Sealer
 from clusterkit.wire.session import FRAME_LIMIT, Limits, Session
 from tests.unit.wire.protocol_vectors import (

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from clusterkit.errors import JobFailed
-from clusterkit.locks.progress import Progress
+from clusterkit.locks.job_progress import Progress
 from clusterkit.locks.schedule import describe, parse_schedule
 from clusterkit.testing import simulated
 from tests.locks.test_jobs import DB, Work

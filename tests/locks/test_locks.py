@@ -15,7 +15,7 @@ from clusterkit.errors import (
     StoreDown,
     StoreFull,
 )
-from clusterkit.node.coordination import locks_of
+from clusterkit.node.lock_and_job_methods import locks_of
 from clusterkit.testing import simulated
 from tests.locks.holders import Holder, holding, is_free, take, waiting
 from tests.store.nodes import together

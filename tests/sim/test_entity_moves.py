@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from clusterkit import Config, GenServer, call
-from clusterkit.entities.exchange import Exchange
+from clusterkit.entities.handover_actor import Exchange
 from clusterkit.errors import ActorDown, RemoteFault
 from clusterkit.events import EntityLost
 from clusterkit.testing import simulated

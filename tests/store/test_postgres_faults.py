@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from clusterkit.errors import StoreDown, StoreFull
-from clusterkit.store.row_sql import Save, save_all
+from clusterkit.store.compare_and_set import Save, save_all
 from tests.store.nodes import ROUNDS, long_only, node_with, together
 from tests.waiting import until
 

@@ -66,7 +66,7 @@ FOR_A_NODE = (
     "clusterkit.node.commands.server",
     "clusterkit.core.ring.membership",
     "clusterkit.locks.jobs",
-    "clusterkit.locks.locks",
+    "clusterkit.locks.claim_registry",
     "clusterkit.net.kernel",
     "clusterkit.store.store",
     "clusterkit.wire.extensions",

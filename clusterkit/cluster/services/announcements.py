@@ -27,7 +27,7 @@ from clusterkit.errors import ClusterError, DecodeError
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from clusterkit.cluster.state.store import StateStore
+    from clusterkit.cluster.state.replicas import StateStore
     from clusterkit.core.swim import SwimState
     from clusterkit.runtime.runtime import Runtime
 

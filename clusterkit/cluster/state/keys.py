@@ -11,7 +11,7 @@ from clusterkit.errors import ConfigError
 from clusterkit.names import check_timeout
 
 if TYPE_CHECKING:
-    from clusterkit.cluster.state.store import StateStore
+    from clusterkit.cluster.state.replicas import StateStore
     from clusterkit.names import Duration
     from clusterkit.runtime.thread_guard import ThreadGuard
 

@@ -18,7 +18,7 @@ from clusterkit.core.state_validation import read_parts
 
 if TYPE_CHECKING:
     from clusterkit.cluster.gossip.neighbourhood import Neighbourhood
-    from clusterkit.cluster.state.store import StateStore
+    from clusterkit.cluster.state.replicas import StateStore
     from clusterkit.config import Policy
     from clusterkit.runtime.runtime import Runtime
 

@@ -23,7 +23,7 @@ from clusterkit.core.state_validation import (
 from clusterkit.errors import ClusterError
 
 if TYPE_CHECKING:
-    from clusterkit.cluster.state.store import StateStore
+    from clusterkit.cluster.state.replicas import StateStore
     from clusterkit.core.replica import Part, Summary
 
 ROOM: Final = 32 * 1024

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from clusterkit.cluster.gossip.background import Background
     from clusterkit.cluster.gossip.neighbourhood import Neighbourhood
-    from clusterkit.cluster.state.store import StateStore
+    from clusterkit.cluster.state.replicas import StateStore
     from clusterkit.core.replica import Part, Summary
     from clusterkit.runtime.runtime import Runtime
 

@@ -1,7 +1,7 @@
 """The statements for the table `ck_reminder`. Each takes many rows.
 
 All but `ahead` use an index. SQLite gets and returns the rows as one JSON value;
-`store.row_sql` says why.
+`store.compare_and_set` says why.
 """
 
 # ruff: noqa: S608 - statements are put together from constants

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from clusterkit.errors import ProtocolError
 from clusterkit.net.transport import StreamBroken
-from clusterkit.wire.greetings import Refusal
+from clusterkit.wire.handshake_messages import Refusal
 
 if TYPE_CHECKING:
     from clusterkit.net.transport import Stream

@@ -22,7 +22,7 @@ from psycopg.pq import TransactionStatus
 from psycopg.types.numeric import Int8BinaryDumper, Int8Dumper, IntLoader
 from psycopg.waiting import Ready, Wait
 
-from clusterkit.net.inheritance import Descriptor, keep_from_children
+from clusterkit.net.fork_safety import Descriptor, keep_from_children
 from clusterkit.store.engine import Attempt, ReadOnly, Unavailable, unfit_psycopg
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ import trio
 
 from clusterkit.errors import NodeDown
 from clusterkit.names import Address
-from clusterkit.net.dial_times import MAX_ADDRESSES, PATIENCE, DialTimes
+from clusterkit.net.dial_timeout import MAX_ADDRESSES, PATIENCE, DialTimes
 from clusterkit.net.node_identity import identify_node
 from tests.unit.nodes import cut_off, link_of, pair, virtual
 from tests.waiting import until

@@ -24,8 +24,8 @@ from clusterkit.net.handshake_throttle import (
 from clusterkit.net.refusal import REMEDIES
 from clusterkit.net.transport import StreamBroken
 from clusterkit.testing import MemoryNetwork
-from clusterkit.wire.greetings import Challenge, Hello, Proof
 from clusterkit.wire.handshake import Dialer, Refused, Welcomed
+from clusterkit.wire.handshake_messages import Challenge, Hello, Proof
 from tests.certificates import files
 from tests.unit.nodes import on_network, virtual
 from tests.unit.wire.playbook import dialer, listener, script

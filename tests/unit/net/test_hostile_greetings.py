@@ -13,8 +13,8 @@ from clusterkit.net.handshake_io import next_event, send_all
 from clusterkit.net.transport import StreamBroken
 from clusterkit.testing import MemoryNetwork
 from clusterkit.wire.frame import LENGTH
-from clusterkit.wire.greetings import COUNTER_LIMIT, Hello
 from clusterkit.wire.handshake import Challenged, Resume
+from clusterkit.wire.handshake_messages import COUNTER_LIMIT, Hello
 from tests.unit.nodes import hearing, on_network, virtual
 
 from .strangers import stranger

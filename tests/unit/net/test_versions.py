@@ -19,7 +19,7 @@ from clusterkit.net.refusal import REMEDIES
 from clusterkit.runtime.process.backpressure import Backpressure
 from clusterkit.testing import MemoryNetwork
 from clusterkit.wire import messages as m
-from clusterkit.wire.greetings import Challenge, Hello, Proof, Welcome
+from clusterkit.wire.handshake_messages import Challenge, Hello, Proof, Welcome
 from tests.unit.nodes import on_network, virtual
 from tests.unit.servers import Sink, SmallSink
 from tests.unit.streams import Files

@@ -17,8 +17,14 @@ from clusterkit.errors import ProtocolError
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.conversation import Conversations
-from clusterkit.wire.greetings import Challenge, Hello, Proof, Welcome, read_greeting
 from clusterkit.wire.handshake import Dialer, Identity, Listener, Resume
+from clusterkit.wire.handshake_messages import (
+    Challenge,
+    Hello,
+    Proof,
+    Welcome,
+    read_greeting,
+)
 from clusterkit.wire.outbox_entry import Entry
 from clusterkit.wire.seal import Sealer
 from clusterkit.wire.session import Limits, Session

@@ -13,7 +13,7 @@ import pytest
 from clusterkit.errors import ProtocolError
 from clusterkit.wire import messages as m
 from clusterkit.wire.conversation import Conversations, Outgoing
-from clusterkit.wire.greetings import Proof, Welcome
+from clusterkit.wire.handshake_messages import Proof, Welcome
 
 from .playbook import TERMS, entry
 

@@ -7,15 +7,6 @@ from dataclasses import replace
 import pytest
 
 from clusterkit.errors import ConfigError, ProtocolError
-from clusterkit.wire.greetings import (
-    MAX_GREETING,
-    Challenge,
-    Hello,
-    Proof,
-    Refusal,
-    SealedRefusal,
-    Welcome,
-)
 from clusterkit.wire.handshake import (
     Challenged,
     Dialer,
@@ -26,6 +17,15 @@ from clusterkit.wire.handshake import (
     Refused,
     Resume,
     Welcomed,
+)
+from clusterkit.wire.handshake_messages import (
+    MAX_GREETING,
+    Challenge,
+    Hello,
+    Proof,
+    Refusal,
+    SealedRefusal,
+    Welcome,
 )
 
 from .playbook import (

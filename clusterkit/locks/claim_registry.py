@@ -14,7 +14,7 @@ from weakref import WeakValueDictionary
 import trio
 
 from clusterkit.errors import LockHeld, LockTimeout
-from clusterkit.locks import claim_sql
+from clusterkit.locks import queue_sql
 from clusterkit.locks.claim import Claim
 from clusterkit.locks.lock import Lock
 from clusterkit.locks.status import LockStatus, status_of
@@ -105,7 +105,7 @@ class Locks:
         """Read who holds and who waits."""
         database = self._store.database()
         released = {owner.word for owner in self._released(terms)}
-        rows = await database.read(claim_sql.QUEUE, name=terms.key)
+        rows = await database.read(queue_sql.QUEUE, name=terms.key)
         return status_of(terms, rows, released)
 
     def end(self) -> None:
@@ -138,7 +138,7 @@ class Locks:
         return self._turns.setdefault(terms.key, trio.StrictFIFOLock())
 
     async def _claim(self, database: Database, terms: Terms) -> Claim:
-        listen = partial(database.listen, claim_sql.FREED, self._on_freed)
+        listen = partial(database.listen, queue_sql.FREED, self._on_freed)
         listen(0.0)  # the notices of this node need no connection
         claim = Claim(database, terms, self._node, listen)
         self._claims.setdefault(terms.key, {})[claim] = None
@@ -174,7 +174,7 @@ class Locks:
 
 def _check_reentry(held: Terms, wanted: Terms) -> None:
     if wanted.size != held.size:
-        raise claim_sql.size_differs(wanted, held.size)
+        raise queue_sql.size_differs(wanted, held.size)
     if wanted.weight > held.weight:
         raise LockHeld(
             f"this task or thread holds {held} as a reader, and as a writer would wait "

@@ -10,10 +10,10 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
     from datetime import time, timedelta, tzinfo
 
+    from clusterkit.locks.claim_registry import Locks
     from clusterkit.locks.grant import JobRun
     from clusterkit.locks.jobs import Job, Jobs
     from clusterkit.locks.lock import Lock
-    from clusterkit.locks.locks import Locks
     from clusterkit.names import Duration
 
 

@@ -27,20 +27,20 @@ from clusterkit.errors import (
 )
 from clusterkit.frozen import frozen
 from clusterkit.locks.grant import JobRun, lease_of
+from clusterkit.locks.job_progress import Progress
 from clusterkit.locks.job_rows import HANDOVERS, ONCE, REPEATED, Handovers, JobRow
+from clusterkit.locks.job_time_limit import RunWatch
+from clusterkit.locks.job_timetable import Timetable
 from clusterkit.locks.lock import Lock
-from clusterkit.locks.progress import Progress
-from clusterkit.locks.run_watch import RunWatch
 from clusterkit.locks.schedule import as_datetime
-from clusterkit.locks.timetable import Timetable
 from clusterkit.logs import LogThrottle, log
 from clusterkit.runtime.crash_barrier import split_crash
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
+    from clusterkit.locks.claim_registry import Locks
     from clusterkit.locks.lease import Lease
-    from clusterkit.locks.locks import Locks
     from clusterkit.locks.schedule import Schedule
     from clusterkit.locks.terms import Terms
     from clusterkit.store.store import Store

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.cluster.reserved_names import ENTITIES
-from clusterkit.entities.protocol import MAX_BYTES, MAX_KEYS
+from clusterkit.entities.handover_protocol import MAX_BYTES, MAX_KEYS
 from clusterkit.errors import (
     CallTimeout,
     ClusterError,

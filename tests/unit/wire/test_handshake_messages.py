@@ -11,7 +11,7 @@ import pytest
 from clusterkit.config import MIN_MESSAGE
 from clusterkit.errors import ConfigError, ProtocolError
 from clusterkit.wire.frame import LENGTH
-from clusterkit.wire.greetings import (
+from clusterkit.wire.handshake_messages import (
     COUNTER_LIMIT,
     MAX_GREETING,
     MAX_TEXT,

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 from clusterkit.actors.handlers import call
 from clusterkit.actors.server import GenServer
 from clusterkit.cluster.gossip.member_actor import NotHeard
+from clusterkit.entities.handover_protocol import MAX_KEYS, OK, WAIT, read_transfer
 from clusterkit.entities.last_save import LastSave
-from clusterkit.entities.protocol import MAX_KEYS, OK, WAIT, read_transfer
 from clusterkit.entities.stored_value import StoredValue
 from clusterkit.runtime.local_peer import LocalPeer
 from clusterkit.wire import messages as m
@@ -21,8 +21,8 @@ from clusterkit.wire.stream_values import decode_value
 if TYPE_CHECKING:
     from clusterkit.config import Policy
     from clusterkit.entities.activation import Activation
+    from clusterkit.entities.handover_protocol import Transfer
     from clusterkit.entities.host import EntityHost
-    from clusterkit.entities.protocol import Transfer
 
 MAX_RECEIPTS: Final = 1024
 """Hosts whose last `give` is remembered."""

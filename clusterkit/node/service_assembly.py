@@ -25,13 +25,13 @@ from clusterkit.cluster.services.masters import Masters
 from clusterkit.cluster.services.services import Services
 from clusterkit.cluster.services.store_identity import announce_store
 from clusterkit.cluster.state.node_state import NodeState
-from clusterkit.cluster.state.store import StateStore
+from clusterkit.cluster.state.replicas import StateStore
 from clusterkit.cluster.state.sync import StateSync
 from clusterkit.core.phi import PhiAccrual
 from clusterkit.core.silence_detector import SilenceDetector
 from clusterkit.core.swim import UNHEARD, SwimState
 from clusterkit.entities.directory import Directory
-from clusterkit.node.arrival import Arrival
+from clusterkit.node.startup_wait import Arrival
 
 if TYPE_CHECKING:
     from collections.abc import Callable

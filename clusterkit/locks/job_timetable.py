@@ -10,8 +10,8 @@ import logging
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
+from clusterkit.locks.job_progress import LONGEST_RETRY, Progress
 from clusterkit.locks.job_rows import SCHEDULE, JobRow, LastSchedule
-from clusterkit.locks.progress import LONGEST_RETRY, Progress
 from clusterkit.locks.schedule import describe
 from clusterkit.logs import log
 

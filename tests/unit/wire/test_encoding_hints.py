@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import pytest
 
-from clusterkit.wire.remedies import remedy
+from clusterkit.wire.encoding_hints import remedy
 
 
 class Shouted(str):
