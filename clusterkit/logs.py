@@ -13,7 +13,7 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, NamedTuple
 
 from clusterkit.errors import ENDS_PROGRAM
-from clusterkit.text.lines import escaped
+from clusterkit.text.escapes import escaped
 from clusterkit.text.tracebacks import escaped_traceback
 
 if TYPE_CHECKING:

@@ -134,6 +134,29 @@ def to_seconds(value: T | timedelta) -> T | float:
     return value.total_seconds() if isinstance(value, timedelta) else value
 
 
+def check_seconds(value: object, what: str, *, finite: bool = False) -> float:
+    """Return a `Duration` above 0 as seconds.
+
+    Args:
+        value: The duration.
+        what: What the error message calls it.
+        finite: Whether `math.inf` is refused.
+
+    Raises:
+        ConfigError: It is no such duration.
+    """
+    seconds = to_seconds(value)
+    if isinstance(seconds, (int, float)) and type(seconds) is not bool and seconds > 0:
+        if seconds <= _LONGEST:
+            return seconds
+        if not finite:
+            return inf
+    others = " or a timedelta" if finite else ", a timedelta or math.inf"
+    raise ConfigError(
+        f"{what} must be a number of seconds above 0{others}, not {value!r:.100}"
+    )
+
+
 def check_timeout(timeout: object) -> float:
     """Return a `Duration` from 0 to infinity as seconds.
 

@@ -13,7 +13,7 @@ from clusterkit.actors.callables import is_async
 from clusterkit.actors.server import GenServer, reserve
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
-from clusterkit.names import Duration, to_seconds
+from clusterkit.names import Duration, check_seconds
 from clusterkit.wire.class_codecs import Conversion
 from clusterkit.wire.registration import register_conversion
 
@@ -115,13 +115,8 @@ class Entity(GenServer):
                 f"a handler of {cls.__qualname__} cannot have the name {name!r}: it is "
                 "used by Entity; rename the handler"
             )
-        idle: Any = to_seconds(cls.idle)
-        is_number = isinstance(idle, (int, float)) and not isinstance(idle, bool)
-        if idle is not None and not (is_number and idle > 0):
-            raise ConfigError(
-                f"{cls.__qualname__}.idle must be seconds above 0, math.inf or None, "
-                f"not {cls.idle!r}"
-            )
+        if cls.idle is not None:
+            check_seconds(cls.idle, f"{cls.__qualname__}.idle")
         for name in ("dump", "load", "merge"):
             if is_async(getattr(cls, name)):
                 raise ConfigError(

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from clusterkit.actors.handlers import Marked
 from clusterkit.errors import NoSuchHandler
+from clusterkit.text.spelling import did_you_mean
 
 if TYPE_CHECKING:
     from clusterkit.actors.handlers import Handler
@@ -83,21 +84,18 @@ def unknown_handler(server: GenServer, event: str, mark: str) -> NoSuchHandler:
         event: The event in the message.
         mark: The decorator that the handler would have: `call`, `cast` or `stream`.
     """
-    from difflib import get_close_matches  # noqa: PLC0415 - rare, and 2 ms to load
-
     event = event[:MAX_TEXT]
     names = [n for n, h in server._clusterkit_handlers.items() if h.mark == mark]  # noqa: SLF001
-    near = get_close_matches(event, names[:MAX_COMPARED], n=1)
+    near = did_you_mean(event, names[:MAX_COMPARED], key=str)
     cls = type(server)
     text = f"{cls.__name__} has no @{mark} handler {event!r}"
     if isfunction(getattr_static(cls, event, None)):
-        near = []
+        near = ""
         text = (
             f"{cls.__name__}.{event} is not marked @{mark}, or not by its first "
             "decorator"
         )
-    if near:
-        text += f"; did you mean {near[0]}?"
+    text += near
     if names:
         more = ", …" if len(names) > MAX_SHOWN else ""
         shown = ", ".join(name[:MAX_TEXT] for name in names[:MAX_SHOWN])

@@ -7,14 +7,12 @@ read only when it is needed, so running code pays nothing for it.
 from __future__ import annotations
 
 import sys
-from math import inf
 from traceback import walk_tb
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import trio
 
-from clusterkit.errors import ConfigError
-from clusterkit.names import to_seconds
+from clusterkit.names import check_seconds
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Iterable, Iterator
@@ -116,18 +114,7 @@ def check_time_limit(limit: object) -> float | None:
     Raises:
         ConfigError: It is not a length of time above 0.
     """
-    seconds = to_seconds(limit)
-    if seconds is None:
-        return None
-    if (
-        type(seconds) is bool
-        or not isinstance(seconds, (int, float))
-        or not seconds > 0
-    ):
-        raise ConfigError(
-            f"time_limit must be a number of seconds above 0 or a timedelta, not {limit!r}"
-        )
-    return inf if seconds > sys.float_info.max else seconds
+    return None if limit is None else check_seconds(limit, "time_limit")
 
 
 async def within(limit: float, what: str, work: Awaitable[R]) -> R:

@@ -10,16 +10,14 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import trio
 
-from clusterkit.errors import ConfigError
 from clusterkit.names import (
     Address,
     NodeInfo,
     check_host,
     check_port,
     node_info,
-    to_seconds,
 )
-from clusterkit.text.lines import unquoted
+from clusterkit.text.quotes import unquoted
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterable
@@ -38,20 +36,6 @@ milliseconds."""
 _PORT: Final = re.compile("[0-9]{1,5}")
 
 T = TypeVar("T")
-
-
-def check_interval(interval: object) -> float:
-    """Return the seconds between two reads of a source; infinity to read it once.
-
-    Raises:
-        ConfigError: The interval is not a number above 0.
-    """
-    seconds = to_seconds(interval)
-    if isinstance(seconds, (int, float)) and seconds > 0:
-        return seconds
-    raise ConfigError(
-        f"interval must be a number of seconds above 0, not {interval!r:.100}"
-    )
 
 
 def read_entry(entry: object) -> NodeInfo | Address:

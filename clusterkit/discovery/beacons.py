@@ -9,13 +9,12 @@ from __future__ import annotations
 
 from dataclasses import replace
 from ipaddress import IPv6Address, ip_address
-from math import inf
 from typing import TYPE_CHECKING, Final
 
 import trio
 
 from clusterkit.errors import ConfigError
-from clusterkit.names import Duration, check_port, to_seconds
+from clusterkit.names import Duration, check_port, check_seconds
 from clusterkit.net.handshake_throttle import source_of
 from clusterkit.net.tcp import is_unspecified
 from clusterkit.net.udp import Reach, is_ipv4
@@ -101,8 +100,8 @@ class Beacons:
                 f"{group} is not a multicast group; choose one from 224.0.0.0 to "
                 "239.255.255.255"
             )
-        interval = _check_seconds("interval", interval)
-        window = _check_seconds("window", window)
+        interval = check_seconds(interval, "interval", finite=True)
+        window = check_seconds(window, "window", finite=True)
         BeaconKeys((bytes(32),), encrypted=encrypt)
         self.interface = interface
         self.reach = Reach(
@@ -296,15 +295,6 @@ class _Exchange:
         if secrets != self._secrets:
             self._secrets, self._keys = secrets, self._beacons.keys(secrets)
         return self._keys
-
-
-def _check_seconds(what: str, value: object) -> float:
-    seconds = to_seconds(value)
-    if not isinstance(seconds, (int, float)) or not 0 < seconds < inf:
-        raise ConfigError(
-            f"{what} must be a number of seconds above 0, not {value!r:.100}"
-        )
-    return seconds
 
 
 def _is_ipv6_loopback(host: str) -> bool:

@@ -9,11 +9,10 @@ from typing import TYPE_CHECKING, Final
 
 from clusterkit.discovery.address_list import (
     MAX_ENTRIES,
-    check_interval,
     report_allowed,
 )
 from clusterkit.discovery.allowlist import Allowlist
-from clusterkit.names import Address, Duration, check_host, check_port
+from clusterkit.names import Address, Duration, check_host, check_port, check_seconds
 from clusterkit.net.host_lookup import LookupFailed, host_lookups
 
 if TYPE_CHECKING:
@@ -52,7 +51,7 @@ class Dns:
     ) -> None:
         self._host = check_host(host)
         self._port = check_port(port)
-        self._interval = check_interval(interval)
+        self._interval = check_seconds(interval, "interval")
         self._allowed = Allowlist(allow)
 
     def __repr__(self) -> str:

@@ -18,7 +18,6 @@ import trio
 
 from clusterkit.discovery.address_list import (
     MAX_ENTRIES,
-    check_interval,
     in_turns,
     report_allowed,
 )
@@ -32,7 +31,7 @@ from clusterkit.discovery.http import (
 )
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
-from clusterkit.names import Duration, check_url
+from clusterkit.names import Duration, check_seconds, check_url
 from clusterkit.text.lines import NOT_TEXT, lines_of, listed
 from clusterkit.text.syntax_hints import json_mistake
 
@@ -110,7 +109,7 @@ class MasterList:
         require_httpx()
         self._url = check_url(url)
         self._auth = check_auth(auth)
-        self._interval = check_interval(interval)
+        self._interval = check_seconds(interval, "interval")
         self._upload = upload
         self._upload_on_end = upload_on_end
         self._allowed = Allowlist(allow)

@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING, Final
 
 from clusterkit.discovery.address_list import (
     MAX_ENTRIES,
-    check_interval,
     in_turns,
     read_entry,
     report_allowed,
 )
 from clusterkit.discovery.allowlist import Allowlist
 from clusterkit.errors import ConfigError
+from clusterkit.names import check_seconds
 from clusterkit.net.disk import read_regular
 from clusterkit.text.lines import NOT_TEXT, Line, lines_of, listed
 
@@ -56,7 +56,7 @@ class SeedFile:
         allow: Iterable[str] = (),
     ) -> None:
         self._path = _checked_path(path)
-        self._interval = check_interval(interval)
+        self._interval = check_seconds(interval, "interval")
         self._allowed = Allowlist(allow)
 
     def __repr__(self) -> str:

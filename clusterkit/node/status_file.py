@@ -13,7 +13,8 @@ import trio
 
 from clusterkit.errors import StateError
 from clusterkit.logs import log
-from clusterkit.text.lines import lines_of, unquoted
+from clusterkit.text.lines import lines_of
+from clusterkit.text.quotes import unquoted
 
 if TYPE_CHECKING:
     from clusterkit.net.transport import Disk

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from clusterkit.settings.suggestions import shown, unknown
 from clusterkit.settings.table import FILE_VARIABLE, PREFIX, VARIABLES
 from clusterkit.settings.value_type import PATH
-from clusterkit.text.lines import unquoted
+from clusterkit.text.quotes import unquoted
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

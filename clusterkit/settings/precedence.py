@@ -22,8 +22,8 @@ from clusterkit.settings.table import CONFIG, FILE_VARIABLE, ROWS
 from clusterkit.settings.value_type import LOCATION, PATH, quoted
 from clusterkit.settings.values import Setting, Settings
 from clusterkit.store.location import parse_location
-from clusterkit.text.lines import unquoted
 from clusterkit.text.paths import typed_path
+from clusterkit.text.quotes import unquoted
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

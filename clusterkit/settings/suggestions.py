@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.settings.table import CONFIG, PREFIX, ROWS
+from clusterkit.text.spelling import did_you_mean
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -44,11 +45,7 @@ def unknown(word: str, known: Iterable[str]) -> str:
     if bare in _OTHER_WORDS:
         other = _OTHER_WORDS[bare]
         return f"; did you mean {(prefix + (other.upper() if prefix else other))!r}?"
-    from difflib import get_close_matches  # noqa: PLC0415 - for mistakes only
-
-    bared = {_bare(other): other for other in known}
-    near = get_close_matches(bare[:MAX_SHOWN], bared, n=1)
-    return f"; did you mean {bared[near[0]]!r}?" if near else ""
+    return did_you_mean(word, known, key=lambda w: _bare(w)[:MAX_SHOWN], show=repr)
 
 
 def shown(word: str) -> str:

@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
 from clusterkit.net.disk import read_regular
-from clusterkit.settings.toml_mistakes import cause
 from clusterkit.text.lines import MOST_NAMED, lines_of, listed
+from clusterkit.text.syntax_hints import toml_mistake
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -168,10 +168,10 @@ def _explained(path: str, line: int, statement: str, error: ValueError) -> str:
     place = _PLACE.search(str(error))
     if place is None:  # at the end of the statement, or without a place
         reason = str(error).removesuffix(" (at end of document)")
-        return f"{path}: {cause(statement) or reason} (at line {line})"
+        return f"{path}: {toml_mistake(statement) or reason} (at line {line})"
     line += int(place[1]) - 1
     text = _PLACE.sub(f"at line {line}", str(error))
-    why = cause(statement)
+    why = toml_mistake(statement)
     return (
         f"{path}:{line}: {why} ({text.rpartition('(')[2]}" if why else f"{path}: {text}"
     )

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
 from clusterkit.store.location import parse_location
-from clusterkit.text.lines import unquoted
 from clusterkit.text.paths import full_path
+from clusterkit.text.quotes import unquoted
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -16,8 +16,8 @@ from urllib.parse import unquote
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
 from clusterkit.store.typo import never_a_file, unlikely_file
-from clusterkit.text.lines import unquoted
 from clusterkit.text.paths import full_path, typed_path
+from clusterkit.text.quotes import unquoted
 
 PREFIX: Final = "ck_"
 """The default beginning of the names of all tables."""

@@ -1,11 +1,9 @@
-"""Text as people save, type and read it: decode and split files, trim values, escape.
+"""Decodes text as people save it, and splits it into lines.
 
 Editors save the same text in several forms: with a byte order mark, in UTF-16, with
 other line ends. Every text file and standard input is read here, so that the form makes
 no difference. A line in an unknown encoding is marked and not guessed: in a cookie or
 an address, a wrong letter would go unnoticed.
-
-On its way to a terminal or a log, all text passes `escaped`.
 """
 
 from __future__ import annotations
@@ -24,15 +22,6 @@ NOT_TEXT: Final = "it is not UTF-8 text; save it as UTF-8"
 MOST_NAMED: Final = 10
 """Number of mistakes of one kind that a message names."""
 
-MARGIN: Final = "    | "
-"""Stands before the further lines of a text, so that none passes for a line of ours."""
-
-_CONTROLS: Final = (
-    r"[\x00-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff"
-    r"\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069]"  # Unicode's Bidi_Control
-)
-"""Not all that is unprintable: scripts and emoji need joiners and other spaces."""
-
 _BROKEN: Final = re.compile("[\0\ud800-\udfff]")
 """What bytes become that are not text: half characters; and zeros, which UTF-16 without
 its mark has between the letters."""
@@ -42,14 +31,6 @@ _BEGUN_MARKS: Final = (b"", BOM_UTF16_LE[:1], BOM_UTF16_BE[:1])
 _CUT: Final = "\udfff"  # for a last byte that is half of a UTF-16 unit
 _SEPARATORS: Final = re.compile("[\v\x85\u2028\u2029]")
 """What word processors, web pages and chats put in place of line ends."""
-
-_SPACES: Final = (*range(9, 14), *range(28, 33), 0x85, 0xA0, 0x1680, 0x2028, 0x2029)
-_AROUND: Final = "".join(
-    map(chr, (*_SPACES, *range(0x2000, 0x200E), 0x202F, 0x205F, 0x2060, 0x3000, 0xFEFF))
-)
-"""All white space, and the letters without a width that come with a copied text."""
-
-_QUOTES: Final = {'"': '"', "'": "'", "“": "”", "„": "“", "\u2018": "\u2019", "«": "»"}
 
 
 class Line(NamedTuple):
@@ -158,43 +139,3 @@ def listed(mistakes: Iterable[str], between: str = "; ") -> str:
     more = len(found) - MOST_NAMED
     rest = [f"and {more} more"] if more > 0 else []
     return between.join([*found[:MOST_NAMED], *rest])
-
-
-def escaped(text: str, keep: str = "") -> str:
-    r"""Return a text with escapes for what could control a terminal or forge a line.
-
-    Those are control characters, separators of lines, controls of the writing direction
-    and half characters. JSON without indentation stays JSON with the same values.
-
-    >>> print(escaped("grün\x1b[2J\n\u202e"))
-    grün\x1b[2J\n\u202e
-
-    Args:
-        text: Any text.
-        keep: Control characters to leave as they are.
-    """
-    if text.isprintable():
-        return text
-    return re.sub(_CONTROLS, lambda c: c[0] if c[0] in keep else _escape(c[0]), text)
-
-
-def _escape(control: str) -> str:
-    # JSON has no \x, and has escaped all before the space itself.
-    return repr(control)[1:-1] if control < " " else f"\\u{ord(control):04x}"
-
-
-def continued(text: str) -> str:
-    """Return a text `escaped`, with `MARGIN` before each line but the first."""
-    return escaped(text, keep="\n").replace("\n", f"\n{MARGIN}")
-
-
-def unquoted(text: str) -> str:
-    """Return a typed value without quotes and white space around it.
-
-    Files of environment variables are read in several ways, and some keep the quotes.
-    """
-    bare = text.strip(_AROUND)
-    inner = bare[1:-1]
-    if len(bare) > 1 and _QUOTES.get(bare[0]) == bare[-1] and bare[0] not in inner:
-        return inner.strip(_AROUND)
-    return bare

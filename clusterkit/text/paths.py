@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from clusterkit.errors import ConfigError
-from clusterkit.text.lines import unquoted
+from clusterkit.text.quotes import unquoted
 
 _VARIABLE: Final = re.compile(r"\$(?:(\w+)|\{(\w+)\})", re.ASCII)
 

@@ -1,4 +1,4 @@
-"""What is probably wrong with text that cannot be parsed.
+"""What is probably wrong with JSON or TOML that cannot be parsed.
 
 A parser only says where it stopped. Most mistakes are few: a word processor has put in
 its own quotes or spaces, or the text follows the rules of another language.
@@ -17,12 +17,12 @@ TYPOGRAPHIC: Final = "«»\u2018-\u201f"
 STRAIGHT: Final = 'it has typographic quotes; write straight ones, as in "text"'
 """What to do about them."""
 
-FENCE: Final = "delete the fence of the code block"
+_FENCE: Final = "delete the fence of the code block"
 """What to do about the lines around code that was copied from a page in Markdown."""
 
 _JSON: Final = (
     (f"[{TYPOGRAPHIC}]", STRAIGHT),
-    ("```|~~~", FENCE),
+    ("```|~~~", _FENCE),
     ("#|//|/\\*", "JSON has no comments; write one as a key with a text"),
     ("'", "text needs double quotes"),
     ("(True|TRUE)\\b", "write true, in small letters"),
@@ -38,6 +38,33 @@ _IN_TEXT: Final = {
     "Invalid \\escape": "write a backslash twice",
 }
 """Mistakes within a text, by how the parser's message begins."""
+
+_TOML_TEXT: Final = re.compile(r""""(?:[^"\\\n]|\\[^\n])*"|'[^'\n]*'|\#[^\n]*""")
+"""Strings and comments of TOML, where everything is allowed."""
+
+_TOML: Final = (
+    (f"[{TYPOGRAPHIC}]", STRAIGHT),
+    (r"^\s*(```|~~~)", _FENCE),
+    (r"^\s*>", "delete the > before the text, which marks a quoted mail"),
+    (r"^\s*(;|//)|\s(;|//)", "a comment begins with #"),
+    (r"=\s*$", "the value is missing"),
+    (r"=\s*(True|TRUE|[Yy]es|YES|[Oo]n|ON)\s*$", "write true, in small letters"),
+    (r"=\s*(False|FALSE|[Nn]o|NO|[Oo]ff|OFF)\s*$", "write false, in small letters"),
+    (r"=\s*(None|null|nil)\s*$", "leave the key out if it has no value"),
+    (
+        r"=\s*[-+]?\d+(,\d+)+\s*$",
+        "a number has no comma; decimals follow a point, as in 2.5",
+    ),
+    (r"^\s*[\w.-]+\s*:", "write = in place of : between key and value"),
+    (r"^\s*[\w.-]+\s*$", "the key has no value; write it as key = value"),
+    (
+        r"""=\s*(?![-+_\d]+\s*$)[^]["'{}=\s][^]["'{}=]*$""",
+        'text needs quotes, as in "text"',
+    ),
+)
+"""Patterns for a TOML statement without its texts and comments; the first that fits counts."""
+
+_BACKSLASH: Final = re.compile(r'"(?:[^"\\\n]|\\[btnfr"\\uU])*\\[^btnfr"\\uU]')
 
 
 def odd_letter(text: str) -> str:
@@ -76,3 +103,17 @@ def json_mistake(error: Exception) -> str:
         return f"delete the comma before {rest[0]}"
     known = (why for form, why in _JSON if re.match(form, rest))
     return odd_letter(rest[:1]) or next(known, error.msg)
+
+
+def toml_mistake(statement: str) -> str:
+    """Return what is probably wrong with a statement of TOML; "" if that is unknown.
+
+    The value is never quoted: somebody may have written a secret there.
+    """
+    if _BACKSLASH.search(statement):
+        return r"write a backslash twice, or the text in single quotes, as in 'a\b'"
+    bare = _TOML_TEXT.sub(lambda found: '""' * (found[0][0] != "#"), statement).strip(
+        "\n"
+    )
+    known = (text for form, text in _TOML if re.search(form, bare))
+    return odd_letter(bare) or next(known, "")

@@ -10,7 +10,7 @@ import re
 from traceback import TracebackException, format_tb
 from typing import TYPE_CHECKING, Final
 
-from clusterkit.text.lines import MARGIN, continued, escaped
+from clusterkit.text.escapes import MARGIN, continued, escaped
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

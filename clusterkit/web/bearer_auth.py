@@ -16,7 +16,7 @@ from hashlib import sha256
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.errors import ConfigError
-from clusterkit.text.lines import unquoted
+from clusterkit.text.quotes import unquoted
 
 if TYPE_CHECKING:
     from starlette.requests import Request

@@ -7,7 +7,7 @@ import logging
 from hypothesis import given, strategies as st
 
 from clusterkit.logs import log
-from clusterkit.text.lines import escaped
+from clusterkit.text.escapes import escaped
 from tests.hostile_text import HOSTILE, READABLE, is_control
 
 texts = st.text(st.sampled_from(f"{HOSTILE}\\'\"= \udc80") | st.characters())

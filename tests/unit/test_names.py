@@ -1,11 +1,14 @@
-"""Parse and format addresses."""
+"""Parse and format addresses; check durations."""
 
 from __future__ import annotations
+
+from datetime import timedelta
+from math import inf, nan
 
 import pytest
 
 from clusterkit.errors import ConfigError
-from clusterkit.names import Address, NodeInfo
+from clusterkit.names import Address, NodeInfo, check_seconds
 
 
 @pytest.mark.parametrize(
@@ -110,3 +113,17 @@ def test_an_address_may_be_written_in_several_ways(one, other):
 )
 def test_different_hosts_are_not_taken_for_one(one, other):
     assert not Address(one, 7).is_same_as(Address(other, 7))
+
+
+@pytest.mark.parametrize("value", [0, -1, nan, True, "5", None, timedelta(0)])
+def test_what_is_no_duration_above_0_is_refused_by_name(value):
+    with pytest.raises(ConfigError, match="pause must be a number of seconds above 0"):
+        check_seconds(value, "pause")
+
+
+@pytest.mark.parametrize("endless", [inf, 10**400], ids=["inf", "beyond a float"])
+def test_a_duration_may_be_endless_unless_it_has_to_be_finite(endless):
+    assert check_seconds(endless, "pause") == inf
+    assert check_seconds(timedelta(minutes=1), "pause", finite=True) == 60
+    with pytest.raises(ConfigError, match="above 0 or a timedelta, not"):
+        check_seconds(endless, "pause", finite=True)

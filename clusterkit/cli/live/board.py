@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from clusterkit.cli.live.cells import cut
 from clusterkit.cli.live.grid import grid
 from clusterkit.cli.live.page import ACTOR_COLUMNS, NODE_COLUMNS
-from clusterkit.text.lines import escaped
+from clusterkit.text.escapes import escaped
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

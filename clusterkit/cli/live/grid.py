@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from clusterkit.cli.live.cells import cut, width_of
 from clusterkit.cli.output.tables import NOTHING
-from clusterkit.text.lines import escaped
+from clusterkit.text.escapes import escaped
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -6,9 +6,9 @@ import time
 from collections import Counter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from clusterkit.cli.live.cells import amount, duration
 from clusterkit.cli.live.grid import Column
 from clusterkit.cli.output.tables import NOTHING
+from clusterkit.text.units import cell_amount, cell_duration
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -69,7 +69,7 @@ def cluster_page(snapshot: Snapshot) -> Page:
     title = [
         snapshot.node,
         ", ".join(f"{n} {state}" for state, n in sorted(states.items())),
-        f"{amount(sum(report.rate for report in reports.values()))} msg/s",
+        f"{cell_amount(sum(report.rate for report in reports.values()))} msg/s",
         f'ring "{snapshot.ring}"' if snapshot.ring else "no ring",
         time.strftime("%H:%M:%S"),
         f"every {snapshot.interval:.3g} s",
@@ -102,7 +102,7 @@ def actors_page(
             "STATE": actor["state"],
             "MSG/S": NOTHING,
         }
-        cells |= {header: amount(number) for header, number in numbers.items()}
+        cells |= {header: cell_amount(number) for header, number in numbers.items()}
         rows.append(Row(cells, numbers, actor["state"] != "running"))
     return Page(f"actors of {node} · {time.strftime('%H:%M:%S')}", actors=rows)
 
@@ -116,9 +116,9 @@ def _state(member: MemberRow) -> str:
 def _node_row(member: MemberRow) -> Row:
     note, report = member.problem, member.report
     if member.state != "alive":
-        note = ": ".join([f"for {duration(member.since)}", *member.why[-1:]])
+        note = ": ".join([f"for {cell_duration(member.since)}", *member.why[-1:]])
     elif note and report:
-        note = f"{duration(member.report_age)} old: {note}"
+        note = f"{cell_duration(member.report_age)} old: {note}"
     cells = {
         "NODE": member.name,
         "STATE": _state(member),
@@ -128,17 +128,17 @@ def _node_row(member: MemberRow) -> Row:
     if report is None:
         return Row(cells, {}, is_alarming=True)
     rates = {
-        "MSG/S": amount(report.rate),
-        "IN/S": f"{amount(report.traffic.received_bytes)}B",
-        "OUT/S": f"{amount(report.traffic.sent_bytes)}B",
+        "MSG/S": cell_amount(report.rate),
+        "IN/S": f"{cell_amount(report.traffic.received_bytes)}B",
+        "OUT/S": f"{cell_amount(report.traffic.sent_bytes)}B",
     }
     cells |= rates if report.period else dict.fromkeys(rates, NOTHING)
     cells |= {
-        "ACTORS": amount(report.actor_count),
-        "ENTITIES": amount(report.entity_count) if report.entity_count else "",
-        "DROPS/S": amount(report.drop_rate) if report.drop_rate else "",
-        "MAILBOX": amount(report.mailbox),
-        "LAG": duration(report.loop_lag),
+        "ACTORS": cell_amount(report.actor_count),
+        "ENTITIES": cell_amount(report.entity_count) if report.entity_count else "",
+        "DROPS/S": cell_amount(report.drop_rate) if report.drop_rate else "",
+        "MAILBOX": cell_amount(report.mailbox),
+        "LAG": cell_duration(report.loop_lag),
     }
     numbers = {"MSG/S": report.rate, "MAILBOX": report.mailbox}
     return Row(cells, numbers, bool(note or member.status))
@@ -151,12 +151,14 @@ def _actor_row(node: str, actor: ActorRow, *, has_rate: bool) -> Row:
         "NODE": node,
         "TYPE": actor.type,
         "STATE": actor.state if actor.entities is None else f"{actor.entities} active",
-        "MSG/S": amount(actor.rate) if has_rate else NOTHING,
-        "MAILBOX": amount(actor.mailbox),
-        "TIME": duration(actor.handler_time),
+        "MSG/S": cell_amount(actor.rate) if has_rate else NOTHING,
+        "MAILBOX": cell_amount(actor.mailbox),
+        "TIME": cell_duration(actor.handler_time),
         "BUSY": NOTHING if actor.handler_time is None else f"{actor.busy:.0%}",
-        "RESTARTS": amount(actor.restarts),
-        "LAST CRASH": f"{crash.error} ({duration(crash.age)} ago)" if crash else "",
+        "RESTARTS": cell_amount(actor.restarts),
+        "LAST CRASH": f"{crash.error} ({cell_duration(crash.age)} ago)"
+        if crash
+        else "",
     }
     numbers = {
         "MSG/S": actor.rate,

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Final, NoReturn
 
 import trio
 
-from clusterkit.cli.live.cells import duration
 from clusterkit.cli.live.feeds import checked
 from clusterkit.cli.output.printer import Failure
 from clusterkit.errors import ClusterError
 from clusterkit.node.overview.plain import to_plain
 from clusterkit.node.overview.trace_rows import TraceBatch
+from clusterkit.text.units import cell_duration
 
 if TYPE_CHECKING:
     from clusterkit.cli.live.feeds import Ask
@@ -73,6 +73,6 @@ def _line(message: TracedMessage) -> str:
     arguments = "<secret>" if message.arguments is None else message.arguments
     return (
         f"{began.time().isoformat('milliseconds')}  {message.sender}  "
-        f"{duration(message.duration):>6}  {message.kind} {message.event}({arguments})  "
+        f"{cell_duration(message.duration):>6}  {message.kind} {message.event}({arguments})  "
         f"{message.outcome}{message.error and ': '}{message.error}"
     )

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.cli.commands.bench import TITLES
 from clusterkit.cli.output.ring_picture import BAR, bar
 from clusterkit.cli.output.tables import NOTHING, table
+from clusterkit.text.units import precise_duration
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -55,7 +56,7 @@ def bars(histogram: Sequence[Sequence[Any]], style: Style) -> list[str]:
         per_doubling /= 2
         buckets = _coarser(buckets, per_doubling)
     most = max(count for _, count in buckets)
-    labels = [f"{duration(upper):>9}  {count:>9,}" for upper, count in buckets]
+    labels = [f"{precise_duration(upper):>9}  {count:>9,}" for upper, count in buckets]
     room = style.room(max(map(len, labels)) + 2)
     if room < _MIN_BAR:
         return labels
@@ -79,23 +80,13 @@ def _coarser(
 
 def _row(title: str, part: str, result: Mapping[str, Any]) -> list[str]:
     measured = {
-        "round_trip": lambda: duration(result["latency"]["mean"]),
+        "round_trip": lambda: precise_duration(result["latency"]["mean"]),
         "bytes": lambda: f"{result['bytes_per_second'] / 1e6:,.1f} MB/s",
     }.get(part, lambda: f"{result['per_second']:,.0f} /s")()
     latency = result.get("latency")
-    within = [duration(latency[q]) if latency else NOTHING for q in ("p50", "p99")]
+    within = [
+        precise_duration(latency[q]) if latency else NOTHING for q in ("p50", "p99")
+    ]
     size, at_once = result["payload_bytes"], str(result.get("in_flight", NOTHING))
     shown = f"{size // 1024} KiB" if size >= 1024 else f"{size} bytes"
     return [title, measured, *within, shown, at_once]
-
-
-def duration(seconds: float) -> str:
-    """Return a time in a suitable unit.
-
-    >>> duration(0.0000923), duration(0.00123), duration(1.5)
-    ('92.3 µs', '1.23 ms', '1.5 s')
-    """
-    for unit, name in ((1e-6, "µs"), (1e-3, "ms")):
-        if seconds < 999.5 * unit:
-            return f"{seconds / unit:.3g} {name}"
-    return f"{seconds:.3g} s"

@@ -22,7 +22,7 @@ from clusterkit.cli.parsing.parser import PROGRAM
 from clusterkit.errors import ClusterError, ConfigError, Rejected
 from clusterkit.frozen import frozen
 from clusterkit.node.commands.spec import View
-from clusterkit.text.lines import continued, escaped
+from clusterkit.text.escapes import continued, escaped
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -12,16 +12,16 @@ from dataclasses import field, replace
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.cli.output.bench_picture import bench_picture
-from clusterkit.cli.output.entity_tables import entity_tables
 from clusterkit.cli.output.ring_picture import BAR, WIDTH, bar, draw, marks
 from clusterkit.cli.output.tables import NOTHING, Style, fits, table
 from clusterkit.frozen import frozen
 from clusterkit.names import NodeInfo
 from clusterkit.node.commands.spec import View
-from clusterkit.text.lines import escaped
+from clusterkit.text.escapes import escaped
+from clusterkit.text.units import long_age
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Callable, Mapping, Sequence
 
 _MIN_BAR: Final = 8
 """Bars are drawn only if this many columns are left for them."""
@@ -200,6 +200,28 @@ def _tree_of_actors(result: Result) -> str:
     return "\n".join([tree, *below])
 
 
+def _entities(result: Result) -> str:
+    """Return the counts, the keys if there are any, and the nodes that did not answer."""
+    numbers = ("ACTIVE", "MAILBOX", "HANDLED", "MOVED", "CRASHED", "LOST")
+
+    def columns(headers: Sequence[str], rows: Sequence[Any], style: Style) -> str:
+        cells = [[str(row[header.lower()]) for header in headers] for row in rows]
+        return table(headers, cells, style, numbers=numbers)
+
+    data, style = result.data, result.style
+    kinds, keys = data["kinds"], data["keys"]
+    counts = kinds and columns(("KIND", "NODE", *numbers), kinds, style)
+    parts = [counts or "no host has been found"]
+    if keys:
+        # The key is last, and wraps: it may be long, and have wide characters.
+        headers = ("NODE", "STATE", "MAILBOX", "KEY")
+        parts.append(columns(headers, keys, Style(style.colours)))
+        if (active := sum(row["active"] for row in kinds)) > len(keys):
+            parts.append(f"{len(keys)} of {active} keys; --limit sets how many")
+    missing = [f"{r['node']} is not counted: {r['error']}" for r in data["unanswered"]]
+    return "\n\n".join([*parts, "\n".join(missing)] if missing else parts)
+
+
 def _cookies(result: Result) -> str:
     rows = [
         [row["node"], *_accepted(row), row["error"] or row["file"] or NOTHING]
@@ -256,7 +278,7 @@ def _members(result: Result) -> str:
             row["id"],
             str(NodeInfo.from_json(row).address),
             _STATES.get(row["state"], row["state"]),
-            _time(row["since"]),
+            long_age(row["since"]),
             NOTHING if row["phi"] is None else f"{row['phi']:.1f}",
         ]
         for row in result.data
@@ -267,7 +289,7 @@ def _members(result: Result) -> str:
 
 def _why(result: Result) -> str:
     rows = [
-        [node, f"{_time(row['age'])} ago", _seen(row)]
+        [node, f"{long_age(row['age'])} ago", _seen(row)]
         for node, seen in result.data.items()
         for row in seen
     ]
@@ -317,15 +339,6 @@ def _setting(value: Any) -> str:
     return NOTHING if value is None else str(value)
 
 
-def _time(seconds: float) -> str:
-    if seconds < 60:
-        return f"{seconds:.1f} s"
-    minutes, hours = int(seconds) // 60, int(seconds) // 3600
-    if hours >= 48:
-        return f"{hours // 24} d {hours % 24} h"
-    return f"{hours} h {minutes % 60} min" if hours else f"{minutes} min"
-
-
 _PREPARED: Final[dict[View, Callable[[Any], Any]]] = {
     View.VALUE: _json,
     View.STATE: _state_rows,
@@ -345,7 +358,7 @@ _VIEWS: Final[dict[View, Callable[[Result], str]]] = {
     View.LINKS: _links,
     View.ACTORS: _actors,
     View.TREE_OF_ACTORS: _tree_of_actors,
-    View.ENTITIES: lambda result: entity_tables(result.data, result.style),
+    View.ENTITIES: _entities,
     View.COOKIES: _cookies,
     View.MEMBERS: _members,
     View.WHY: _why,

@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from dataclasses import astuple, replace
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
-from clusterkit.cli.errors import UsageError, did_you_mean
+from clusterkit.cli.errors import UsageError
 from clusterkit.cli.parsing.command_table import (
     COMMANDS,
     CONNECTION_OPTIONS,
@@ -33,6 +33,7 @@ from clusterkit.node.commands.spec import (
     View,
     Where,
 )
+from clusterkit.text.spelling import did_you_mean
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -19,7 +19,7 @@ from prompt_toolkit.completion import CompleteEvent, Completer, Completion
 from prompt_toolkit.patch_stdout import patch_stdout
 
 from clusterkit.cli.prompt.completion import offers
-from clusterkit.text.lines import escaped
+from clusterkit.text.escapes import escaped
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

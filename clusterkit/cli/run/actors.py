@@ -18,13 +18,14 @@ from typing import TYPE_CHECKING, Any, Final
 import clusterkit
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.server import GenServer
-from clusterkit.cli.errors import HintedError, UsageError, did_you_mean
+from clusterkit.cli.errors import HintedError, UsageError
 from clusterkit.entities.kind import checked_entities
 from clusterkit.errors import ClusterError, ConfigError
 from clusterkit.introspection import signature_of
 from clusterkit.names import check_name
 from clusterkit.settings.middleware import made_middleware
-from clusterkit.text.lines import continued
+from clusterkit.text.escapes import continued
+from clusterkit.text.spelling import did_you_mean
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping

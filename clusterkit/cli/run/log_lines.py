@@ -15,7 +15,7 @@ from clusterkit.cli.run.log_writer import FLUSH_TIMEOUT, LogWriter
 from clusterkit.cli.startup import PROGRAM
 from clusterkit.json_logs import JsonFormatter, timestamp
 from clusterkit.logs import trace_fields
-from clusterkit.text.lines import continued
+from clusterkit.text.escapes import continued
 from clusterkit.text.tracebacks import escaped_traceback
 
 if TYPE_CHECKING:

@@ -24,8 +24,8 @@ from clusterkit.cluster.cookies.file import (
 from clusterkit.errors import ClusterError, ConfigError
 from clusterkit.frozen import frozen
 from clusterkit.net.disk import sync_folder
-from clusterkit.text.lines import unquoted
 from clusterkit.text.paths import full_path
+from clusterkit.text.quotes import unquoted
 from clusterkit.wire.seal import checked_cookie, derive, stretch
 
 if TYPE_CHECKING:

@@ -1,8 +1,10 @@
-"""How the dashboard writes numbers and colours states: the filters of its templates."""
+"""The filters of the dashboard's templates: numbers, colours of states, trend lines."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
+
+from clusterkit.text.units import age, amount, duration
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -20,34 +22,6 @@ _TONE_OF: Final = {word: t for t, words in _TONES.items() for word in words.spli
 def tone(word: str) -> str:
     """Return the CSS class of a state or an event."""
     return _TONE_OF.get(word, "quiet")
-
-
-def amount(value: float, unit: str = "") -> str:
-    """Return a number in at most three digits, such as `1.2k` or `34 MB`."""
-    prefix = ""
-    for larger in "kMGT":
-        if value >= 999.5:
-            value, prefix = value / 1000, larger
-    digits = f"{value:.{int(value < 10)}f}".removesuffix(".0")
-    return f"{digits} {prefix}{unit}" if unit else digits + prefix
-
-
-def duration(seconds: float | None) -> str:
-    """Return a short time, such as `1.2 ms`; a dash if it was not measured."""
-    if seconds is None:
-        return "\N{EN DASH}"
-    for unit, factor in (("µs", 1e6), ("ms", 1e3)):
-        if seconds * factor < 999.5:
-            return amount(seconds * factor, unit)
-    return amount(seconds, "s") if seconds < 120 else age(seconds)
-
-
-def age(seconds: float) -> str:
-    """Return a long time, such as `3 min`."""
-    for unit, length in (("d", 86400), ("h", 3600), ("min", 60)):
-        if seconds >= 2 * length:
-            return f"{seconds // length:.0f} {unit}"
-    return f"{max(seconds, 0):.0f} s"
 
 
 def percent(share: float) -> str:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import trio
 
-from clusterkit.text.lines import escaped
+from clusterkit.text.escapes import escaped
 from clusterkit.web.dashboard.choices import MAX_TEXT
 from clusterkit.web.dashboard.link_matrix import LinkMatrix
 from clusterkit.web.dashboard.notation import FILTERS

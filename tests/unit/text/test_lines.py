@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from clusterkit.text.lines import MOST_NAMED, LineReader, lines_of, listed, unquoted
+from clusterkit.text.lines import MOST_NAMED, LineReader, lines_of, listed
 
 SAVED = "# Größe\nname\n\nlast €"
 
@@ -78,21 +78,3 @@ def test_separators_end_lines_if_a_text_has_no_other_line_ends(separator):
 def test_mistakes_are_listed_up_to_a_limit():
     assert listed(["a", "b"]) == "a; b"
     assert listed(["a"] * (MOST_NAMED + 5)).endswith("; a; and 5 more")
-
-
-@pytest.mark.parametrize(
-    ("typed", "meant"),
-    [
-        (" foo\r\n", "foo"),
-        ('"foo"', "foo"),
-        ("'foo' ", "foo"),
-        ("“foo”", "foo"),
-        ('"', '"'),
-        ('"a","b"', '"a","b"'),
-        ('""', ""),
-        ("it's", "it's"),
-        ("\u200bfoo\u00a0", "foo"),
-    ],
-)
-def test_quotes_and_white_space_around_a_value_are_dropped(typed, meant):
-    assert unquoted(typed) == meant

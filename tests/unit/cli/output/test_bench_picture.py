@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from clusterkit.cli.output.bench_picture import MAX_BARS, bars, bench_picture, duration
+from clusterkit.cli.output.bench_picture import MAX_BARS, bars, bench_picture
 from clusterkit.cli.output.tables import Style
 from clusterkit.core.latencies import Latencies
 
@@ -77,17 +77,3 @@ def test_a_wide_histogram_is_merged_into_few_bars(spread):
     assert 1 <= len(lines) <= MAX_BARS
     counts = [int(line.split()[2].replace(",", "")) for line in lines]
     assert sum(counts) == 1000
-
-
-@pytest.mark.parametrize(
-    ("seconds", "shown"),
-    [
-        (0.0, "0 µs"),
-        (9.23e-5, "92.3 µs"),
-        (0.00123, "1.23 ms"),
-        (0.9995, "1 s"),
-        (12, "12 s"),
-    ],
-)
-def test_a_duration_has_a_suitable_unit(seconds, shown):
-    assert duration(seconds) == shown
