@@ -1,5 +1,6 @@
 """The statements for the queue of a lock. Each function may be repeated.
 
+Each claim has a ticket: its number in line, and the fencing token of its holder.
 A claim is granted when its weight and that of all earlier claims fit into the size. An
 expired claim counts until it is deleted, so a renewal and a takeover never both succeed.
 A waiter has a short lease, and gets its whole ttl in the transaction that grants it.
@@ -10,6 +11,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from clusterkit.errors import SizeDiffers
+from clusterkit.locks.fencing_token import next_token
 from clusterkit.locks.owner import Owner, parse_owner
 from clusterkit.store.lease_clock import adopt_clock
 
@@ -22,11 +24,6 @@ if TYPE_CHECKING:
 FREED: Final = "freed"
 """The topic of the notice that a claim was released."""
 
-# It locks the row until the commit, so claims appear in the order of their tickets.
-_NEXT_TICKET: Final = """
-insert into ck_lock as kept (name, size, last) values (:name, :size, {wall})
-on conflict (name) do update set last = {most}(kept.last + 1, excluded.last)
-returning last, size"""
 _RESIZE: Final = "update ck_lock set size = :size where name = :name"
 _OWNERS: Final = "select owner from ck_claim where name = :name"
 _INSERT: Final = """
@@ -63,7 +60,7 @@ class Place(NamedTuple):
     """A claim's place in the queue.
 
     Attributes:
-        ticket: Its number in line.
+        ticket: Its number in line, and its fencing token.
         is_granted: Whether it fits.
         clock_went_back: Whether other claims were to last for longer than their ttl.
         other_size: The size with which a semaphore is in use, if that refuses the claim.
@@ -90,7 +87,7 @@ def join(
     adopt_clock(transaction)
     # Nodes that know only the previous size refuse any other in the lock's row.
     shown = terms.previous_size or terms.size
-    [(ticket, size)] = execute(_NEXT_TICKET, name=name, size=shown)
+    ticket, size = next_token(name, shown, transaction)
     execute(_DELETE_DEAD, name=name)
     # Also its own: after a lost answer the claim would wait for itself.
     for each in (owner, *released):
