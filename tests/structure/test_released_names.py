@@ -1,0 +1,63 @@
+"""Names that programs rely on, wherever the code moves: import paths and loggers."""
+
+import pkgutil
+import re
+from pathlib import Path
+
+import pytest
+
+import clusterkit
+
+ROOT = Path(clusterkit.__file__).parent
+
+# Each module that the docs of any release name, with a name in it. Never remove a row.
+DOCUMENTED = [
+    "clusterkit:create_cluster",
+    "clusterkit.aio:create_cluster",
+    "clusterkit.blocking:create_cluster",
+    "clusterkit.cli.demo_actors:Counter",
+    "clusterkit.cli.main:main",
+    "clusterkit.cli.reference",
+    "clusterkit.core:HashRing",
+    "clusterkit.discovery:Dns",
+    "clusterkit.errors:ClusterError",
+    "clusterkit.events:LinkUp",
+    "clusterkit.json_logs:JsonFormatter",
+    "clusterkit.metrics:Metrics",
+    "clusterkit.testing:simulate",
+    "clusterkit.tracing:Tracing",
+    "clusterkit.trio_internals:FAILED",
+    "clusterkit.web:serve",
+    "clusterkit.wire.codec",
+]
+LOGGERS = {
+    "clusterkit",
+    "clusterkit.actors",
+    "clusterkit.bridge",
+    "clusterkit.cli",
+    "clusterkit.client",
+    "clusterkit.cluster",
+    "clusterkit.entities",
+    "clusterkit.http",
+    "clusterkit.locks",
+    "clusterkit.net",
+    "clusterkit.store",
+    "clusterkit.tracing",
+    "clusterkit.web",
+    "clusterkit.web.hypercorn",
+}
+
+
+@pytest.mark.parametrize("path", DOCUMENTED)
+def test_a_documented_path_can_be_imported(path):
+    assert pkgutil.resolve_name(path) is not None
+
+
+def test_the_loggers_keep_their_names():
+    arguments = {
+        argument
+        for module in ROOT.rglob("*.py")
+        for argument in re.findall(r"getLogger\(\s*([^\s)]+)", module.read_text())
+    }
+    # `record.name` only looks a logger up. `__name__` would change with each move.
+    assert arguments - {"record.name"} == {f'"{name}"' for name in LOGGERS}
