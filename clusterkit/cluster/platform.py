@@ -23,9 +23,9 @@ from clusterkit.store.engine import real_engine
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
+    from clusterkit.cluster.shutdown_once import Shutdown
     from clusterkit.net.transport import Disk, Transport
     from clusterkit.net.udp import DatagramTransport
-    from clusterkit.node.shutdown import Shutdown
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.store.engine import Engine
     from clusterkit.store.location import StoreLocation

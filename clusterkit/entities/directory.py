@@ -26,6 +26,7 @@ from clusterkit.core.placement import DIGEST_BYTES, Host, Placement
 from clusterkit.entities.kind import MAX_KINDS
 from clusterkit.events import HostsChanged
 from clusterkit.logs import log
+from clusterkit.names import NodeInfo
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -217,7 +218,8 @@ class Directory:
             if other != name:
                 self._last_of.difference_update(kinds)
         if self._last_of:
-            yield Host(self._runtime.node.info, 1, 0, tuple(sorted(self._last_of)))
+            me = NodeInfo(name, *self._runtime.kernel.address)
+            yield Host(me, 1, 0, tuple(sorted(self._last_of)))
 
     def _on_hosts(self, node: str, rest: str, kinds: Any) -> None:
         if rest:

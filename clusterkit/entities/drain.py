@@ -23,6 +23,7 @@ from clusterkit.logs import log
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
+    from clusterkit.cluster.membership.members import Members
     from clusterkit.entities.activation import Activation
     from clusterkit.entities.host import EntityHost
     from clusterkit.entities.kind import Kind
@@ -45,10 +46,12 @@ class Drain:
 
     Args:
         host: The host.
+        members: Those of its ring.
     """
 
-    def __init__(self, host: EntityHost) -> None:
+    def __init__(self, host: EntityHost, members: Members) -> None:
         self._host = host
+        self._members = members
         self._runtime = host.runtime
 
     def __repr__(self) -> str:
@@ -94,7 +97,7 @@ class Drain:
 
     async def _until_handed_over(self) -> None:
         host, quiet_since = self._host, -inf
-        if len(self._runtime.node.members.alive()) > 1:
+        if len(self._members.alive()) > 1:
             host.last_stray = self._runtime.now()
             while quiet_since < host.last_stray:
                 quiet_since = host.last_stray

@@ -34,6 +34,7 @@ from clusterkit.runtime.faults import describe
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
+    from clusterkit.cluster.membership.members import Members
     from clusterkit.cluster.ring.gossip_ring import GossipRing
     from clusterkit.entities.directory import Directory
     from clusterkit.entities.kind import EntityFactory, EntityStatistics
@@ -55,6 +56,7 @@ class EntityHost:
         runtime: The node's actors.
         directory: The hosts of the ring.
         gossip: The ring.
+        members: Which members are alive.
         store: The node's store, configured or not.
 
     Attributes:
@@ -78,6 +80,7 @@ class EntityHost:
         runtime: Runtime,
         directory: Directory,
         gossip: GossipRing,
+        members: Members,
         store: Store,
     ) -> None:
         self.runtime = runtime
@@ -110,7 +113,7 @@ class EntityHost:
         runtime.activate = self.activate
         runtime.activate_for_cast = self.activate_for_cast
         runtime.inbound.enlist = self.waiting.enlist
-        self.drain = Drain(self)
+        self.drain = Drain(self, members)
         gossip.around_leave = self.drain.leaving
 
     def __repr__(self) -> str:

@@ -27,11 +27,11 @@ from clusterkit.wire.http_verifier import RequestVerifier
 if TYPE_CHECKING:
     from clusterkit.cluster.cookies.keyring import Keyring
     from clusterkit.cluster.platform import Platform
+    from clusterkit.cluster.shutdown_once import Shutdown
     from clusterkit.config import Config
     from clusterkit.httpcluster.identity import Identity
     from clusterkit.httpcluster.transport import Post
     from clusterkit.httpcluster.url_allowlist import UrlAllowlist
-    from clusterkit.node.shutdown import Shutdown
 
 MAX_AHEAD: Final = 31_557_600_000.0
 """Seconds by which an incarnation that a peer claims may be ahead of this node's clock:

@@ -18,11 +18,11 @@ if TYPE_CHECKING:
     from clusterkit.cluster.event_bus import EventBus, Events
     from clusterkit.cluster.gossip.background import Background
     from clusterkit.cluster.readiness import Phase, Readiness
+    from clusterkit.cluster.shutdown_once import Shutdown
     from clusterkit.httpcluster.members import HttpMembers
     from clusterkit.httpcluster.server import GossipServer
     from clusterkit.httpcluster.state import HttpState
     from clusterkit.httpcluster.transport import Response
-    from clusterkit.node.shutdown import Shutdown
     from clusterkit.runtime.thread_guard import ThreadGuard
 
 E = TypeVar("E", bound=Event)

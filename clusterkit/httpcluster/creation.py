@@ -10,6 +10,7 @@ import trio
 from clusterkit.cluster.cookies.keyring import Keyring
 from clusterkit.cluster.cookies.lookup import found_cookies
 from clusterkit.cluster.platform import Platform
+from clusterkit.cluster.shutdown_once import Shutdown
 from clusterkit.errors import ConfigError
 from clusterkit.httpcluster.assembly import Assembly
 from clusterkit.httpcluster.cluster import DRAIN
@@ -21,7 +22,6 @@ from clusterkit.httpcluster.url_allowlist import UrlAllowlist
 from clusterkit.names import Duration, check_name, check_timeout
 from clusterkit.node.exception_groups import collapsed_groups
 from clusterkit.node.options import checked_config
-from clusterkit.node.shutdown import Shutdown
 from clusterkit.wire.http_message import LIFE_BYTES
 from clusterkit.wire.seal import stretch
 

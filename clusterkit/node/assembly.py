@@ -20,6 +20,7 @@ from clusterkit.cluster.ring.gossip_ring import GossipRing
 from clusterkit.cluster.ring.hooks import ProcessHooks
 from clusterkit.cluster.ring.state_file import RingStateFile
 from clusterkit.cluster.ring.sync import RingSync
+from clusterkit.cluster.shutdown_once import Shutdown
 from clusterkit.core import HashRing
 from clusterkit.core.ring.incarnation_memory import IncarnationMemory
 from clusterkit.core.ring.membership import Membership
@@ -47,7 +48,6 @@ from clusterkit.node.overview.queries import Queries
 from clusterkit.node.overview.reporter import Reporter
 from clusterkit.node.overview.tracer import Tracer
 from clusterkit.node.service_assembly import Features
-from clusterkit.node.shutdown import Shutdown
 from clusterkit.node.status_file import StatusFile
 from clusterkit.node.watchdog import Watchdog
 from clusterkit.runtime.runtime import Runtime
@@ -295,6 +295,7 @@ class Assembly:
                 self._runtime,
                 self._features.directory,
                 self._gossip,
+                self._features.members,
                 self._store,
             )
         self._locks = Locks(self._store, plan.name)
@@ -336,8 +337,10 @@ class Assembly:
         reporter = Reporter(
             runtime, self._features.entities, events, lambda: self._watchdog.lag
         )
-        self._queries = Queries(runtime, reporter, Tracer(runtime, wall_clock))
-        overview = Overview(runtime, reporter, shares, wall_clock)
+        self._queries = Queries(
+            self.node, runtime, reporter, Tracer(runtime, wall_clock)
+        )
+        overview = Overview(self.node, runtime, reporter, shares, wall_clock)
         self.node._overview = overview  # noqa: SLF001
         self._ending.at_end(overview.end)
 

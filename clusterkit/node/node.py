@@ -31,13 +31,13 @@ if TYPE_CHECKING:
     from clusterkit.cluster.joining.auto_join import AutoJoin
     from clusterkit.cluster.readiness import Phase
     from clusterkit.cluster.ring.gossip_ring import GossipRing
+    from clusterkit.cluster.shutdown_once import Shutdown
     from clusterkit.core import HashRing
     from clusterkit.locks.claim_registry import Locks
     from clusterkit.locks.jobs import Jobs
     from clusterkit.net.kernel import Kernel
     from clusterkit.node.overview.overview import Overview
     from clusterkit.node.service_assembly import Features
-    from clusterkit.node.shutdown import Shutdown
     from clusterkit.node.status_file import StatusFile
     from clusterkit.node.watchdog import Watchdog
     from clusterkit.runtime.runtime import Runtime

@@ -161,7 +161,9 @@ class Features:
         self.directory = Directory(self._announcements, self._liveness, gossip, runtime)
         self.entities: EntityHost | None = None
         neighbourhood.on_change(self._follow_ring)
-        self.services = Services(self._announcements, runtime, kernel.me.incarnation)
+        self.services = Services(
+            self._announcements, runtime, self.readiness, kernel.me.incarnation
+        )
         self.masters = Masters(self._announcements, runtime, clock, self._knows_ring)
         self.channels = Channels(
             self._announcements,

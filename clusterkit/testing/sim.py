@@ -24,11 +24,11 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 import trio
 
 from clusterkit.cluster.platform import Platform
+from clusterkit.cluster.shutdown_once import Shutdown
 from clusterkit.errors import ConfigError
 from clusterkit.names import Duration, to_seconds
 from clusterkit.node.creation import create_cluster
 from clusterkit.node.exception_groups import collapsed_groups
-from clusterkit.node.shutdown import Shutdown
 from clusterkit.store.location import parse_location
 from clusterkit.testing.message_tap import MessageTap
 from clusterkit.testing.recording import Kind

@@ -6,9 +6,9 @@ from dataclasses import dataclass, field, replace
 
 import trio
 
+from clusterkit.cluster.shutdown_once import Shutdown
 from clusterkit.httpcluster.creation import create_http_cluster
 from clusterkit.httpcluster.transport import WITHIN, NoAnswer
-from clusterkit.node.shutdown import Shutdown
 
 COOKIE = "simulated"
 

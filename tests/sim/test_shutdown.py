@@ -6,8 +6,8 @@ import pytest
 import trio
 
 from clusterkit import GenServer, cast
+from clusterkit.cluster.shutdown_once import Shutdown
 from clusterkit.events import LinkDown
-from clusterkit.node.shutdown import Shutdown
 from clusterkit.testing.sim import simulate
 
 from .rings import listening

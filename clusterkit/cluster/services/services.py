@@ -26,6 +26,7 @@ from clusterkit.logs import log
 from clusterkit.names import check_name
 
 if TYPE_CHECKING:
+    from clusterkit.cluster.readiness import Readiness
     from clusterkit.cluster.services.announcements import Announcements
     from clusterkit.cluster.services.providers import SetUp
     from clusterkit.runtime.runtime import Runtime
@@ -61,14 +62,20 @@ class Services:
     Args:
         announcements: What members advertise.
         runtime: Publishes events and runs the hooks.
+        readiness: Tells whether the node is still starting.
         incarnation: This node's incarnation.
     """
 
     def __init__(
-        self, announcements: Announcements, runtime: Runtime, incarnation: int
+        self,
+        announcements: Announcements,
+        runtime: Runtime,
+        readiness: Readiness,
+        incarnation: int,
     ) -> None:
         self._announcements = announcements
         self._runtime = runtime
+        self._readiness = readiness
         self._incarnation = incarnation
         self._providers: dict[str, dict[str, Provider]] = {}
         self._hooks: dict[str, list[SetUp]] = {}  # by name of a needed service
@@ -200,7 +207,7 @@ class Services:
         """
         self._runtime.thread.require()
         await trio.lowlevel.checkpoint()
-        if self.missing and self._runtime.node.phase == "starting":
+        if self.missing and self._readiness.phase == "starting":
             fields = {"missing": ",".join(self.missing), "remedy": TOO_EARLY}
             log(logger, logging.WARNING, "services_awaited_too_early", **fields)
         while not self.is_ready:

@@ -10,6 +10,7 @@ from clusterkit.errors import ConfigError
 from clusterkit.logs import log
 
 if TYPE_CHECKING:
+    from clusterkit.node.node import ClusterNode
     from clusterkit.runtime.runtime import Runtime
 
 logger = logging.getLogger("clusterkit.cluster")
@@ -26,7 +27,7 @@ def log_action(
     log(logger, logging.INFO, "operator_action", **fields, via=via)
 
 
-def act_here(runtime: Runtime, action: str, actor: str) -> None:
+def act_here(node: ClusterNode, runtime: Runtime, action: str, actor: str) -> None:
     """Drain this node, or pause, resume or restart one of its actors.
 
     Raises:
@@ -34,7 +35,7 @@ def act_here(runtime: Runtime, action: str, actor: str) -> None:
         ConfigError: The action is unknown, or not possible for this actor.
     """
     if action == "drain":
-        runtime.node.drain()
+        node.drain()
         return
     if action not in ON_ACTORS:
         raise ConfigError(f"{action!r:.100} is no action that a node takes itself")

@@ -54,7 +54,8 @@ class Overview:
     """Gathers snapshots for all viewers at one node.
 
     Args:
-        runtime: The node's.
+        node: The node.
+        runtime: Its runtime.
         reporter: Makes its own report.
         shares: Returns each member's share of a ring.
         wall_clock: Returns the seconds since 1970.
@@ -65,11 +66,13 @@ class Overview:
 
     def __init__(
         self,
+        node: ClusterNode,
         runtime: Runtime,
         reporter: Reporter,
         shares: Callable[[HashRing], dict[str, float]],
         wall_clock: Callable[[], float],
     ) -> None:
+        self._node = node
         self._runtime = runtime
         self._reporter = reporter
         self._shares_of = shares
@@ -117,7 +120,7 @@ class Overview:
         raise NodeDown("this node has ended", "not sent")
 
     async def _gather(self) -> None:
-        node, collector = self._runtime.node, self._collector
+        node, collector = self._node, self._collector
         members = node.members.all()
         others = [m.id for m in members if m.state not in AWAY and m.id != node.name]
         interval = min(
@@ -171,9 +174,9 @@ class Overview:
         self._check_member(node)
         log_action(action, node, actor, by)
         if action == "remove":
-            await runtime.node.gossip.remove(node)
+            await self._node.gossip.remove(node)
         elif node == runtime.name:
-            act_here(runtime, action, actor)
+            act_here(self._node, runtime, action, actor)
         else:
             await self._ask(node, "act", action, actor, text_of(by, MAX_TEXT))
         # The operator wants to see the effect, also in a large ring.
@@ -191,7 +194,7 @@ class Overview:
         return from_plain(TraceBatch, await self._ask(node, "trace", actor, run, after))
 
     def _check_member(self, node: str) -> None:
-        if node != self._runtime.name and not self._runtime.node.ring.is_defined(node):
+        if node != self._runtime.name and not self._node.ring.is_defined(node):
             raise NotInRing(f"{node!r:.100} is not a member of the ring")
 
     async def _ask(self, node: str, query: str, *args: object) -> Any:

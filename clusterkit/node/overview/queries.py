@@ -25,6 +25,7 @@ from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
     from clusterkit.actors.server import Caller, GenServer
+    from clusterkit.node.node import ClusterNode
     from clusterkit.node.overview.reporter import Reporter
     from clusterkit.node.overview.tracer import Tracer
     from clusterkit.runtime.runtime import Runtime
@@ -40,7 +41,10 @@ class Queries:
 
     _server: GenServer  # from `add_to` on
 
-    def __init__(self, runtime: Runtime, reporter: Reporter, tracer: Tracer) -> None:
+    def __init__(
+        self, node: ClusterNode, runtime: Runtime, reporter: Reporter, tracer: Tracer
+    ) -> None:
+        self._node = node
         self._runtime = runtime
         self._reporter = reporter
         self._tracer = tracer
@@ -67,7 +71,7 @@ class Queries:
             type(names) is list and len(names) <= MAX_GROUP and _are_texts(*names)
         )
         self._check(are_valid=is_group and _are_bounds(rows, interval))
-        members = [name for name in names if self._runtime.node.ring.is_defined(name)]
+        members = [name for name in names if self._node.ring.is_defined(name)]
         self._runtime.spawn(self._relay, self._server.caller, members, rows, interval)
         return later()
 
@@ -85,7 +89,7 @@ class Queries:
         self._check(are_valid=_are_texts(action, actor, by))
         log_action(action, self._runtime.name, actor, by, self._server.caller.node)
         try:
-            act_here(self._runtime, action, actor)
+            act_here(self._node, self._runtime, action, actor)
         except ClusterError as error:
             raise Rejected(str(error)) from error
 
@@ -104,7 +108,7 @@ class Queries:
         origin, runtime = self._server.caller.origin, self._runtime
         is_node = origin.role == "member" and origin is not runtime.tools
         if origin is not runtime.here and not (
-            is_node and runtime.node.ring.is_defined(origin.name)
+            is_node and self._node.ring.is_defined(origin.name)
         ):
             raise NotHeard(f"{runtime.name} answers this only to members of its ring")
         if not are_valid:
