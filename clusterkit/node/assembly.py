@@ -42,13 +42,13 @@ from clusterkit.node.commands.server import CommandServer
 from clusterkit.node.exception_groups import collapsed_groups
 from clusterkit.node.node import ClusterNode
 from clusterkit.node.node_actor import node_actor
+from clusterkit.node.offline_file import StatusFile
 from clusterkit.node.overview.event_log import EventLog
 from clusterkit.node.overview.overview import Overview
 from clusterkit.node.overview.queries import Queries
 from clusterkit.node.overview.reporter import Reporter
 from clusterkit.node.overview.tracer import Tracer
 from clusterkit.node.service_assembly import Features
-from clusterkit.node.status_file import StatusFile
 from clusterkit.node.watchdog import Watchdog
 from clusterkit.runtime.runtime import Runtime
 from clusterkit.store.database import Database

@@ -36,9 +36,9 @@ if TYPE_CHECKING:
     from clusterkit.locks.claim_registry import Locks
     from clusterkit.locks.jobs import Jobs
     from clusterkit.net.kernel import Kernel
+    from clusterkit.node.offline_file import StatusFile
     from clusterkit.node.overview.overview import Overview
     from clusterkit.node.service_assembly import Features
-    from clusterkit.node.status_file import StatusFile
     from clusterkit.node.watchdog import Watchdog
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.store.store import Store

@@ -15,7 +15,7 @@ from urllib.parse import unquote
 
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
-from clusterkit.store.typo import never_a_file, unlikely_file
+from clusterkit.store.path_typos import never_a_file, unlikely_file
 from clusterkit.text.paths import full_path, typed_path
 from clusterkit.text.quotes import unquoted
 

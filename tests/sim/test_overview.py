@@ -9,7 +9,7 @@ import trio
 from clusterkit import Config, Entity, GenServer, Rejected, Supervisor, call, cast
 from clusterkit.errors import BadArguments, ClusterError, NodeDown, RemoteFault
 from clusterkit.node.overview.overview import overview_of
-from clusterkit.node.overview.plain import from_plain, to_plain
+from clusterkit.node.overview.serialization import from_plain, to_plain
 from clusterkit.node.overview.snapshot import Snapshot
 from clusterkit.node.overview.tracer import KEEPALIVE, MAX_TRACES, PER_SECOND
 from clusterkit.testing.sim import simulate

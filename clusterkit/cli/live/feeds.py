@@ -9,7 +9,7 @@ import trio
 
 from clusterkit.cli.live.page import actors_page, cluster_page
 from clusterkit.errors import ProtocolError
-from clusterkit.node.overview.plain import from_plain
+from clusterkit.node.overview.serialization import from_plain
 from clusterkit.node.overview.snapshot import Snapshot
 
 if TYPE_CHECKING:

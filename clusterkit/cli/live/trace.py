@@ -11,7 +11,7 @@ import trio
 from clusterkit.cli.live.feeds import checked
 from clusterkit.cli.output.printer import Failure
 from clusterkit.errors import ClusterError
-from clusterkit.node.overview.plain import to_plain
+from clusterkit.node.overview.serialization import to_plain
 from clusterkit.node.overview.trace_rows import TraceBatch
 from clusterkit.text.units import cell_duration
 

@@ -22,8 +22,8 @@ from clusterkit.cluster.platform import Platform
 from clusterkit.cluster.ring.state_file import RingStateFile
 from clusterkit.errors import ConfigError, StateError
 from clusterkit.net.disk import MAX_FILE, read_regular
+from clusterkit.node.offline_file import StatusFile
 from clusterkit.node.startup_plan import planned
-from clusterkit.node.status_file import StatusFile
 from clusterkit.settings.table import ROWS
 from clusterkit.store.check import check_offline
 

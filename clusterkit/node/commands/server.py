@@ -37,8 +37,8 @@ from clusterkit.node.commands.rows import (
 )
 from clusterkit.node.commands.table import KEYS
 from clusterkit.node.overview.overview import overview_of
-from clusterkit.node.overview.plain import to_plain
 from clusterkit.node.overview.queries import QUERIES
+from clusterkit.node.overview.serialization import to_plain
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

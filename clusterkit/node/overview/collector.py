@@ -14,7 +14,7 @@ import trio
 
 from clusterkit.cluster.reserved_names import NODE
 from clusterkit.errors import CallTimeout, ClusterError, NoSuchHandler
-from clusterkit.node.overview.plain import from_plain
+from clusterkit.node.overview.serialization import from_plain
 from clusterkit.node.overview.snapshot import NodeReport
 from clusterkit.runtime.faults import text_of
 

@@ -17,9 +17,9 @@ from clusterkit.node.overview.actions import ACTIONS, act_here, log_action
 from clusterkit.node.overview.collector import MAX_TEXT, TIMEOUT, Collector
 from clusterkit.node.overview.keepalive import Keepalive
 from clusterkit.node.overview.member_rows import AWAY, member_row
-from clusterkit.node.overview.plain import from_plain
 from clusterkit.node.overview.queries import MAX_INTERVAL
 from clusterkit.node.overview.reporter import MAX_ROWS
+from clusterkit.node.overview.serialization import from_plain
 from clusterkit.node.overview.snapshot import Snapshot
 from clusterkit.node.overview.trace_rows import TraceBatch
 from clusterkit.runtime.faults import text_of

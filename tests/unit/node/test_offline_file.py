@@ -6,7 +6,7 @@ import pytest
 
 from clusterkit.errors import StateError
 from clusterkit.net.disk import FileDisk
-from clusterkit.node.status_file import StatusFile
+from clusterkit.node.offline_file import StatusFile
 
 
 async def opened(folder, content):
