@@ -248,7 +248,7 @@ class Connection:
             self.error = error
             self.detach(error.reason)
 
-    def _deliver_data(self, data: bytes) -> int:
+    def _deliver_data(self, data: bytes) -> int:  # noqa: C901 - it runs for every read
         """Deliver the records that `data` completes; return how many there were."""
         count = 0
         session = self.session
@@ -261,9 +261,11 @@ class Connection:
                 log(logger, logging.ERROR, "frame_not_handled", error)
                 self.detach("error")
             if self.ended is not None:  # handling a record has closed the link
-                return count
+                break
         while self.after_read:
             self.after_read.pop()()
+        if self.ended is not None:
+            return count
         if self._answered is not None:
             self._answered.set()
         if session.peer_left:

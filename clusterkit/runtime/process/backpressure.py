@@ -83,7 +83,7 @@ class Backpressure:
         own: Policy | None = setting(server, "mailbox_policy")
         return own or self._runtime.config.mailbox_policy
 
-    def accepts(self, process: Process, peer: Peer, cast: int | None = None) -> bool:
+    def accepts(self, process: Process, peer: Peer, record: Record, size: int) -> bool:
         """Return whether a full mailbox accepts one more message from a peer.
 
         If no room can be made, the peer receives a Choke, or with the policy
@@ -92,7 +92,8 @@ class Backpressure:
         Args:
             process: The actor.
             peer: The sender.
-            cast: The size of a cast in bytes; None for a call or stream.
+            record: The message.
+            size: Its size in bytes.
         """
         if self.make_room(process):
             return True
@@ -100,13 +101,13 @@ class Backpressure:
         if policy == "drop_oldest":
             return False  # only calls are left, which are never dropped
         excess = self.choke(mailbox.chokes(), peer, process.name, policy)
-        if cast is None:
+        if record[m.KIND] in m.ASKS:
             return not mailbox.overfull
         if policy == "wait" and mailbox.overfull and not excess.is_surplus:
             excess.is_surplus = True
             self._runtime.spawn(self._report_progress, process, peer, excess)
         beyond = len(mailbox.queue) - mailbox.mark, mailbox.bytes - mailbox.byte_mark
-        return self.allows(excess, cast, beyond)
+        return self.allows(excess, size, beyond)
 
     async def _report_progress(
         self, process: Process, peer: Peer, excess: Excess

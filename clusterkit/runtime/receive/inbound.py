@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from itertools import repeat
 from math import inf
 from typing import TYPE_CHECKING, Any, Final, cast as typed
 
@@ -21,8 +20,9 @@ from clusterkit.events import Refused, Undelivered
 from clusterkit.logs import LogThrottle, log
 from clusterkit.names import MAX_ACTOR_NAME
 from clusterkit.net.link import Link
-from clusterkit.net.peer import GATHER, count_casts
+from clusterkit.net.peer import count_casts
 from clusterkit.runtime.drop_counts import MAX_TEXT
+from clusterkit.runtime.fastpath.receive import shortcuts_by_kind
 from clusterkit.runtime.faults import from_fault, text_of
 from clusterkit.runtime.receive.streams import InboundStreams
 from clusterkit.runtime.send.outbound import no_actor
@@ -32,7 +32,7 @@ from clusterkit.wire.codec import too_large
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from clusterkit.events import BusyReason, Event
+    from clusterkit.events import Event
     from clusterkit.net.peer import Peer
     from clusterkit.runtime.process.process import Process
     from clusterkit.runtime.runtime import Runtime
@@ -41,15 +41,11 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("clusterkit.actors")
 
-MANY: Final = 8
-"""Casts in a frame from which on it is faster to deliver all at once."""
-
 MAX_CHOKED: Final = 131_072
 """Actors of one peer for which its Chokes are remembered, since the peer chooses their
 names. It is more than the default of `max_entities`. Further Chokes are ignored."""
 
-_TOO_MANY: Final = "too many calls from this node are open"
-_UNREAD: Final = "too many answers to this node are unread"
+_FOR_MAILBOXES: Final = m.ASKS | {m.CAST}
 
 
 class Inbound:
@@ -62,14 +58,13 @@ class Inbound:
         undelivered: Casts from this node that may not have arrived, by peer.
         refused: Casts from this node that a full mailbox refused, by peer.
         streams: Handles the records of streams.
-        each: Average size in bytes of the records in the current frame.
         enlist: Returns an entity that waits for room on this full host, for a peer's
             cast of some bytes; None if the cast is refused.
     """
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
-        self.each = 0
+        self._shortcuts = shortcuts_by_kind()
         self.enlist: Callable[[str, Peer, int], Process | None] = lambda *_: None
         self._has_chokes = False
         self.undelivered: Counter[str] = Counter()
@@ -92,102 +87,79 @@ class Inbound:
 
     def deliver(self, peer: Peer, records: list[Record], size: int) -> None:
         """Handle the `records` of one frame of `size` bytes; there is at least one."""
-        outbox = peer.outbox
-        waiting = len(outbox.queue) + len(outbox.control)  # at most, but found quickly
-        if waiting > peer.max_waiting and peer.has_stopped_reading:
+        if peer.outbox.bytes and peer.has_stopped_reading:
             peer.cut_off("unread")
             return
         runtime = self._runtime
+        now, room = runtime.now(), runtime.inbound_calls.room_for(peer)
+        each = size // len(records)
         if runtime.middleware.sees_all:
-            stamp(records, runtime.now())
-        # Most frames have records of one kind, and each kind has a shortcut.
-        kind, done = records[0][0], 0
-        if kind == m.REPLY:
-            done = runtime.calls.resolve_leading(records, peer)
-        elif kind == m.CAST and len(records) >= MANY:
-            done = self._deliver_casts(peer, records, size)
-        if done == len(records):
-            return
-        now, room = runtime.now(), self.room_for_calls(peer)
-        last = None
-        if kind == m.CALL and len(peer.open_calls) + len(records) <= room:
-            done, last = self._answer_leading(peer, records, now)
-        if done < len(records):
-            self._deliver_each(peer, records[done:], size // len(records), now, room)
-            if last is not None:
-                last.lose_rest()
-
-    def _answer_leading(
-        self, peer: Peer, records: list[Record], now: float
-    ) -> tuple[int, Process | None]:
-        """Answer the leading calls at once; see `DirectLoop.take_now`.
-
-        Returns:
-            How many they were, and the actor of the last one.
-        """
-        runtime, outbox = self._runtime, peer.outbox
-        done, last, until = 0, None, now + m.MIN_BUDGET
-        # Calls of one read must all be in the mailbox before the first runs: a later frame
-        # may cancel them, and must not meet a crash or a full outbox that they cause.
-        if len(records) > 1 and peer.connection and peer.connection.session.has_backlog:
-            return done, last
-        while records[done][0] == m.CALL:
-            process = runtime.registry.get(records[done][1])
-            if process is None or not (
-                taken := process.take_now(records, done, peer, now, until)
-            ):
+            stamp(records, now)
+        for shortcut in self._shortcuts.get(records[0][m.KIND], ()):
+            if taken := shortcut(runtime, peer, records, each, now, room):
+                records = records[taken:]
                 break
-            done, last = done + taken, process
-            if (
-                done == len(records)
-                or process.ended is not None
-                or (now := runtime.now()) >= until
-            ):
-                break
-            if len(outbox.queue) >= GATHER:
-                peer.flush()
-        if done:
-            peer.flush()
-        return done, last
-
-    def _deliver_each(
-        self, peer: Peer, records: list[Record], each: int, now: float, room: int
-    ) -> None:
-        """Handle records of any kind, of `each` bytes; the rest is as for `open_call`."""
-        runtime = self._runtime
-        lookup, resolve = runtime.registry.get, runtime.calls.resolve
-        self.each = each
         for record in records:
-            kind = record[0]
+            kind = record[m.KIND]
             if kind == m.REPLY:
-                resolve(record[1], peer, record[2])
-                continue
-            if kind > m.CAST:
+                runtime.calls.resolve(record[m.ANSWERS], peer, record[m.VALUE])
+            elif kind in _FOR_MAILBOXES:
+                self._enqueue(peer, record, each, now, room)
+            else:
                 self._table[kind](peer, record)
-                continue
-            process = lookup(record[1]) or self.activate(peer, record)
-            if process is None:
-                continue
-            # `Mailbox.full` and `put`, inlined: this runs for every message.
-            mailbox = process.mailbox
-            if (
-                len(mailbox.queue) >= mailbox.mark or mailbox.bytes >= mailbox.byte_mark
-            ) and not runtime.backpressure.accepts(
-                process, peer, each if kind == m.CAST else None
-            ):
-                runtime.backpressure.refuse(process, peer, record)
-                continue
-            deadline = (
-                inf if kind == m.CAST else self.open_call(peer, record, now, room)
-            )
-            if deadline is None:
-                continue
-            if mailbox.task is not None:
-                mailbox.wake()
-            mailbox.queue.append((record, peer, each, deadline))
-            mailbox.bytes += each
         if self._has_chokes:
             self._hold_casts(peer)
+
+    def _enqueue(
+        self, peer: Peer, record: Record, size: int, now: float, room: int
+    ) -> None:
+        """Put a call, a cast or the opening of a stream into its mailbox, or refuse it.
+
+        Args:
+            peer: The sender.
+            record: The message.
+            size: Bytes that it counts in the mailbox: the average of its frame.
+            now: When its frame arrived.
+            room: How many calls the peer could have open then.
+        """
+        runtime, kind, deadline = self._runtime, record[m.KIND], inf
+        process = runtime.registry.get(record[m.ACTOR])
+        if process is None and (process := self._activate(peer, record, size)) is None:
+            return
+        mailbox, backpressure = process.mailbox, runtime.backpressure
+        if mailbox.full and not backpressure.accepts(process, peer, record, size):
+            backpressure.refuse(process, peer, record)
+            return
+        if kind != m.CAST:
+            if kind == m.OPEN:
+                record = self.streams.with_end(peer, record)
+            elif record[m.BUDGET] > 0:
+                deadline = now + record[m.BUDGET] / 1000
+            if not runtime.inbound_calls.open(peer, record, room):
+                return
+        mailbox.put((record, peer, size, deadline))
+
+    def _activate(self, peer: Peer, record: Record, size: int) -> Process | None:
+        """Return a new entity for a message that has no actor; else refuse it."""
+        runtime, actor = self._runtime, record[m.ACTOR]
+        is_cast = record[m.KIND] == m.CAST
+        try:
+            process = runtime.activate(actor)
+        except MailboxFull as error:
+            process = self.enlist(actor, peer, size) if is_cast else None
+            if not is_cast:
+                runtime.drop_counts.refuse("mailbox_full", peer=peer.name, actor=actor)
+                runtime.inbound_calls.refuse(peer, record, error)
+            elif process is None:
+                runtime.drop_counts.drop("mailbox_full", peer=peer.name, actor=actor)
+                runtime.post_control(peer, [m.REFUSED, actor, 1])
+            return process
+        if process is None and is_cast:
+            self.drop_unknown(record, peer.name)
+        elif process is None:
+            missing = NoSuchActor(no_actor(runtime, actor))
+            runtime.inbound_calls.refuse(peer, record, missing)
+        return process
 
     def _hold_casts(self, peer: Peer) -> None:
         """Apply the Chokes of a frame to the outbox, all in one pass."""
@@ -197,35 +169,6 @@ class Inbound:
             call = pending[typed("int", entry.about)]
             error = runtime.backpressure.full(peer.name, call.actor, call.event)
             self._fail(peer, call.id, error)
-
-    def _deliver_casts(self, peer: Peer, records: list[Record], size: int) -> int:
-        """Deliver many casts to one actor at once; return how many.
-
-        If there are other records among them, or if they do not all fit below the
-        mailbox's mark, it delivers none.
-        """
-        actor = records[0][m.ACTOR]
-        process = self._runtime.registry.get(actor)
-        if process is None:
-            return 0
-        mailbox = process.mailbox
-        if (
-            len(mailbox.queue) + len(records) > mailbox.mark
-            or mailbox.bytes + size > mailbox.byte_mark
-        ):
-            return 0
-        each = size // len(records)
-        if process.handle_burst(records, peer, each):
-            if process.ended is not None and peer.connection is not None:
-                peer.connection.after_read.append(process.lose_rest)
-            return len(records)
-        if not m.are_casts_to(actor, records):
-            return 0
-        if mailbox.task is not None:
-            mailbox.wake()
-        mailbox.queue.extend(zip(records, repeat(peer), repeat(each), repeat(inf)))
-        mailbox.bytes += each * len(records)
-        return len(records)
 
     def drop_unknown(self, record: Record, peer: str) -> None:
         """Count and log a cast to an actor that does not exist."""
@@ -310,75 +253,6 @@ class Inbound:
         why = str(peer.failure or "its address is not known")
         why = why.removeprefix(f"{peer.name}: ")
         return NodeDown(f"{peer.name} is not reachable ({why}); {outcome}", outcome)
-
-    def room_for_calls(self, peer: Peer) -> int:
-        """Return how many calls a peer may have open; none while its outbox is full."""
-        outbox = peer.outbox
-        if (outbox.bytes or outbox.bulk_bytes or outbox.burst) and peer.full:
-            return 0
-        return self._runtime.config.inbound_calls
-
-    def open_call(
-        self, peer: Peer, record: Record, now: float, room: int
-    ) -> float | None:
-        """Add a call to the peer's open calls; return its deadline, None if refused.
-
-        Args:
-            peer: The caller.
-            record: The call.
-            now: When its frame arrived.
-            room: What `room_for_calls` returned then.
-        """
-        open_calls = peer.open_calls
-        call_id, budget = record[m.CALL_ID], record[m.BUDGET]
-        if call_id in open_calls:
-            # Otherwise nothing would end the older call with this number.
-            self._runtime.inbound_calls.cancel(peer, call_id)
-        if len(open_calls) >= room:
-            self._refuse_call(peer, record)
-            return None
-        open_calls[call_id] = record
-        return now + budget / 1000 if budget > 0 else inf
-
-    def activate(self, peer: Peer, record: Record) -> Process | None:
-        """Return a new entity for a message that has no actor; else refuse it."""
-        runtime, actor = self._runtime, record[m.ACTOR]
-        try:
-            process = runtime.activate(actor)
-        except MailboxFull as error:
-            if record[m.KIND] != m.CAST:
-                runtime.drop_counts.refuse("mailbox_full", peer=peer.name, actor=actor)
-                runtime.inbound_calls.refuse(peer, record, error)
-                return None
-            process = self.enlist(actor, peer, self.each)
-            if process is None:
-                runtime.drop_counts.drop("mailbox_full", peer=peer.name, actor=actor)
-                runtime.post_control(peer, [m.REFUSED, actor, 1])
-            return process
-        if process is None:
-            self._no_such_actor(peer, record)
-        return process
-
-    def _no_such_actor(self, peer: Peer, record: Record) -> None:
-        """Refuse a call or stream to an actor that does not exist; drop a cast."""
-        if record[m.KIND] == m.CAST:
-            self.drop_unknown(record, peer.name)
-            return
-        runtime = self._runtime
-        what = no_actor(runtime, record[m.ACTOR])
-        runtime.inbound_calls.refuse(peer, record, NoSuchActor(what))
-
-    def _refuse_call(self, peer: Peer, record: Record) -> None:
-        """Refuse a call of a peer that has too many open calls or unread answers.
-
-        An outbox never refuses an answer, so its size is limited by refusing calls.
-        """
-        runtime = self._runtime
-        many = len(peer.open_calls) >= runtime.config.inbound_calls
-        reason: BusyReason = "inbound_calls" if many else "unread"
-        runtime.drop_counts.refuse(reason, peer=peer.name, actor=record[m.ACTOR])
-        error = MailboxFull(_TOO_MANY if many else _UNREAD)
-        runtime.inbound_calls.refuse(peer, record, error)
 
     def _on_fault(self, peer: Peer, record: Record) -> None:
         calls = self._runtime.calls

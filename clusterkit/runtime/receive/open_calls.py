@@ -8,24 +8,27 @@ stopped waiting.
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from clusterkit.errors import ActorDown, EncodeError, MessageTooLarge
+from clusterkit.errors import ActorDown, EncodeError, MailboxFull, MessageTooLarge
 from clusterkit.runtime.faults import fault_forms, from_fault
 from clusterkit.runtime.local_peer import LocalPeer, Origin
 from clusterkit.runtime.streams.server import SERVER_END
 from clusterkit.wire import messages as m
-from clusterkit.wire.bulk import MAX_WHOLE
 from clusterkit.wire.messages import REPLY
 from clusterkit.wire.streams import ASKED, about
 
 if TYPE_CHECKING:
     from collections.abc import Container
 
+    from clusterkit.events import BusyReason
     from clusterkit.net.peer import Peer
     from clusterkit.runtime.runtime import Runtime
+
+_TOO_MANY: Final = "too many calls from this node are open"
+_UNREAD: Final = "too many answers to this node are unread"
 
 
 class _Cancellable:
@@ -50,7 +53,7 @@ class _Cancellable:
 
 
 class InboundCalls:
-    """Answers, refuses and cancels the calls that this node has received.
+    """Opens, answers, refuses and cancels the calls that this node has received.
 
     Args:
         runtime: The node's.
@@ -60,6 +63,31 @@ class InboundCalls:
         self._runtime = runtime
         # The scopes of handlers that may be cancelled, by the id() of their call.
         self._scopes: dict[int, trio.CancelScope] = {}
+
+    def room_for(self, peer: Peer) -> int:
+        """Return how many calls a peer may have open; none while its outbox is full.
+
+        An outbox never refuses an answer, so its size is limited by refusing calls.
+        """
+        outbox = peer.outbox
+        if (outbox.bytes or outbox.bulk_bytes or outbox.burst) and peer.full:
+            return 0
+        return self._runtime.config.inbound_calls
+
+    def open(self, peer: Peer, record: list[Any], room: int) -> bool:
+        """Open a peer's call; refuse it and return False if `room` calls are open."""
+        open_calls, call_id = peer.open_calls, record[m.CALL_ID]
+        if call_id in open_calls:
+            self.cancel(peer, call_id)  # or nothing would end the older call
+        if len(open_calls) < room:
+            open_calls[call_id] = record
+            return True
+        runtime = self._runtime
+        many = len(open_calls) >= runtime.config.inbound_calls
+        reason: BusyReason = "inbound_calls" if many else "unread"
+        runtime.drop_counts.refuse(reason, peer=peer.name, actor=record[m.ACTOR])
+        self.refuse(peer, record, MailboxFull(_TOO_MANY if many else _UNREAD))
+        return False
 
     def reply(self, origin: Origin, record: list[Any], value: Any) -> None:
         """Answer a call, if its caller still waits. Only queues the answer.
@@ -73,28 +101,20 @@ class InboundCalls:
             self.count_late_reply(origin)
             return
         runtime = self._runtime
-        if type(origin) is LocalPeer:
-            if runtime.copies:
-                value = runtime.localise([REPLY, call_id, value])[m.VALUE]
-            del origin.open_calls[call_id]
-            runtime.calls.resolve(call_id, origin, value)
-            return
         try:
-            data = runtime.encode([REPLY, call_id, value], origin.max_message)
+            if type(origin) is not LocalPeer:
+                data = runtime.encode([REPLY, call_id, value], origin.max_message)
+            elif runtime.copies:
+                value = runtime.localise([REPLY, call_id, value])[m.VALUE]
         except (EncodeError, MessageTooLarge) as error:
             self.fail(origin, record, error)
             raise
         del origin.open_calls[call_id]
-        outbox = origin.outbox
-        size = len(data)
-        if (
-            outbox.bulk is None and outbox.burst is None and size <= MAX_WHOLE
-        ):  # `append`, inlined
-            outbox.queue.append((data, REPLY, call_id))
-            outbox.bytes += size
+        if type(origin) is LocalPeer:
+            runtime.calls.resolve(call_id, origin, value)
         else:
-            # The answer of a stream stays behind its chunks; see `wire/streams.py`.
-            outbox.append(data, REPLY, call_id, about(call_id, ASKED))
+            # The answer of a stream stays behind its chunks.
+            origin.outbox.append(data, REPLY, call_id, about(call_id, ASKED))
 
     def fail(self, origin: Origin, record: list[Any], error: BaseException) -> None:
         """Answer a call with an error, if its caller still waits."""

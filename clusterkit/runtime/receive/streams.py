@@ -6,7 +6,6 @@ records, so a record that fits no open stream is counted and dropped.
 
 from __future__ import annotations
 
-from math import inf
 from typing import TYPE_CHECKING
 
 from clusterkit.actors.metadata import metadata_of
@@ -38,13 +37,12 @@ class InboundStreams:
         runtime: The node's.
 
     Attributes:
-        table: The method for each kind of record.
+        table: The method for each kind of record of an open stream.
     """
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
         self.table: dict[int, Callable[[Peer, Record], None]] = {
-            m.OPEN: self._on_open,
             m.CHUNK: self._on_chunk,
             m.CREDIT: self._on_credit,
             m.END: self._on_end,
@@ -104,17 +102,9 @@ class InboundStreams:
                 return pending.end
         return None
 
-    def _on_open(self, peer: Peer, record: Record) -> None:
+    def with_end(self, peer: Peer, record: Record) -> Record:
+        """Return an Open as the mailbox takes it: with this node's end of the stream."""
         runtime = self._runtime
-        inbound, backpressure = runtime.inbound, runtime.backpressure
-        process = runtime.registry.get(record[m.ACTOR]) or inbound.activate(
-            peer, record
-        )
-        if process is None:
-            return
-        if process.mailbox.full and not backpressure.accepts(process, peer):
-            backpressure.refuse(process, peer, record)
-            return
         end = ServerEnd(
             runtime.thread,
             peer,
@@ -126,9 +116,7 @@ class InboundStreams:
         end.transport = RemoteTransport(codec, peer, record[m.CALL_ID], ASKED)
         end.inflow.window_excess = peer.window_excess
         end.record = [*record[: m.WINDOW + 1], metadata_of(record), end]
-        room = inbound.room_for_calls(peer)
-        if inbound.open_call(peer, end.record, 0.0, room) is not None:
-            process.mailbox.put((end.record, peer, inbound.each, inf))
+        return end.record
 
     def _count_late(self, peer: Peer) -> None:
         """Count a record that fits no open stream."""

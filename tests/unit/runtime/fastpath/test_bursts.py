@@ -164,7 +164,7 @@ async def test_the_limits_of_the_outbox_hold(limit, most):
     async with bursting(is_cut=True, **config) as (a, ref):
         for _ in range(most - len(FIRST)):
             await ref.cast(Log.put, 0)
-        assert a._runtime.inbound.room_for_calls(a.kernel.peers["b"]) == 0
+        assert a._runtime.inbound_calls.room_for(a.kernel.peers["b"]) == 0
         with pytest.raises(OutboxFull):
             ref.cast_nowait(Log.put, 0)
         with pytest.raises(OutboxFull):

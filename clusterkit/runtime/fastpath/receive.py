@@ -1,0 +1,115 @@
+"""Shortcuts for the records that a frame begins with; most frames have only one kind.
+
+Each takes the records of a frame, and the other arguments of `Inbound._enqueue`. It
+returns how many records it has handled. `Inbound` delivers or refuses the rest.
+"""
+
+from __future__ import annotations
+
+from itertools import repeat
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+from clusterkit.net.peer import GATHER
+from clusterkit.shortcuts import is_on
+from clusterkit.wire import messages as m
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.net.peer import Peer
+    from clusterkit.runtime.process.process import Process
+    from clusterkit.runtime.runtime import Runtime
+    from clusterkit.wire.messages import Record
+
+    FrameShortcut = Callable[[Runtime, Peer, list[Record], int, float, int], int]
+
+MANY: Final = 8
+"""Casts in a frame from which on it is faster to deliver all at once."""
+
+
+def shortcuts_by_kind() -> dict[int, list[FrameShortcut]]:
+    """Return the shortcuts to try in turn, by the kind of a frame's first record."""
+    by_kind: dict[int, list[FrameShortcut]] = {m.CALL: [], m.CAST: []}
+    if is_on("take_now"):
+        by_kind[m.CALL].append(answer_calls)
+    if is_on("handle_burst"):
+        by_kind[m.CAST].append(handle_casts)
+    if is_on("deliver_casts"):
+        by_kind[m.CAST].append(deliver_casts)
+    return by_kind
+
+
+def answer_calls(
+    runtime: Runtime, peer: Peer, records: list[Record], _: int, now: float, room: int
+) -> int:
+    """Answer the leading calls in the reader's task; see `take_now`."""
+    connection = peer.connection
+    if connection is None or len(peer.open_calls) + len(records) > room:
+        return 0
+    # Calls of one read must all be in the mailbox before the first runs: a later frame
+    # may cancel them, and must not meet a crash or a full outbox that they cause.
+    if len(records) > 1 and connection.session.has_backlog:
+        return 0
+    done, until = 0, now + m.MIN_BUDGET
+    while records[done][m.KIND] == m.CALL:
+        process = runtime.registry.get(records[done][m.ACTOR])
+        if process is None or not (
+            taken := process.take_now(records, done, peer, now, until)
+        ):
+            break
+        done += taken
+        if done == len(records):
+            break
+        if process.ended is not None:
+            connection.after_read.append(process.lose_rest)
+            break
+        if (now := runtime.now()) >= until:
+            break
+        if len(peer.outbox.queue) >= GATHER:
+            peer.flush()
+    if done:
+        peer.flush()
+    return done
+
+
+def handle_casts(
+    runtime: Runtime, peer: Peer, records: list[Record], size: int, *_: float
+) -> int:
+    """Handle a frame of casts that are alike in the reader's task; see `handle_burst`."""
+    process, connection = _actor_with_room(runtime, records, size), peer.connection
+    if process is None or not process.handle_burst(records, peer, size):
+        return 0
+    if process.ended is not None and connection is not None:
+        connection.after_read.append(process.lose_rest)
+    return len(records)
+
+
+def deliver_casts(
+    runtime: Runtime, peer: Peer, records: list[Record], size: int, *_: float
+) -> int:
+    """Queue a frame of casts to one actor in one step."""
+    process = _actor_with_room(runtime, records, size)
+    if process is None or not m.are_casts_to(records[0][m.ACTOR], records):
+        return 0
+    mailbox = process.mailbox
+    mailbox.wake()
+    mailbox.queue.extend(zip(records, repeat(peer), repeat(size), repeat(inf)))
+    mailbox.bytes += size * len(records)
+    return len(records)
+
+
+def _actor_with_room(
+    runtime: Runtime, records: list[Record], size: int
+) -> Process | None:
+    """Return the actor of the first record, if they are many and all fit its mailbox."""
+    count = len(records)
+    process = runtime.registry.get(records[0][m.ACTOR]) if count >= MANY else None
+    if process is None:
+        return None
+    mailbox = process.mailbox
+    fits = (
+        len(mailbox.queue) + count <= mailbox.mark
+        and mailbox.bytes + count * size <= mailbox.byte_mark
+    )
+    return process if fits else None
