@@ -1,4 +1,4 @@
-"""The middleware that `pairs.py` can turn on; older commits have none of it."""
+"""The suffixes of `pairs.py`: middleware to turn on, and shortcuts to turn off."""
 
 from __future__ import annotations
 
@@ -32,12 +32,16 @@ OBSERVERS = {"metrics": metrics, "tracing": tracing, "unsampled": lambda: tracin
 
 
 def split(variant):
-    """Return the commit or folder of a variant, and the names after it."""
+    """Return the commit or folder of a variant, and the environment for its suffixes."""
     source, _, name = variant.rpartition("+")
-    if not source or name not in OBSERVERS:
-        return variant, []
-    source, names = split(source)
-    return source, [*names, name]
+    if source and name in OBSERVERS:
+        variable, value = "BENCH_WITH", name
+    elif source and name.startswith("no_"):
+        variable, value = "_CLUSTERKIT_SHORTCUTS_OFF", name.removeprefix("no_")
+    else:
+        return variant, {}
+    source, environment = split(source)
+    return source, environment | {variable: f"{environment.get(variable, '')} {value}"}
 
 
 def options():

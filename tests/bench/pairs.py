@@ -9,6 +9,9 @@ the median ratio to the row above. Handlers are plain where the commit allows th
 A suffix turns middleware on in both nodes: `pairs.py . .+metrics --only W2,W3`. The others
 are `+tracing`, and `+unsampled` for tracing that records nothing.
 
+`+no_NAME` turns a shortcut off, and `+no_all` all of them; `clusterkit/shortcuts.py` has the
+names. `pairs.py . .+no_take_now . .+no_cast` compares each with the row above it.
+
 `--only sim` compares the simulator instead: virtual seconds a second, with 100 idle nodes.
 """
 
@@ -100,20 +103,23 @@ async def simulated(sim):
 
 def start(stack, variant, workloads):
     """Start the processes of a commit or folder; return the one that measures."""
-    variant, names = observers.split(variant)
+    variant, environment = observers.split(variant)
     folder = variant
     if not Path(variant).is_dir():
         folder = stack.enter_context(TemporaryDirectory())
         archive = subprocess.check_output(["git", "archive", variant, "clusterkit"])
         subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
+    is_switched = environment.keys() - {"BENCH_WITH"}
+    if is_switched and not Path(folder, "clusterkit", "shortcuts.py").exists():
+        sys.exit(f"{variant} has no switch for its shortcuts")
     spawn = partial(
         subprocess.Popen,
         env=os.environ
         | {
             "PYTHONPATH": folder,
             "BENCH_SCALE": os.environ.get("BENCH_SCALE", "0.15"),
-            "BENCH_WITH": " ".join(names),
-        },
+        }
+        | environment,
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         text=True,
