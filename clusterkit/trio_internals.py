@@ -108,7 +108,7 @@ class Run:
     __slots__ = ("runner",)
 
     def __init__(self) -> None:
-        self.runner: Any = getattr(RUNNING, "runner", None)
+        self.runner: Any = getattr(RUNNING, "runner", None) if is_on("task") else None
 
     @property
     def reschedule(self) -> Callable[[Task, Any], None]:

@@ -12,10 +12,12 @@ import signal
 import socket
 import sys
 from ipaddress import ip_address
+from pathlib import Path
 
 import pytest
 from hypothesis import settings
 
+from clusterkit import shortcuts
 from tests import builds
 
 pytest_plugins = ["tests.store.fixtures"]
@@ -28,6 +30,8 @@ settings.register_profile(
 settings.register_profile("long", settings.get_profile("house"), max_examples=500)
 PROFILE = os.environ.get("HYPOTHESIS_PROFILE", "house")
 settings.load_profile(PROFILE)
+
+UNIT = Path(__file__).parent / "unit"
 
 
 def pytest_addoption(parser):
@@ -71,11 +75,32 @@ def pytest_collection_finish():
 
 
 def pytest_generate_tests(metafunc):
-    """Run each test that asks for `sim_seed` once per seed, named in its id."""
+    """Run a test once for each `sim_seed`, and the actors' tests both ways."""
+    if _runs_both_ways(metafunc.definition):
+        general = pytest.param("general", marks=pytest.mark.long)
+        metafunc.parametrize("_way", ["shortcuts", general], indirect=True)
     if "sim_seed" in metafunc.fixturenames:
         first = metafunc.config.getoption("first_seed")
         seeds = range(first, first + metafunc.config.getoption("seeds"))
         metafunc.parametrize("sim_seed", seeds, ids=lambda seed: f"seed={seed}")
+
+
+def _runs_both_ways(test):
+    above = test.path.parents
+    return (
+        (UNIT / "actors" in above or UNIT / "runtime" in above)
+        and UNIT / "runtime" / "fastpath" not in above
+        and not test.get_closest_marker("shortcuts")
+    )
+
+
+@pytest.fixture(autouse=True)
+def _way(request):
+    """Turn the shortcuts off for the second run of a test."""
+    with pytest.MonkeyPatch.context() as patch:
+        if getattr(request, "param", None) == "general":
+            patch.setenv(shortcuts.VARIABLE, "all")
+        yield
 
 
 def pytest_report_header(config):

@@ -11,10 +11,12 @@ from clusterkit.trio_internals import DONE, FAILED, Run
 from tests.sim.rings import Collector
 
 
+@pytest.mark.shortcuts
 def test_the_installed_trio_allows_every_shortcut():
     assert FAILED == {}
 
 
+@pytest.mark.shortcuts
 async def test_trio_still_tells_whether_a_task_is_cancelled():
     run, me = Run(), trio.lowlevel.current_task()
     with trio.CancelScope() as scope:  # noqa: ASYNC100
@@ -34,6 +36,7 @@ async def nodes():
 
 
 @pytest.mark.parametrize("at", "ab")
+@pytest.mark.shortcuts
 async def test_casts_are_sent_in_order_however_they_are_awaited(nodes, at):
     ref = nodes[0].ref(Collector, "items", at=at)
     assert ref.cast(Collector.add, -2) is DONE
@@ -76,6 +79,7 @@ async def test_a_task_of_another_trio_run_sends_nothing(nodes, at):
     assert await ref.call(Collector.all) == []
 
 
+@pytest.mark.shortcuts
 async def test_a_cast_that_cannot_be_encoded_is_tried_at_once_only_once(
     nodes, monkeypatch
 ):
