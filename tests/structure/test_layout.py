@@ -1,0 +1,78 @@
+"""What docs and docstrings say about folders and files agrees with the tree."""
+
+import re
+import tomllib
+from pathlib import Path
+
+import pytest
+
+TOP = Path(__file__).parents[2]
+PACKAGE = TOP / "clusterkit"
+
+
+def picture():
+    """Return the names in architecture.md's list: the top ones, and each folder's."""
+    page = (TOP / "docs/explanation/architecture.md").read_text()
+    parts = {"clusterkit": []}
+    for line in re.search(r"```\nclusterkit/\n(.*?)```", page, re.DOTALL)[
+        1
+    ].splitlines():
+        first, *rest = line.split()
+        if line.startswith("    "):
+            folder = parts["clusterkit"][-1]
+            parts.setdefault(f"clusterkit.{folder}", []).append(first.rstrip("/"))
+        elif first.endswith("/"):
+            parts["clusterkit"].append(first.rstrip("/"))
+        else:
+            parts["clusterkit"] += [first, *rest]
+    return parts
+
+
+def layers():
+    """Return the layers of each container's contract, as lists of names from the top."""
+    project = tomllib.loads((TOP / "pyproject.toml").read_text())
+    return {
+        contract["containers"][0]: [re.findall(r"\w+", n) for n in contract["layers"]]
+        for contract in project["tool"]["importlinter"]["contracts"]
+        if contract["type"] == "layers"
+    }
+
+
+@pytest.mark.parametrize("container", layers())
+def test_the_list_of_layers_has_the_order_of_the_contract(container):
+    depth = {name: n for n, layer in enumerate(layers()[container]) for name in layer}
+    listed = picture()[container]
+    assert listed == sorted(listed, key=depth.__getitem__)
+
+
+def test_the_list_of_layers_has_every_folder_and_top_module():
+    listed = {
+        f"{container}.{name}"
+        for container, names in picture().items()
+        for name in names
+    }
+    found = [
+        *(file.parent for file in PACKAGE.glob("*/**/__init__.py")),
+        *(file.with_suffix("") for file in PACKAGE.glob("[!_]*.py")),
+    ]
+    assert listed == {".".join(path.relative_to(TOP).parts) for path in found}
+
+
+def test_the_table_of_tests_has_every_folder():
+    page = (TOP / "docs/how-to/change-clusterkit.md").read_text()
+    cells = " ".join(re.findall(r"^\| (`tests/.*?) \|", page, re.MULTILINE))
+    folders = {file.relative_to(TOP).parts[1] for file in TOP.glob("tests/*/**/*.py")}
+    assert set(re.findall(r"`tests/(\w+)`", cells)) == folders
+
+
+def test_every_file_that_a_text_names_with_its_folder_exists():
+    modules = [*PACKAGE.rglob("*.py")]
+    files = "".join(f"{file}\n" for file in (*modules, *TOP.glob("tests/**/*.py")))
+    folders = "|".join({"clusterkit", "tests", *(m.parent.name for m in modules)})
+    missing = {
+        f"{text.relative_to(TOP)}: {name}"
+        for text in (TOP / "README.md", *TOP.glob("docs/**/*.md"), *modules)
+        for name in re.findall(rf"`((?:{folders})/[\w/]+\.py)`", text.read_text())
+        if f"/{name}\n" not in files
+    }
+    assert missing == set()
