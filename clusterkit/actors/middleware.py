@@ -1,6 +1,6 @@
 """`Middleware`: code around the calls, casts and streams of a node, and what it sees.
 
-`middleware_chain` runs it.
+`runtime.middleware` runs it.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@
             self.database = await self.start_child("database", Database, URL)
             self.web = await self.start_child("web", Web, self.database)
 
-`children` decides in which order the children end and begin again.
+`runtime.process.restart_strategy` decides in which order children end and begin again.
 """
 
 from __future__ import annotations

@@ -11,7 +11,11 @@ import trio
 
 from clusterkit.cluster.reserved_names import CLIENTS
 from clusterkit.cluster.services.channels import is_stamp
-from clusterkit.cluster.services.subscriptions import ChannelMessage, Subscription
+from clusterkit.cluster.services.subscriptions import (
+    ChannelMessage,
+    Subscription,
+    check_join,
+)
 from clusterkit.core.channel_pattern import check_pattern
 from clusterkit.errors import ConfigError
 from clusterkit.logs import LogThrottle, log
@@ -66,10 +70,7 @@ class ClientChannels:
             Rejected: The connected node runs an earlier release without this.
         """
         self._runtime.thread.require()
-        if check_pattern(pattern) in self._joined:
-            raise ConfigError(f"{pattern!r} is joined already; leave it first")
-        if not callable(handler):
-            raise ConfigError(f"a handler is an async function, not {handler!r:.100}")
+        check_join(pattern, handler, self._joined)
         if len(self._joined) >= MAX_JOINED:
             raise ConfigError(f"a client can join {MAX_JOINED} patterns; leave some")
         self._runtime.contact.expect_current("channels")

@@ -1,7 +1,7 @@
 """Consistent hashing: which nodes own a key.
 
 `HashRing` is an immutable value. Members and weights come from the gossip ring
-(`core.ring_membership`), which publishes them as a `HashRing`. Every node has one
+(`core.ring.membership`), which publishes them as a `HashRing`. Every node has one
 address and one weight, and all its positions follow from its id and weight.
 """
 

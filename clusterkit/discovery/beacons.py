@@ -18,6 +18,7 @@ from clusterkit.names import Duration, check_port, check_seconds
 from clusterkit.net.handshake_throttle import source_of
 from clusterkit.net.tcp import is_unspecified
 from clusterkit.net.udp import Reach, is_ipv4
+from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.wire.beacon import NONCE_BYTES, Beacon, BeaconKeys, write_body
 from clusterkit.wire.beacon_verifier import BeaconVerifier
 
@@ -149,7 +150,7 @@ class Beacons:
             except* OSError as group:
                 node.count("no_socket")
                 remedy = f"is UDP port {self.reach.port} free, and an interface up?"
-                node.say("beacons_failed", error=_first(group), remedy=remedy)
+                node.say("beacons_failed", error=leaves(group)[0], remedy=remedy)
             await node.refresh(_REOPEN)
 
     def keys(self, secrets: tuple[bytes, ...]) -> BeaconKeys:
@@ -304,14 +305,6 @@ def _is_ipv6_loopback(host: str) -> bool:
         return False
     mapped = address.ipv4_mapped
     return address.is_loopback or (mapped is not None and mapped.is_loopback)
-
-
-def _first(group: BaseExceptionGroup[OSError]) -> BaseException:
-    """Return the first error of a group, which may contain groups."""
-    error: BaseException = group
-    while isinstance(error, BaseExceptionGroup):
-        error = error.exceptions[0]
-    return error
 
 
 def _why(reason: str) -> str:

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 import trio
 
-from clusterkit.errors import StateInUse
+from clusterkit.errors import ConfigError, StateInUse
 from clusterkit.net.fork_safety import Descriptor, keep_from_children
 
 if TYPE_CHECKING:
@@ -147,6 +147,21 @@ def read_regular(path: Path, most: int) -> tuple[bytes, int]:
     if len(data) > most:
         raise OSError(errno.EFBIG, f"it is larger than {most} bytes", str(path))
     return data, mode
+
+
+def read_required(path: Path, most: int, what: str) -> tuple[bytes, int]:
+    """Read like `read_regular` a file that a node needs; `what` names it in the error.
+
+    Raises:
+        ConfigError: It cannot be read. That may pass if the file is missing.
+    """
+    try:
+        return read_regular(path, most)
+    except OSError as error:
+        raise ConfigError(
+            f"cannot read {what} {path}: {error.strerror}",
+            may_pass=error.errno == errno.ENOENT,
+        ) from error
 
 
 def _read(path: Path) -> bytes | None:

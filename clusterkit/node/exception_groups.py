@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from clusterkit.runtime.crash_barrier import leaves
+
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
@@ -30,16 +32,8 @@ def collapsed_groups() -> Iterator[None]:
 
 
 def _single(group: BaseExceptionGroup[BaseException]) -> BaseException:
-    leaves = list(_leaves(group))
-    real = [leaf for leaf in leaves if not isinstance(leaf, trio.Cancelled)]
+    errors = leaves(group)
+    real = [leaf for leaf in errors if not isinstance(leaf, trio.Cancelled)]
     if len(real) == 1:
         return real[0]
-    return group if real else leaves[0]
-
-
-def _leaves(error: BaseException) -> Iterator[BaseException]:
-    if isinstance(error, BaseExceptionGroup):
-        for inner in error.exceptions:
-            yield from _leaves(inner)
-    else:
-        yield error
+    return group if real else errors[0]

@@ -47,3 +47,10 @@ def _goes_further(error: BaseException) -> bool:
         # Python closes a coroutine that no event loop runs any more.
         return not trio.lowlevel.in_trio_task()
     return isinstance(error, ENDS_PROGRAM)
+
+
+def leaves(error: BaseException) -> list[BaseException]:
+    """Return the errors in a group and its subgroups, or the error itself."""
+    if isinstance(error, BaseExceptionGroup):
+        return [leaf for inner in error.exceptions for leaf in leaves(inner)]
+    return [error]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import traceback
-from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import (
@@ -20,7 +19,7 @@ from clusterkit.errors import (
     rebuilt,
     subclasses,
 )
-from clusterkit.runtime.crash_barrier import is_crash
+from clusterkit.runtime.crash_barrier import is_crash, leaves
 from clusterkit.text.tracebacks import MAX_TRACEBACK
 from clusterkit.wire import messages as m
 from clusterkit.wire.registration import same_source
@@ -57,7 +56,7 @@ def text_of(error: object, most: int = MAX_TEXT) -> str:
     try:
         text = str(error)
         if isinstance(error, BaseExceptionGroup):  # as a nursery raises it
-            inner = islice(_leaves(error), MAX_LEAVES)
+            inner = leaves(error)[:MAX_LEAVES]
             text = f"{text}: {'; '.join(map(describe, inner))}"
     except BaseException as broken:  # only its text is broken
         if not is_crash(broken):
@@ -66,15 +65,6 @@ def text_of(error: object, most: int = MAX_TEXT) -> str:
     if len(text) > most:
         text = f"{text[:most]}…"
     return text.encode(errors="backslashreplace").decode()
-
-
-def _leaves(error: BaseException) -> Iterator[BaseException]:
-    """Yield the errors in a group and its subgroups, or the error itself."""
-    if isinstance(error, BaseExceptionGroup):
-        for inner in error.exceptions:
-            yield from _leaves(inner)
-    else:
-        yield error
 
 
 def describe(error: BaseException) -> str:

@@ -12,9 +12,10 @@ from typing import TYPE_CHECKING, Any, Final
 from opentelemetry import trace
 
 from clusterkit.logs import logged_error
+from clusterkit.runtime.crash_barrier import leaves
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable
 
 _IDS: Final = "_clusterkit_span"
 
@@ -27,7 +28,8 @@ class _RecordFactory:
 
     def __call__(self, *args: Any, **kwargs: Any) -> logging.LogRecord:
         record = self._former(*args, **kwargs)
-        marks = (vars(error).get(_IDS) for error in _leaves(logged_error.get()))
+        error = logged_error.get()
+        marks = () if error is None else (vars(e).get(_IDS) for e in leaves(error))
         ids = next(filter(None, marks), None) or _ids(trace.get_current_span())
         record.otelTraceID, record.otelSpanID = ids
         return record
@@ -42,7 +44,7 @@ def install() -> None:
 
 def mark(error: BaseException, span: trace.Span) -> None:
     """Note the span in an error, since its crash is logged after the span has ended."""
-    for leaf in _leaves(error):  # a group may be split before that
+    for leaf in leaves(error):  # a group may be split before that
         vars(leaf)[_IDS] = _ids(span)
 
 
@@ -51,11 +53,3 @@ def _ids(span: trace.Span) -> tuple[str, str]:
     if not ids.is_valid:
         return "0", "0"
     return trace.format_trace_id(ids.trace_id), trace.format_span_id(ids.span_id)
-
-
-def _leaves(error: BaseException | None) -> Iterator[BaseException]:
-    if isinstance(error, BaseExceptionGroup):
-        for inner in error.exceptions:
-            yield from _leaves(inner)
-    elif error is not None:
-        yield error

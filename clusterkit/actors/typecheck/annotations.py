@@ -1,4 +1,4 @@
-"""Compiles an annotation into one of the tests in `value_check`.
+"""Compiles an annotation into one of the tests in `values`.
 
 The tests are lenient, since what programs write and what they send differs in ways that
 do no harm. Types are compared by kind: where `int` is written, any number fits. What

@@ -10,7 +10,6 @@ runs.
 
 from __future__ import annotations
 
-import errno
 import logging
 import os
 import re
@@ -23,7 +22,7 @@ from typing import TYPE_CHECKING, Final
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
 from clusterkit.logs import log
-from clusterkit.net.disk import read_regular, sync, sync_folder
+from clusterkit.net.disk import read_required, sync, sync_folder
 from clusterkit.text.lines import lines_of
 from clusterkit.wire.seal import checked_cookie
 
@@ -182,13 +181,7 @@ def read_private(file: Path, what: str) -> bytes:
         ConfigError: The file cannot be read, is too large, or its mode lets others read
             it. The mode is checked for root, too.
     """
-    try:
-        content, mode = read_regular(file, MAX_COOKIE)
-    except OSError as error:
-        raise ConfigError(
-            f"cannot read {what} {file}: {error.strerror}",
-            may_pass=error.errno == errno.ENOENT,
-        ) from error
+    content, mode = read_required(file, MAX_COOKIE, what)
     if mode & (0o037 if _is_from_systemd(file) else 0o077):
         raise ConfigError(f"others can read {file}; run: chmod 600 {file}")
     return content

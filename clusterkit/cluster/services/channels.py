@@ -22,6 +22,7 @@ from clusterkit.cluster.services.subscriptions import (
     ClientSubscription,
     Handler,
     Subscription,
+    check_join,
 )
 from clusterkit.core.channel_pattern import check_channel, check_pattern, matches
 from clusterkit.core.election import read_epoch
@@ -138,10 +139,7 @@ class Channels(GenServer):
             MessageTooLarge: The joined patterns together are too long to announce.
         """
         self._runtime.thread.require()
-        if check_pattern(pattern) in self._subscriptions:
-            raise ConfigError(f"{pattern!r} is joined already; leave it first")
-        if not callable(handler):
-            raise ConfigError(f"a handler is an async function, not {handler!r:.100}")
+        check_join(pattern, handler, self._subscriptions)
         self._announce_joined(pattern)
         subscription = Subscription(pattern, handler, wants_kept=kept)
         self._subscriptions[pattern] = subscription

@@ -10,13 +10,14 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeAlias
 import trio
 
 from clusterkit.actors.callables import result_of
-from clusterkit.core.channel_pattern import matches
+from clusterkit.core.channel_pattern import check_pattern, matches
+from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
 from clusterkit.logs import log
 from clusterkit.runtime.crash_barrier import is_crash
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Container
 
 logger = logging.getLogger("clusterkit.cluster")
 
@@ -186,3 +187,11 @@ class ClientSubscription(Subscription):
 
     async def _handle(self, message: ChannelMessage) -> None:
         await self.handler(message)
+
+
+def check_join(pattern: str, handler: object, joined: Container[str]) -> None:
+    """Raise a `ConfigError` unless a pattern can be joined with this handler."""
+    if check_pattern(pattern) in joined:
+        raise ConfigError(f"{pattern!r} is joined already; leave it first")
+    if not callable(handler):
+        raise ConfigError(f"a handler is an async function, not {handler!r:.100}")

@@ -1,7 +1,7 @@
 """How a node gets into another ring: by a request to unite rings, or by an insert.
 
 A node is in exactly one ring. To get into another one it leaves its ring, or unites the
-two. When each of these functions applies is decided in `ring_protocol`.
+two. When each of these functions applies is decided in `protocol`.
 """
 
 from __future__ import annotations

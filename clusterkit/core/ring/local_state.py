@@ -1,7 +1,7 @@
 """One node's local state: its ring, the rings it left, handovers not yet done.
 
 `LocalState` creates all stamps and makes all changes. When to change something is
-decided elsewhere: `ring_operations` has the operator's commands, `ring_protocol` the
+decided elsewhere: `operations` has the operator's commands, `protocol` the
 messages of peers. A node is always a member of its own ring: when it leaves one, it is
 at once in the next, if only alone.
 """

@@ -2,14 +2,13 @@
 
 The gossip actor calls `Membership` with commands, received messages and the time. Every
 call returns the effects to carry out, in order, such as messages to send. A call that
-raises has changed nothing. The other `ring_` modules are its parts:
+raises has changed nothing. The other modules here are its parts:
 
-- `ring_registers` and `ring_state`: the replicated data, and its messages.
-- `ring_local_state` and `ring_snapshot`: what only this node stores, and its saved
-  form.
-- `ring_operations`: the operator's commands.
-- `ring_protocol` and `ring_join`: how messages are handled.
-- `ring_step` and `ring_effects`: what a call leads to.
+- `registers` and `state`: the replicated data, and its messages.
+- `local_state` and `snapshot`: what only this node stores, and its saved form.
+- `operations`: the operator's commands.
+- `protocol` and `join`: how messages are handled.
+- `step` and `effects`: what a call leads to.
 """
 
 from __future__ import annotations

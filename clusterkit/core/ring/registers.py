@@ -2,7 +2,7 @@
 
 Each name has two registers. `Registers.merge` takes the later stamp of each register,
 so it is commutative, associative and idempotent. Stamps are logical times; wall clocks
-play no part. Which states a node may merge is decided in `ring_protocol`.
+play no part. Which states a node may merge is decided in `protocol`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The state of a ring, and the messages in which nodes exchange it.
 
 Merging two states joins all their parts. So a message that is lost, repeated or late
-does no harm. What a node does with a message is decided in `ring_protocol`.
+does no harm. What a node does with a message is decided in `protocol`.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 A `Step` is one operation or one received message. It builds the messages to send, and
 returns all effects in order: a change is saved first, then it is published and sent.
-The decisions are made in `ring_operations`, `ring_protocol` and `ring_join`.
+The decisions are made in `operations`, `protocol` and `join`.
 """
 
 from __future__ import annotations

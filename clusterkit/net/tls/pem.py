@@ -8,7 +8,6 @@ full.
 
 from __future__ import annotations
 
-import errno
 import re
 from contextlib import contextmanager
 from pathlib import Path
@@ -17,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
-from clusterkit.net.disk import read_regular
+from clusterkit.net.disk import read_required
 from clusterkit.text.lines import NOT_TEXT, lines_of
 
 if TYPE_CHECKING:
@@ -101,13 +100,7 @@ def read_pem(path: FilePath, what: str, mark: str) -> PemFile:
         ConfigError: The file cannot be read, or has no such line.
     """
     file = Path(path).expanduser()
-    try:
-        content, _ = read_regular(file, MAX_PEM)
-    except OSError as error:
-        raise ConfigError(
-            f"cannot read the {what} {file}: {error.strerror}",
-            may_pass=error.errno == errno.ENOENT,
-        ) from error
+    content, _ = read_required(file, MAX_PEM, f"the {what}")
     saved = lines_of(content)
     lines = "\n".join(line.text for line in saved)
     lines = lines.replace(r"\n", "\n")  # as JSON and many variables have line ends

@@ -1,7 +1,7 @@
 """TLS transport: opens and accepts encrypted streams on top of another transport.
 
 Each connection uses the credentials that are current when it begins. The encryption
-itself is in `tls_stream`.
+itself is in `stream`.
 """
 
 from __future__ import annotations
