@@ -24,10 +24,8 @@ from typing import (
 )
 
 from clusterkit.actors.callables import (
-    COROUTINES,
     is_async,
     is_plain,
-    not_awaited,
     unfit,
     yields,
 )
@@ -87,7 +85,6 @@ class Handler:
             its fast path for calls: without keyword arguments or further checks. Empty
             if it never does.
         casts: The same for casts.
-        plain_calls, plain_casts: The same if it is plain; then the two above are empty.
         checked: The same handler with a check of types, once `checked` has made it.
     """
 
@@ -104,8 +101,6 @@ class Handler:
         "is_call",
         "is_plain",
         "is_stream",
-        "plain_calls",
-        "plain_casts",
         "time_limit",
         "yields",
     )
@@ -137,11 +132,8 @@ class Handler:
             raise unfit(function, self.mark)
         self._signature = signature_of(function)
         counts = _NEVER if has_options or bound else _counts(self._signature)
-        plain, awaited = (counts, _NEVER) if self.is_plain else (_NEVER, counts)
-        self.calls: Container[int] = awaited if is_call else _NEVER
-        self.casts: Container[int] = _NEVER if is_call else awaited
-        self.plain_calls: Container[int] = plain if is_call else _NEVER
-        self.plain_casts: Container[int] = _NEVER if is_call else plain
+        self.calls: Container[int] = counts if is_call else _NEVER
+        self.casts: Container[int] = _NEVER if is_call else counts
         self.checked: Handler | None = None
 
     def __repr__(self) -> str:
@@ -174,11 +166,7 @@ class Handler:
         value = self.function(*(args if self.bound else (server, *args)), **kwargs)
         if self.time_limit is not None:
             return await within(self.time_limit, f"handler {self.event!r}", value)
-        if not self.is_plain:
-            return await value
-        if type(value) in COROUTINES:
-            raise not_awaited(self.event, value)
-        return value
+        return value if self.is_plain else await value
 
     def check(self, args: Sequence[Any], kwargs: Mapping[str, Any] | None) -> None:
         """Check arguments against the signature.

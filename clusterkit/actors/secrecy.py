@@ -10,6 +10,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from clusterkit.logs import Confidential
+
 if TYPE_CHECKING:
     from clusterkit.actors.server import GenServer
 
@@ -30,3 +32,10 @@ def is_secret(cls: type[GenServer], event: str | None) -> bool:
         if not all(isinstance(n, str) and n in handlers for n in (event, *marked)):
             return True
     return False
+
+
+def as_logged(
+    error: BaseException, cls: type[GenServer] | None, event: str | None
+) -> BaseException | Confidential:
+    """Return the error of a message as `log` takes it, given the actor's class."""
+    return Confidential(error) if cls is not None and is_secret(cls, event) else error

@@ -30,7 +30,6 @@ from clusterkit.runtime.send.entity_router import LOCATE
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
-    from clusterkit.actors.handlers import Handler
     from clusterkit.entities.host import EntityHost
     from clusterkit.entities.kind import Kind
     from clusterkit.entities.last_save import LastSave
@@ -69,6 +68,8 @@ class Activation(EntityProcess):
         "is_in_init",
         "used_at",
     )
+
+    own_calls = (LOCATE, REMIND)
 
     def __init__(self, host: EntityHost, kind: Kind, name: str) -> None:
         super().__init__(host, kind, name)
@@ -205,20 +206,19 @@ class Activation(EntityProcess):
             await trio.lowlevel.checkpoint()
         return True
 
-    async def _handle_other(self, record: list[Any], origin: Any) -> None:
+    async def _handle_internal(self, record: list[Any]) -> None:
         if record[m.KIND] == INFO:
             self.counted += 1  # or a periodic timer would keep it for ever
             if record[1] is _MERGE:
                 self.mailbox.mark -= 1  # see `put_internal`
                 self.merge_values()
                 return
-        await super()._handle_other(record, origin)
+        await super()._handle_internal(record)
 
-    async def _run_call(
-        self, handler: Handler | None, record: list[Any], origin: Any
-    ) -> Any:
-        if record[m.EVENT] == LOCATE:
+    def handle_call(self, event: str, args: list[Any], kwargs: dict[str, Any]) -> Any:
+        """Answer the calls that every entity has, or pass a call to the entity."""
+        if event == LOCATE:
             return self.runtime.name
-        if record[m.EVENT] == REMIND:
-            return await self.host.reminders.handle(self, record[m.ARGS])
-        return await super()._run_call(handler, record, origin)
+        if event == REMIND:
+            return self.host.reminders.handle(self, args)
+        return super().handle_call(event, args, kwargs)

@@ -310,7 +310,8 @@ class EntityProcess(Process):
         """Keep the queued messages for the next run."""
         self.state = "closing"
 
-    def _stopping(self) -> CallError:
+    def stopping_error(self) -> CallError:
+        """Return the error that sends a caller to the next run, here or elsewhere."""
         return Moved()
 
     def _grace(self) -> float:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import trio
 
+from clusterkit import shortcuts
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.ref import ActorRef
 from clusterkit.actors.server import GenServer
@@ -109,7 +110,8 @@ class Runtime:
         drop_counts: Counts messages that were dropped or refused.
         dropped_casts: Logs casts that no actor or no handler took.
         spent_at_once: Seconds that messages have taken since one last had to take the
-            mailbox; see `DirectLoop`.
+            mailbox; see `fastpath/inline.py`.
+        inlines: Whether the loop of an actor may run a handler without `dispatch`.
         absent: The members of the ring that are dead or have left. It always shows the
             present ones.
         ending: Refuses new actors, from `begin_ending` on.
@@ -175,6 +177,7 @@ class Runtime:
         self.open_call = self.outbound.open_call
         self.cast_if_room = self.outbound.cast_if_room
         self.spent_at_once = 0.0
+        self.inlines = shortcuts.is_on("loop")
         self.absent: Collection[str] = ()
         self.ending: Ending | None = None
         self.required: set[str] = set()

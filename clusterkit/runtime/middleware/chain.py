@@ -26,7 +26,9 @@ if TYPE_CHECKING:
     from clusterkit.runtime.process.loop import Loop
     from clusterkit.runtime.runtime import Runtime
 
-_KINDS: Final[dict[int, Any]] = {m.CALL: "call", m.CAST: "cast", m.OPEN: "stream"}
+MARKS: Final[dict[int, Any]] = {m.CALL: "call", m.CAST: "cast", m.OPEN: "stream"}
+"""The decorator of the handler for each kind of record."""
+
 _TOOL: Final = re.compile(r"client-[0-9a-f]{8}")
 _SEES_ALL: Final[Passes] = {}
 
@@ -126,7 +128,7 @@ class MiddlewareChain:
         """Return the incoming sides for a message."""
         runtime, server, metadata = self._runtime, loop.server, metadata_of(record)
         message = Message(
-            _KINDS[record[m.KIND]],
+            MARKS[record[m.KIND]],
             loop.name,
             record[m.EVENT],
             record[m.ARGS],
@@ -153,6 +155,8 @@ class MiddlewareChain:
         self, loop: Loop, record: list[Any], origin: Any, error: BaseException
     ) -> None:
         """Show a message that has passed unseen, now that it has failed."""
+        if self.passes_for(loop) is None:
+            return
         around = self.around_handler(loop, record, origin)
         self.sampler.take_back(around.message)
         with suppress(Rejected), around:  # it is too late to refuse it

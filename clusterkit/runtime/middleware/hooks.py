@@ -6,11 +6,11 @@ import logging
 from types import GeneratorType
 from typing import TYPE_CHECKING, Any, TypeAlias
 
+from clusterkit.actors.secrecy import as_logged
 from clusterkit.errors import Rejected
 from clusterkit.logs import log
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.faults import describe
-from clusterkit.runtime.process.crash_log import as_logged
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterable
@@ -52,7 +52,8 @@ class Around:
         self._throttle = seldom
         self._open: list[Generator[Any, None, Any]] = []
 
-    def __enter__(self) -> Message:
+    def begin(self) -> Message:
+        """Run the hooks up to their `yield`; if one raises, end those before it."""
         try:
             for hook in self._hooks:
                 self._begin(hook)
@@ -67,6 +68,8 @@ class Around:
             raise
         self.has_begun = True
         return self.message
+
+    __enter__ = begin
 
     def _begin(self, hook: Hook) -> None:
         step = hook(self.message)

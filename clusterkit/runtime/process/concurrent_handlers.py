@@ -15,14 +15,11 @@ from typing import TYPE_CHECKING, Any
 
 import trio
 
-from clusterkit.actors.handlers import LATER
 from clusterkit.actors.server import Caller, concurrent_caller
-from clusterkit.errors import EncodeError, MessageTooLarge, Rejected
 from clusterkit.runtime.crash_barrier import split_crash
-from clusterkit.runtime.faults import is_an_answer
 from clusterkit.runtime.process.crash_log import log_node_ended
+from clusterkit.runtime.process.dispatch import complete, run_turn
 from clusterkit.runtime.process.mailbox import abandoned
-from clusterkit.runtime.streams.server import SERVER_END
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
@@ -51,6 +48,11 @@ class ConcurrentHandlers:
 
     def __repr__(self) -> str:
         return f"<ConcurrentHandlers {self._loop.name} running={len(self)}>"
+
+    @property
+    def are_cancelled(self) -> bool:
+        """Whether the actor's run has ended, and no longer waits for them."""
+        return self.nursery.cancel_scope.cancel_called
 
     def tasks(self) -> list[tuple[trio.lowlevel.Task, list[Any]]]:
         """Return the tasks of the handlers that have begun, each with its message."""
@@ -97,9 +99,24 @@ class ConcurrentHandlers:
         self, handler: Handler, record: list[Any], caller: Caller, size: int
     ) -> None:
         concurrent_caller.set(caller)
-        loop = self._loop
+        loop, origin = self._loop, caller.origin
         try:
-            await self._run(handler, record, caller)
+            if abandoned(record, origin):  # since `dispatch`
+                loop.count_abandoned(origin)
+            else:
+                await run_turn(loop, handler, record, origin)
+        except BaseException as error:  # the crash barrier
+            crash, rest = split_crash(error)
+            if crash is not None:
+                complete(loop, handler, record, origin, None, crash)
+            if rest is not None:
+                log_node_ended(loop, record, rest)
+                if rest is error:
+                    raise
+                # The handler crashed while it was cancelled with its actor.
+                raise rest from None
+        else:
+            origin.flush()
         finally:
             loop.mailbox.end_handler(size)
             if self._backlog:
@@ -107,71 +124,3 @@ class ConcurrentHandlers:
             loop.release_senders()
             if loop.draining:
                 loop.exit("shutdown")  # the loop checks again whether it may stop
-
-    async def _run(self, handler: Handler, record: list[Any], caller: Caller) -> None:
-        """Run the handler and send its answer."""
-        loop, origin = self._loop, caller.origin
-        if abandoned(record, origin):
-            loop.count_abandoned(origin)
-            return
-        try:
-            with loop.runtime.inbound_calls.cancellable(record) as scope, scope:
-                value = await self._observed(handler, record, origin)
-                if handler.is_call and value is not LATER and not caller.answered:
-                    try:
-                        loop.runtime.inbound_calls.reply(origin, record, value)
-                    except (EncodeError, MessageTooLarge) as error:
-                        loop.log_unsent(origin, record, error)
-        except BaseException as error:  # the crash barrier
-            crash, rest = split_crash(error)
-            if crash is not None:
-                if rest is None and handler.is_call and _answers(crash, record):
-                    loop.runtime.inbound_calls.fail(origin, record, crash)
-                else:
-                    self._crashed(crash, record, origin)
-            if rest is not None:
-                log_node_ended(loop, record, rest)
-                if rest is error:
-                    raise
-                # The handler crashed while it was cancelled with its actor.
-                raise rest from None
-        origin.flush()
-
-    async def _observed(self, handler: Handler, record: list[Any], origin: Any) -> Any:
-        """Return the handler's value, with the node's middleware around it."""
-        loop, chain = self._loop, self._loop.runtime.middleware
-        if not chain.is_active or chain.passes_for(loop) is None:
-            return await self._value_of(handler, record)
-        around = chain.around_handler(loop, record, origin)
-        try:
-            with around:
-                return await self._value_of(handler, record)
-        except Rejected as error:
-            if around.has_begun or handler.is_call:
-                raise
-            loop.drop_cast(handler.event, origin.name, error, "rejected")
-
-    async def _value_of(self, handler: Handler, record: list[Any]) -> Any:
-        server = self._loop.server
-        if handler.is_stream:
-            return await record[SERVER_END].run(handler, server)
-        return await handler.run(server, record[m.ARGS], record[m.KWARGS] or {})
-
-    def _crashed(self, error: BaseException, record: list[Any], origin: Any) -> None:
-        """Stop the actor because a handler crashed."""
-        loop = self._loop
-        if self.nursery.cancel_scope.cancel_called:  # the actor stops already
-            loop.log_crash(error, record[m.EVENT])
-        elif not loop.survives(error, record, origin):
-            loop.exit(loop.report_crash(error, record, origin))
-
-
-def _answers(error: BaseException, record: list[Any]) -> bool:
-    """Return whether an error is an answer to the caller, and not a crash.
-
-    Errors that a stream raises itself are answers, too: if its other end sends too
-    much, or nothing for too long, the actor is not at fault.
-    """
-    if record[m.KIND] == m.OPEN and record[SERVER_END].owns(error):
-        return True
-    return is_an_answer(error)

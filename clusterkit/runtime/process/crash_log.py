@@ -6,13 +6,12 @@ import logging
 from typing import TYPE_CHECKING, Any
 
 from clusterkit.actors.entity import REMIND
-from clusterkit.actors.secrecy import is_secret
-from clusterkit.logs import Confidential, log
+from clusterkit.actors.secrecy import as_logged
+from clusterkit.logs import log
 from clusterkit.runtime.faults import describe, text_of
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
-    from clusterkit.actors.server import GenServer
     from clusterkit.runtime.process.loop import Loop
 
 logger = logging.getLogger("clusterkit.actors")
@@ -27,13 +26,6 @@ def hint_for(error: BaseException) -> str | None:
     ):
         return "an await is missing"
     return None
-
-
-def as_logged(
-    error: BaseException, cls: type[GenServer] | None, event: str | None
-) -> BaseException | Confidential:
-    """Return the error of a message as `log` takes it, given the actor's class."""
-    return Confidential(error) if cls is not None and is_secret(cls, event) else error
 
 
 def handler_of(record: list[Any] | None) -> str:

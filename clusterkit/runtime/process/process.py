@@ -24,17 +24,18 @@ from clusterkit.actors.handlers import own_handlers
 from clusterkit.actors.server import GenServer, concurrent_caller
 from clusterkit.actors.statistics import ActorStatistics
 from clusterkit.actors.time_limits import waiting_line
-from clusterkit.errors import ActorDown, CallError, ConfigError, NodeDown, NoSuchHandler
+from clusterkit.errors import ActorDown, CallError, ConfigError, NodeDown
 from clusterkit.events import ActorGaveUp, ActorRestarted, ActorWaits
 from clusterkit.logs import log
 from clusterkit.runtime.crash_barrier import is_crash, split_crash
-from clusterkit.runtime.fastpath.inline import DirectLoop
 from clusterkit.runtime.faults import describe
 from clusterkit.runtime.process.concurrent_handlers import ConcurrentHandlers
 from clusterkit.runtime.process.crash_log import handler_of, log_node_ended
+from clusterkit.runtime.process.dispatch import handler_for
 from clusterkit.runtime.process.lifecycle import StopRequest
-from clusterkit.runtime.process.loop import INFO, STOP
+from clusterkit.runtime.process.loop import INFO, STOP, Loop
 from clusterkit.runtime.process.mailbox import abandoned, count
+from clusterkit.wire.messages import CAST
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -48,7 +49,7 @@ logger = logging.getLogger("clusterkit.actors")
 _DEFAULTS = settings_of(GenServer)  # taken before a program can change them
 
 
-class Process(DirectLoop):
+class Process(Loop):
     """One actor under its name, across restarts.
 
     Args:
@@ -250,14 +251,9 @@ class Process(DirectLoop):
         Raises:
             NoSuchHandler, BadArguments: None does.
         """
-        server = self.server
-        handler = server._clusterkit_handlers.get(event)  # noqa: SLF001
-        if handler is not None:
-            if handler.mark != "cast":
-                raise NoSuchHandler(f"{event!r} is a {handler.mark}, not a cast")
-            handler.check(args, None)
-        elif type(server).handle_cast is GenServer.handle_cast:
-            raise unknown_handler(server, event, "cast")
+        handler = handler_for(self, [CAST, self.name, event, args, None])
+        if handler is None and type(self.server).handle_cast is GenServer.handle_cast:
+            raise unknown_handler(self.server, event, "cast")
 
     async def run(self) -> None:
         """Run the actor, and restart it as often as it is allowed."""
@@ -369,7 +365,7 @@ class Process(DirectLoop):
         lingers = server._lingers  # noqa: SLF001
         if self.crash is not None or self.drain_aborted or not lingers:
             return False
-        if self._has_to_finish():
+        if self.has_concurrent_turns():
             return True
         return (
             self.stop_request is not None

@@ -10,12 +10,13 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, cast as typed
 import trio
 
 from clusterkit.actors.class_options import setting
+from clusterkit.actors.secrecy import as_logged
 from clusterkit.actors.supervisor import Supervisor
 from clusterkit.actors.time_limits import raising_line
 from clusterkit.errors import ActorDown, RemoteFault
 from clusterkit.logs import log
 from clusterkit.runtime.faults import describe, text_of
-from clusterkit.runtime.process.crash_log import as_logged, handler_of
+from clusterkit.runtime.process.crash_log import handler_of
 from clusterkit.runtime.process.mailbox import count
 from clusterkit.runtime.process.process import Process
 from clusterkit.runtime.process.restart_strategy import Children

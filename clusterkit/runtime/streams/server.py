@@ -1,4 +1,4 @@
-"""The handler's end of a stream, and the start of the handler.
+"""The handler's end of a stream.
 
 A request to open a stream (Open) is queued in the mailbox like a call. When the actor
 takes it, the handler starts beside the others, and the caller receives credit to send.
@@ -10,10 +10,8 @@ from __future__ import annotations
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.actors.handler_errors import unknown_handler
-from clusterkit.actors.handlers import LATER
 from clusterkit.actors.stream import Stream
-from clusterkit.errors import CallError, NoSuchHandler, StreamClosed
+from clusterkit.errors import StreamClosed
 from clusterkit.runtime.streams.end import StreamEnd
 from clusterkit.wire import messages as m
 
@@ -21,7 +19,6 @@ if TYPE_CHECKING:
     from clusterkit.actors.handlers import Handler
     from clusterkit.actors.server import GenServer
     from clusterkit.runtime.local_peer import Origin
-    from clusterkit.runtime.process.loop import Loop
     from clusterkit.runtime.thread_guard import ThreadGuard
     from clusterkit.wire.messages import Record
 
@@ -111,7 +108,7 @@ class ServerEnd(StreamEnd):
         kwargs = self.record[m.KWARGS] or {}
         self._begin()
         try:
-            value = await handler.run(
+            return await handler.run(
                 server, [Stream(self), *self.record[m.ARGS]], kwargs
             )
         except BaseExceptionGroup as group:
@@ -123,11 +120,6 @@ class ServerEnd(StreamEnd):
         finally:
             self._origin.dependents -= 1
             self._leave()
-        if value is LATER:
-            raise RuntimeError(
-                "a @stream handler cannot return later(): it answers by returning"
-            )
-        return value
 
     @property
     def _open(self) -> bool:
@@ -141,37 +133,6 @@ class ServerEnd(StreamEnd):
             self.inflow.window = min(self.inflow.window, share)
             self.transport.send_credit(self.inflow.open())
         self._origin.wake()
-
-
-def serve(loop: Loop, record: Record, origin: Any) -> None:
-    """Start the handler for a request to open a stream that the actor has taken."""
-    if loop.draining or origin.open_calls.get(record[m.CALL_ID]) is not record:
-        loop.decline(record, origin)
-        return
-    try:
-        handler = _handler_of(loop.server, record)
-    except CallError as error:
-        loop.runtime.inbound_calls.fail(origin, record, error)
-        origin.flush()
-    else:
-        loop.concurrent_handlers.begin(handler, record, origin)
-
-
-def _handler_of(server: GenServer, record: Record) -> Handler:
-    """Return the handler for a request to open a stream.
-
-    Raises:
-        NoSuchHandler: The actor has no such handler.
-        BadArguments: The arguments do not fit it.
-    """
-    event = record[m.EVENT]
-    handler = server._clusterkit_handlers.get(event)  # noqa: SLF001
-    if handler is None:
-        raise unknown_handler(server, event, "stream")
-    if not handler.is_stream:
-        raise NoSuchHandler(f"{event!r} is a {handler.mark}, not a stream")
-    handler.check(record[m.ARGS], record[m.KWARGS])
-    return handler
 
 
 def _leaf(group: BaseExceptionGroup[BaseException]) -> BaseException:

@@ -1,0 +1,301 @@
+"""The turn of a message: whether its handler runs, and what the result means.
+
+    dispatch -> run_turn -> middleware -> handler -> complete
+
+A serial handler has its turn in the actor's task, a concurrent one in a task of its own.
+A shortcut may run a handler without `dispatch`, but leaves its result to `complete`.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import TYPE_CHECKING, Any
+
+from clusterkit.actors.callables import COROUTINES, not_awaited, result_of
+from clusterkit.actors.handler_errors import MAX_TEXT, unknown_handler
+from clusterkit.actors.handlers import LATER, LIFECYCLE
+from clusterkit.actors.server import concurrent_caller
+from clusterkit.errors import CallError, EncodeError, MessageTooLarge, NoSuchHandler
+from clusterkit.net.peer import GATHER
+from clusterkit.runtime.crash_barrier import is_crash
+from clusterkit.runtime.faults import is_an_answer
+from clusterkit.runtime.middleware.chain import MARKS
+from clusterkit.runtime.middleware.sampler import NO_PASS
+from clusterkit.runtime.process import crash_log
+from clusterkit.runtime.process.mailbox import abandoned
+from clusterkit.runtime.streams.server import SERVER_END
+from clusterkit.wire.messages import ARGS, ASKS, CAST, EVENT, KIND, KWARGS, OPEN
+
+if TYPE_CHECKING:
+    from clusterkit.actors.handlers import Handler
+    from clusterkit.actors.server import Caller
+    from clusterkit.runtime.middleware.hooks import Around
+    from clusterkit.runtime.process.loop import Loop
+    from clusterkit.wire.messages import Record
+
+
+async def dispatch(loop: Loop, record: Record, origin: Any, deadline: float) -> None:
+    """Run, refuse or drop a call, a cast or a request to open a stream."""
+    if record[KIND] in ASKS and not _is_wanted(loop, record, origin, deadline):
+        return
+    handler = refusal = None
+    try:
+        handler = handler_for(loop, record)
+    except CallError as error:
+        refusal = error
+    if handler is None or not handler.concurrent:
+        await run_turn(loop, handler, record, origin, refusal)
+        return
+    loop.concurrent_handlers.begin(handler, record, origin)
+    if handler.is_call:
+        loop.promise(record, origin)
+
+
+def _is_wanted(loop: Loop, record: Record, origin: Any, deadline: float) -> bool:
+    """Return whether a call or stream shall run; otherwise refuse or drop it."""
+    runtime = loop.runtime
+    if abandoned(record, origin):
+        loop.count_abandoned(origin)
+    elif loop.draining:
+        runtime.inbound_calls.fail(origin, record, loop.stopping_error())
+        origin.flush()
+    elif deadline != inf and runtime.now() >= deadline:
+        runtime.inbound_calls.expire(origin, record)
+        runtime.drop_counts.drop("expired", peer=origin.name, actor=loop.name)
+    else:
+        return True
+    if loop.draining and not loop.mailbox.queue:
+        loop.exit("shutdown")  # the loop checks again whether it may stop
+    return False
+
+
+def handler_for(loop: Loop, record: Record) -> Handler | None:
+    """Return the handler of a message; None leaves it to `handle_call` or `handle_cast`.
+
+    Raises:
+        NoSuchHandler: The actor takes no such message.
+        BadArguments: The arguments do not fit the handler.
+    """
+    event, mark = record[EVENT], MARKS[record[KIND]]
+    handler = loop.server._clusterkit_handlers.get(event)  # noqa: SLF001
+    if handler is not None:
+        if handler.mark != mark:
+            raise NoSuchHandler(f"{event!r} is a {handler.mark}, not a {mark}")
+        handler.check(record[ARGS], record[KWARGS])
+    elif mark == "stream":
+        raise unknown_handler(loop.server, event, mark)
+    elif (event.startswith("_") or event in LIFECYCLE) and (
+        mark == "cast" or event not in loop.own_calls
+    ):
+        raise NoSuchHandler(
+            f"{event[:MAX_TEXT]!r} is the actor's own: such names cannot be reached "
+            "from outside"
+        )
+    return handler
+
+
+async def run_turn(
+    loop: Loop,
+    handler: Handler | None,
+    record: Record,
+    origin: Any,
+    refusal: CallError | None = None,
+) -> None:
+    """Run a handler in the current task, inside the node's middleware, and `complete`.
+
+    A refusal from `handler_for` takes the place of the handler. So middleware sees such a
+    message, too, and may reject it first.
+    """
+    around = _middleware_for(loop, handler, record, origin)
+    value: Any = LATER  # if the caller cancels the handler, there is nothing to answer
+    try:
+        if handler is not None and handler.cancellable and handler.is_call:
+            with loop.runtime.inbound_calls.cancellable(record) as scope, scope:
+                value = await _run(loop, handler, record, origin, around, refusal)
+        else:
+            value = await _run(loop, handler, record, origin, around, refusal)
+    except BaseException as error:  # the crash barrier
+        if not is_crash(error):
+            raise
+        complete(loop, handler, record, origin, None, error, around)
+    else:
+        complete(loop, handler, record, origin, value, None, around)
+
+
+def _middleware_for(
+    loop: Loop, handler: Handler | None, record: Record, origin: Any
+) -> Around | None:
+    """Return the middleware around a message; None if the message passes unseen."""
+    chain = loop.runtime.middleware
+    passes = chain.passes_for(loop) if chain.is_active else None
+    if passes is None or (
+        _is_sampled(handler) and next(passes.get(record[EVENT], NO_PASS), False)
+    ):
+        return None
+    return chain.around_handler(loop, record, origin)
+
+
+def _is_sampled(handler: Handler | None) -> bool:
+    """Return whether sampled middleware may miss the messages of a handler.
+
+    A cancellation could not be shown afterwards, as other failures are.
+    """
+    return handler is not None and not handler.cancellable
+
+
+async def _run(
+    loop: Loop,
+    handler: Handler | None,
+    record: Record,
+    origin: Any,
+    around: Around | None,
+    refusal: CallError | None,
+) -> Any:
+    """Begin the middleware and return the handler's value; `complete` ends the former."""
+    kind, event, args, kwargs = (
+        record[KIND],
+        record[EVENT],
+        record[ARGS],
+        record[KWARGS],
+    )
+    if around is not None:
+        around.begin()
+    try:
+        if refusal is not None:
+            if kind != CAST:
+                raise refusal  # noqa: TRY301
+            return loop.drop_cast(event, origin.name, refusal)
+        if handler is None:
+            hook = loop.server.handle_cast if kind == CAST else loop.handle_call
+            return await result_of(hook(event, [*args], kwargs or {}))
+        if kind == OPEN:
+            return await record[SERVER_END].run(handler, loop.server)
+        return await handler.run(loop.server, args, kwargs or {})
+    except BaseException as error:
+        if around is not None:
+            around.end(error)  # here, or it would miss a cancellation
+        raise
+
+
+def complete(
+    loop: Loop,
+    handler: Handler | None,
+    record: Record,
+    origin: Any,
+    value: Any,
+    error: BaseException | None = None,
+    around: Around | None = None,
+) -> None:
+    """End a turn: answer the caller, drop the cast, or crash the actor.
+
+    Args:
+        loop: The actor.
+        handler: The handler that has run; None if the message has none.
+        record: The message.
+        origin: Its sender.
+        value: What the handler has returned.
+        error: What it has raised instead; `is_crash` holds for it.
+        around: The middleware that has seen the message begin.
+    """
+    caller = concurrent_caller.get() or loop.current_caller
+    if error is None and (caller is not None or type(value) in COROUTINES):
+        error = _misuse(handler, record, origin, value, caller)
+    if around is not None or error is not None:
+        _show(loop, handler, record, origin, error, around)
+        if error is not None and not _is_answered(loop, record, origin, error, around):
+            _crash(loop, handler, record, origin, error)
+            return
+    if record[KIND] == CAST:
+        return
+    if value is LATER:
+        loop.promise(record, origin)
+        return
+    if error is None and (caller is None or not caller.answered):
+        try:
+            loop.runtime.inbound_calls.reply(origin, record, value)
+        except (EncodeError, MessageTooLarge) as unsent:
+            # No crash: the caller has this error, and the actor's state is sound.
+            crash_log.log_unsent(loop, record, origin.name, unsent)
+    if not loop.awaits_message:  # otherwise another task has the turn, and sends
+        _send(loop, origin)
+
+
+def _send(loop: Loop, origin: Any) -> None:
+    """Send queued answers soon; at once if no other is about to follow."""
+    waiting = len(origin.outbox.queue)
+    if waiting >= GATHER or not loop.mailbox.queue:
+        origin.flush()
+    elif waiting <= 1:
+        origin.wake()  # more answers follow, but the next may take long
+
+
+def _misuse(
+    handler: Handler | None,
+    record: Record,
+    origin: Any,
+    value: Any,
+    caller: Caller | None,
+) -> Exception | None:
+    """Return the error for a value that a handler must not return; None if it may."""
+    if handler is not None and handler.is_plain and type(value) in COROUTINES:
+        return not_awaited(handler.event, value)
+    if value is LATER:
+        if record[KIND] == OPEN and not abandoned(record, origin):
+            return RuntimeError(
+                "a @stream handler cannot return later(): it answers by returning"
+            )
+    elif value is not None and caller is not None and caller.answered:
+        return RuntimeError("the handler replied and returned a value too")
+    return None
+
+
+def _show(
+    loop: Loop,
+    handler: Handler | None,
+    record: Record,
+    origin: Any,
+    error: BaseException | None,
+    around: Around | None,
+) -> None:
+    """Show middleware how a turn ends; a failure also if its message has passed unseen."""
+    chain = loop.runtime.middleware
+    if around is not None:
+        around.end(error)
+        if error is None and _is_sampled(handler) and not chain.sees_all:
+            chain.sampler.seen(around.message)
+    elif error is not None and _is_sampled(handler):
+        chain.show_failure(loop, record, origin, error)
+
+
+def _is_answered(
+    loop: Loop, record: Record, origin: Any, error: BaseException, around: Around | None
+) -> bool:
+    """Return whether an error is meant for the sender; if so, answer or drop with it.
+
+    That includes the errors of a stream itself: if its other end sends too much, or
+    nothing for too long, the actor is not at fault.
+    """
+    kind = record[KIND]
+    if kind in ASKS and (
+        is_an_answer(error) or (kind == OPEN and record[SERVER_END].owns(error))
+    ):
+        loop.runtime.inbound_calls.fail(origin, record, error)
+    elif kind == CAST and around is not None and not around.has_begun:
+        loop.drop_cast(record[EVENT], origin.name, error, "rejected")
+    else:
+        return False
+    return True
+
+
+def _crash(
+    loop: Loop,
+    handler: Handler | None,
+    record: Record,
+    origin: Any,
+    error: BaseException,
+) -> None:
+    """End this run of the actor, unless it ends already or survives the error."""
+    if handler and handler.concurrent and loop.concurrent_handlers.are_cancelled:
+        loop.log_crash(error, record[EVENT])
+    elif not loop.survives(error, record, origin):
+        loop.exit(loop.report_crash(error, record, origin))
