@@ -35,7 +35,7 @@ def take_now(
 
     It is if their handlers are plain, and the actor only waits for a message. So the order
     of messages holds, and two switches between tasks are saved. The answers to a peer are
-    only queued. GAIN
+    only queued.
 
     Args:
         loop: The actor.
@@ -103,7 +103,7 @@ def _run_calls(
             value = run(server, args[0]) if n == 1 else run(server, *args)
             complete(loop, handler, record, origin, value)
         except BaseException as error:  # noqa: BLE001 - the crash barrier
-            _end_turn(loop, handler, record, origin, None, error)
+            _fail(loop, handler, record, origin, error)
         if (now := time()) >= until:
             break
     spent = now - began
@@ -115,7 +115,7 @@ def handle_burst(loop: Loop, records: list[Record], origin: Any, size: int) -> b
     """Handle casts in the current task, if `take_now` would do so for calls.
 
     If the time is up, or a handler changes what the actor has to do next, the rest goes to
-    the front of the mailbox. GAIN
+    the front of the mailbox.
 
     Args:
         loop: The actor.
@@ -140,23 +140,29 @@ def handle_burst(loop: Loop, records: list[Record], origin: Any, size: int) -> b
         or not is_burst(records)
     ):
         return False
-    rest, value, error = iter(records), None, None
+    rest, run = iter(records), task.context.run
     loop.current = first, origin, 0, inf  # the others have the same `caller`
     try:
-        value = task.context.run(_run_casts, loop, task, handler, first, rest)
-    except BaseException as raised:  # noqa: BLE001 - the crash barrier
-        error = raised
-    if items := [(cast, origin, size, inf) for cast in rest]:
-        loop.mailbox.put_back(items)  # before what the handler has sent
-    taken = len(records) - len(items)
-    if value is not None or error is not None:
-        last = records[taken - 1]
-        task.context.run(_end_turn, loop, handler, last, origin, value, error)
+        value = run(_run_casts, loop, task, handler, first, rest)
+    except BaseException as error:  # noqa: BLE001 - the crash barrier
+        taken = len(records) - _put_back(loop, rest, origin, size)
+        run(_fail, loop, handler, records[taken - 1], origin, error)
+    else:
+        taken = len(records) - _put_back(loop, rest, origin, size)
+        if value is not None:
+            run(complete, loop, handler, records[taken - 1], origin, value)
     loop.current = loop.current_caller = None
     loop.handled += taken
     if loop.exit_reason is not None and not loop.has_concurrent_turns():
         loop.end_run()
     return True
+
+
+def _put_back(loop: Loop, casts: Iterator[Record], origin: Any, size: int) -> int:
+    """Queue casts before what their handler has sent; return how many they are."""
+    if items := [(cast, origin, size, inf) for cast in casts]:
+        loop.mailbox.put_back(items)
+    return len(items)
 
 
 def _run_casts(
@@ -196,17 +202,12 @@ def _run_casts(
     return None
 
 
-def _end_turn(
-    loop: Loop,
-    handler: Handler,
-    record: Record,
-    origin: Any,
-    value: Any,
-    error: BaseException | None,
+def _fail(
+    loop: Loop, handler: Handler, record: Record, origin: Any, error: BaseException
 ) -> None:
-    """Call `complete`, or pass an error that ends the program to the actor's own task."""
-    if error is None or is_crash(error):
-        complete(loop, handler, record, origin, value, error)
+    """Pass an error to `complete`; to the actor's own task if it ends the program."""
+    if is_crash(error):
+        complete(loop, handler, record, origin, None, error)
         return
     # The current task must not get it, since its code may catch it.
     loop.exit_reason, loop.paused = None, False

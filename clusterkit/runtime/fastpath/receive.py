@@ -6,11 +6,13 @@ returns how many records it has handled. `Inbound` delivers or refuses the rest.
 
 from __future__ import annotations
 
+from functools import partial
 from itertools import repeat
 from math import inf
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.net.peer import GATHER
+from clusterkit.runtime.fastpath.inline import handle_burst, lose_rest, take_now
 from clusterkit.shortcuts import is_on
 from clusterkit.wire import messages as m
 
@@ -55,14 +57,14 @@ def answer_calls(
     while records[done][m.KIND] == m.CALL:
         process = runtime.registry.get(records[done][m.ACTOR])
         if process is None or not (
-            taken := process.take_now(records, done, peer, now, until)
+            taken := take_now(process, records, done, peer, now, until)
         ):
             break
         done += taken
         if done == len(records):
             break
         if process.ended is not None:
-            connection.after_read.append(process.lose_rest)
+            connection.after_read.append(partial(lose_rest, process))
             break
         if (now := runtime.now()) >= until:
             break
@@ -78,10 +80,10 @@ def handle_casts(
 ) -> int:
     """Handle a frame of casts that are alike in the reader's task; see `handle_burst`."""
     process, connection = _actor_with_room(runtime, records, size), peer.connection
-    if process is None or not process.handle_burst(records, peer, size):
+    if process is None or not handle_burst(process, records, peer, size):
         return 0
     if process.ended is not None and connection is not None:
-        connection.after_read.append(process.lose_rest)
+        connection.after_read.append(partial(lose_rest, process))
     return len(records)
 
 

@@ -38,13 +38,12 @@ async def dispatch(loop: Loop, record: Record, origin: Any, deadline: float) -> 
     """Run, refuse or drop a call, a cast or a request to open a stream."""
     if record[KIND] in ASKS and not _is_wanted(loop, record, origin, deadline):
         return
-    handler = refusal = None
     try:
         handler = handler_for(loop, record)
-    except CallError as error:
-        refusal = error
+    except CallError:
+        handler = None  # its turn refuses it, so that middleware sees it first
     if handler is None or not handler.concurrent:
-        await run_turn(loop, handler, record, origin, refusal)
+        await run_turn(loop, handler, record, origin)
         return
     loop.concurrent_handlers.begin(handler, record, origin)
     if handler.is_call:
@@ -95,25 +94,17 @@ def handler_for(loop: Loop, record: Record) -> Handler | None:
 
 
 async def run_turn(
-    loop: Loop,
-    handler: Handler | None,
-    record: Record,
-    origin: Any,
-    refusal: CallError | None = None,
+    loop: Loop, handler: Handler | None, record: Record, origin: Any
 ) -> None:
-    """Run a handler in the current task, inside the node's middleware, and `complete`.
-
-    A refusal from `handler_for` takes the place of the handler. So middleware sees such a
-    message, too, and may reject it first.
-    """
+    """Run a handler in the current task, inside the node's middleware, and `complete`."""
     around = _middleware_for(loop, handler, record, origin)
     value: Any = LATER  # if the caller cancels the handler, there is nothing to answer
     try:
         if handler is not None and handler.cancellable and handler.is_call:
             with loop.runtime.inbound_calls.cancellable(record) as scope, scope:
-                value = await _run(loop, handler, record, origin, around, refusal)
+                value = await _run(loop, handler, record, origin, around)
         else:
-            value = await _run(loop, handler, record, origin, around, refusal)
+            value = await _run(loop, handler, record, origin, around)
     except BaseException as error:  # the crash barrier
         if not is_crash(error):
             raise
@@ -149,32 +140,34 @@ async def _run(
     record: Record,
     origin: Any,
     around: Around | None,
-    refusal: CallError | None,
 ) -> Any:
-    """Begin the middleware and return the handler's value; `complete` ends the former."""
-    kind, event, args, kwargs = (
-        record[KIND],
-        record[EVENT],
-        record[ARGS],
-        record[KWARGS],
-    )
+    """Begin the middleware, which `complete` ends, and return the handler's value."""
     if around is not None:
         around.begin()
     try:
-        if refusal is not None:
-            if kind != CAST:
-                raise refusal  # noqa: TRY301
-            return loop.drop_cast(event, origin.name, refusal)
         if handler is None:
-            hook = loop.server.handle_cast if kind == CAST else loop.handle_call
-            return await result_of(hook(event, [*args], kwargs or {}))
-        if kind == OPEN:
+            return await result_of(_without_handler(loop, record, origin))
+        if record[KIND] == OPEN:
             return await record[SERVER_END].run(handler, loop.server)
-        return await handler.run(loop.server, args, kwargs or {})
+        return await handler.run(loop.server, record[ARGS], record[KWARGS] or {})
     except BaseException as error:
         if around is not None:
             around.end(error)  # here, or it would miss a cancellation
         raise
+
+
+def _without_handler(loop: Loop, record: Record, origin: Any) -> Any:
+    """Refuse a message that no handler takes, or call `handle_call` or `handle_cast`."""
+    is_cast = record[KIND] == CAST
+    try:
+        handler_for(loop, record)
+    except CallError as error:
+        if not is_cast:
+            raise
+        loop.drop_cast(record[EVENT], origin.name, error)
+        return None
+    hook = loop.server.handle_cast if is_cast else loop.handle_call
+    return hook(record[EVENT], [*record[ARGS]], record[KWARGS] or {})
 
 
 def complete(

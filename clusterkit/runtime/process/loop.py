@@ -165,7 +165,7 @@ class Loop:
         """Handle messages until there is a reason to end; return it.
 
         It has one shortcut: it runs the handler itself where `dispatch` would do nothing
-        else. GAIN
+        else.
         """
         server, mailbox, me = self.server, self.mailbox, trio.lowlevel.current_task()
         time, chain = self.runtime.now, self.runtime.middleware

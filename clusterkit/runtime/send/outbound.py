@@ -19,6 +19,7 @@ from clusterkit.errors import (
 from clusterkit.names import OWNER, check_timeout
 from clusterkit.net.peer import GATHER, SendLimit
 from clusterkit.runtime.drop_counts import MAX_TEXT
+from clusterkit.runtime.fastpath.inline import take_now
 from clusterkit.runtime.fastpath.send import QuickCasts
 from clusterkit.runtime.faults import text_of
 from clusterkit.runtime.local_peer import LocalPeer
@@ -355,7 +356,7 @@ class Outbound:
         pending = calls.open(call_id, here, actor, event, timeout, now, make)
         here.dependents += 1
         if mailbox.task is not None:
-            if process.take_now([record], 0, here, now, inf):
+            if take_now(process, [record], 0, here, now, inf):
                 return pending
             mailbox.wake()
         here.open_calls[call_id] = record

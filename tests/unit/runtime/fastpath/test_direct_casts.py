@@ -14,8 +14,7 @@ from unittest.mock import patch
 import pytest
 import trio
 
-from clusterkit import Entity, GenServer, Middleware, Rejected, cast
-from clusterkit.runtime.fastpath.inline import DirectLoop
+from clusterkit import Entity, GenServer, Middleware, Rejected, cast, shortcuts
 from clusterkit.runtime.process.loop import TURN_SECONDS
 from clusterkit.wire import messages as m
 from tests.unit.nodes import pair, statistics_of, virtual
@@ -29,7 +28,6 @@ class Log(GenServer):
 
     def init(self):
         OWNER.set(self.name)
-        self.on_cast("own")(lambda: None)  # so it has its own table of handlers
         self.task = trio.lowlevel.current_task()
 
     @cast
@@ -108,7 +106,7 @@ def compared(monkeypatch):
 
     def compare(*reads):
         outcome = Outcome(*reads)
-        monkeypatch.setattr(DirectLoop, "handle_burst", lambda *_: False)
+        monkeypatch.setenv(shortcuts.VARIABLE, "handle_burst")
         usual = Outcome(*reads)
         assert (outcome.log, outcome.statistics) == (usual.log, usual.statistics)
         return outcome
