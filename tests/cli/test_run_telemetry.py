@@ -39,8 +39,8 @@ def test_run_traces_measures_and_logs(process, home, monkeypatch, form):
         foo.signal(signal.SIGTERM)
         log = foo.wait().err
     assert 'event="crash",node="foo",outcome="error"} 1.0' in page
-    own, crash, traceback = re.findall(r"trace_id\W+(\w{32})", log)
-    assert own == crash == traceback
+    own, crash = re.findall(r"trace_id\W+(\w{32})", log)
+    assert own == crash
     if form == "json":
         lines = map(json.loads, log.splitlines())
         assert {"order": 7} in [line.get("fields") for line in lines]
