@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from contextlib import nullcontext
 from math import inf
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import trio
 
@@ -69,7 +69,7 @@ class Activation(EntityProcess):
         "used_at",
     )
 
-    own_calls = (LOCATE, REMIND)
+    own_calls: ClassVar[tuple[str, ...]] = (LOCATE, REMIND)
 
     def __init__(self, host: EntityHost, kind: Kind, name: str) -> None:
         super().__init__(host, kind, name)

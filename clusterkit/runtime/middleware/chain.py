@@ -6,7 +6,7 @@ import inspect
 import re
 from collections.abc import Iterable
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import trio
 
@@ -21,9 +21,9 @@ from clusterkit.wire import messages as m
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from clusterkit.actors.server import GenServer
     from clusterkit.runtime.middleware.hooks import Hook
     from clusterkit.runtime.middleware.sampler import Passes
-    from clusterkit.runtime.process.loop import Loop
     from clusterkit.runtime.runtime import Runtime
 
 MARKS: Final[dict[int, Any]] = {m.CALL: "call", m.CAST: "cast", m.OPEN: "stream"}
@@ -31,6 +31,13 @@ MARKS: Final[dict[int, Any]] = {m.CALL: "call", m.CAST: "cast", m.OPEN: "stream"
 
 _TOOL: Final = re.compile(r"client-[0-9a-f]{8}")
 _SEES_ALL: Final[Passes] = {}
+
+
+class Actor(Protocol):
+    """What the chain reads of a running actor."""
+
+    name: str
+    server: GenServer
 
 
 def checked_middleware(middleware: object) -> tuple[Middleware, ...]:
@@ -112,24 +119,24 @@ class MiddlewareChain:
             _hooks([w for w in self.installed if not w.sampled], "incoming")
         )
 
-    def passes_for(self, loop: Loop) -> Passes | None:
+    def passes_for(self, actor: Actor) -> Passes | None:
         """Return which messages of an actor may pass unseen; None for all of them."""
-        if loop.name[0] == "_":
+        if actor.name[0] == "_":
             return None
-        if self.sees_all or loop.name in self._of_actor:
+        if self.sees_all or actor.name in self._of_actor:
             return _SEES_ALL
-        return self.sampler.passes_of(type(loop.server)) if self._incoming else None
+        return self.sampler.passes_of(type(actor.server)) if self._incoming else None
 
     def around_sending(self, message: Message) -> Around:
         """Return the outgoing sides for a message."""
         return Around(self.outgoing, message, self._throttle)
 
-    def around_handler(self, loop: Loop, record: list[Any], origin: Any) -> Around:
+    def around_handler(self, actor: Actor, record: list[Any], origin: Any) -> Around:
         """Return the incoming sides for a message."""
-        runtime, server, metadata = self._runtime, loop.server, metadata_of(record)
+        runtime, server, metadata = self._runtime, actor.server, metadata_of(record)
         message = Message(
             MARKS[record[m.KIND]],
-            loop.name,
+            actor.name,
             record[m.EVENT],
             record[m.ARGS],
             record[m.KWARGS] or {},
@@ -142,8 +149,8 @@ class MiddlewareChain:
             None if metadata.arrived is None else runtime.now() - metadata.arrived,
         )
         hooks = self._incoming
-        if loop.name in self._of_actor:
-            hooks = _hooks(self._of_actor[loop.name], "incoming") + hooks
+        if actor.name in self._of_actor:
+            hooks = _hooks(self._of_actor[actor.name], "incoming") + hooks
         return Around(hooks, message, self._throttle)
 
     def role_of(self, origin: Any) -> Any:
@@ -152,12 +159,12 @@ class MiddlewareChain:
         return "tool" if is_tool or origin is self._runtime.tools else origin.role
 
     def show_failure(
-        self, loop: Loop, record: list[Any], origin: Any, error: BaseException
+        self, actor: Actor, record: list[Any], origin: Any, error: BaseException
     ) -> None:
         """Show a message that has passed unseen, now that it has failed."""
-        if self.passes_for(loop) is None:
+        if self.passes_for(actor) is None:
             return
-        around = self.around_handler(loop, record, origin)
+        around = self.around_handler(actor, record, origin)
         self.sampler.take_back(around.message)
         with suppress(Rejected), around:  # it is too late to refuse it
             around.end(error)

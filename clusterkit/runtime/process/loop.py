@@ -36,8 +36,6 @@ from clusterkit.wire import messages as m
 from clusterkit.wire.messages import CALL, CAST
 
 if TYPE_CHECKING:
-    from collections.abc import Container
-
     from clusterkit.events import DropReason
     from clusterkit.runtime.process.concurrent_handlers import ConcurrentHandlers
     from clusterkit.runtime.runtime import Runtime
@@ -115,7 +113,7 @@ class Loop:
 
     concurrent_handlers: ConcurrentHandlers
 
-    own_calls: ClassVar[Container[str]] = ()
+    own_calls: ClassVar[tuple[str, ...]] = ()
     """The private events that `handle_call` answers; a hook for entities."""
 
     def __init__(self, runtime: Runtime, server: GenServer) -> None:
@@ -251,8 +249,9 @@ class Loop:
                 # Time stands still during a turn of a simulation: there only the
                 # number of messages ends it.
                 if turn >= TURN_MESSAGES or now >= turn_began + TURN_SECONDS:
+                    # What arrives after `exit` is for the next run.
                     if self.exit_reason is not None:
-                        break  # what arrives from now on is for the next run
+                        break  # type: ignore[unreachable]
                     await trio.lowlevel.checkpoint()
                     passes = chain.passes_for(self) if chain.is_active else None
                     turn, stride, turn_began = 0, 1, (now := time())
