@@ -5,20 +5,19 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal
 
 from clusterkit.aio.loops import Mail, Waiter
 from clusterkit.aio.streams import AioStream
-from clusterkit.bridge.requests import Ask, Call, Cast, Request, Task
+from clusterkit.bridge.bridge import BaseBridge
+from clusterkit.bridge.requests import Request, Task
 from clusterkit.bridge.thread import GRACE
-from clusterkit.errors import CallTimeout, ClusterError
-from clusterkit.names import Duration, check_timeout
+from clusterkit.errors import ClusterError
 from clusterkit.runtime.elsewhere import Elsewhere
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 
-    from clusterkit.bridge.requests import Target
     from clusterkit.bridge.thread import NodeThread
 
 IN_HANDLER = (
@@ -31,27 +30,14 @@ NO_LOOP = (
 )
 
 
-class Bridge:
-    """Takes requests from asyncio tasks, of any loop, to a node's thread.
+class Bridge(BaseBridge[Literal[True]]):
+    """Takes requests from asyncio tasks, of any loop, to a node's thread."""
 
-    Args:
-        thread: The node's thread.
-
-    Attributes:
-        thread: The same.
-    """
+    is_async = True
 
     def __init__(self, thread: NodeThread) -> None:
-        self.thread = thread
+        super().__init__(thread)
         self._mails: dict[asyncio.AbstractEventLoop, Mail] = {}
-
-    def __repr__(self) -> str:
-        return f"<Bridge to {self.thread!r}>"
-
-    @property
-    def node(self) -> Any:
-        """The `ClusterNode` or `ClusterClient`."""
-        return self.thread.node
 
     def mail(self) -> Mail:
         """Return what leads back to the running loop.
@@ -78,20 +64,11 @@ class Bridge:
         timeout: float = inf,
         undo: Callable[[Any], Awaitable[object]] | None = None,
     ) -> Any:
-        """Post a request and wait for its outcome.
-
-        Args:
-            request: The request.
-            timeout: Seconds after which the node's thread ends it. If that thread is
-                held up, this raises `CallTimeout` soon after.
-            undo: Takes the result back, in the node's thread, if this task is cancelled
-                when there is one. Without it a cancelled task does not wait for the
-                node's thread.
-        """
+        """Post a request and wait for its outcome; see `BaseBridge.carry`."""
         mail = self.mail()
         waiter = Waiter(mail)
         request.tell = waiter.tell
-        self.thread.post(request)
+        self._thread.post(request)
         timer = None
         if timeout != inf:
             timer = mail.loop.call_later(timeout + GRACE, waiter.give_up)
@@ -108,15 +85,8 @@ class Bridge:
             if timer is not None:
                 timer.cancel()
         if not request.is_over:
-            self._withdraw(request)
-            raise CallTimeout(
-                f"no answer within {timeout:g} s, since a handler holds the node's thread"
-            )
+            raise self._give_up(request, timeout)
         return request.outcome()
-
-    def _withdraw(self, request: Request) -> None:
-        request.is_withdrawn = True
-        self.thread.post(request)
 
     async def through(self, function: Callable[[], Awaitable[object]]) -> None:
         """Run an async function in the node's thread, to its end.
@@ -125,92 +95,29 @@ class Bridge:
         """
         waiter, request = Waiter(self.mail()), Task(function)
         request.tell = waiter.tell
-        self.thread.post(request)
+        self._thread.post(request)
         if await waiter.wait_through():
             raise asyncio.CancelledError
         request.outcome()
 
-    def post(self, request: Request) -> None:
-        """Post a request whose outcome does not matter."""
-        request.tell = _nothing
-        self.thread.post(request)
-
-    async def ask(
-        self, function: Callable[..., Any], /, *args: Any, **kwargs: Any
-    ) -> Any:
-        """Call a function in the node's thread."""
-        args_, kwargs = self.thread.copier.for_method(args, kwargs)
-        return await self.carry(Ask(partial(function, *args_, **kwargs)))
-
-    async def run(
-        self,
-        function: Callable[..., Awaitable[Any]],
-        /,
-        *args: Any,
-        **kwargs: Any,
-    ) -> Any:
-        """Run an async function in the node's thread."""
-        args_, kwargs = self.thread.copier.for_method(args, kwargs)
-        return await self.carry(Task(partial(function, *args_, **kwargs)))
-
     # Not `async def`, so that they raise at once in a thread without a loop. There
     # nobody would await the coroutine, and nothing would be sent.
 
-    def call(
-        self,
-        target: Target,
-        event: str,
-        args: Sequence[Any],
-        kwargs: Mapping[str, Any],
-        timeout: Duration | None,
-    ) -> Coroutine[Any, Any, Any]:
-        """Call an actor."""
+    def call(self, *message: Any) -> Coroutine[Any, Any, Any]:
+        """Call an actor; see `BaseBridge.call`."""
         self.mail()
-        return self._call(target, event, args, kwargs, timeout)
+        return self._call(message)
 
-    async def _call(
-        self,
-        target: Target,
-        event: str,
-        args: Sequence[Any],
-        kwargs: Mapping[str, Any],
-        timeout: Duration | None,
-    ) -> Any:
-        thread = self.thread
-        if timeout is None:
-            timeout = thread.runtime.config.call_timeout
-        else:
-            timeout = check_timeout(timeout)
-        copier = thread.copier
-        args, kwargs = copier.arguments(event, args, kwargs)
-        call = Call(thread.runtime, target, event, args, kwargs, timeout, copier)
-        return await self.carry(call, timeout)
+    async def _call(self, message: tuple[Any, ...]) -> Any:
+        return await BaseBridge.call(self, *message)
 
-    def cast(
-        self,
-        target: Target,
-        event: str,
-        args: Sequence[Any],
-        kwargs: Mapping[str, Any],
-    ) -> Coroutine[Any, Any, None]:
-        """Cast to an actor."""
+    def cast(self, *message: Any) -> Coroutine[Any, Any, None]:
+        """Cast to an actor; see `BaseBridge.cast`."""
         self.mail()
-        return self._cast(target, event, args, kwargs)
+        return self._cast(message)
 
-    async def _cast(
-        self,
-        target: Target,
-        event: str,
-        args: Sequence[Any],
-        kwargs: Mapping[str, Any],
-    ) -> None:
-        thread = self.thread
-        args, kwargs = thread.copier.arguments(event, args, kwargs)
-        await self.carry(Cast(thread.runtime, target, event, args, kwargs))
-
-
-def _nothing() -> None:
-    """Tell nobody."""
+    async def _cast(self, message: tuple[Any, ...]) -> None:
+        await BaseBridge.cast(self, *message)
 
 
 class OnAsyncio(Elsewhere):

@@ -7,14 +7,13 @@ from functools import cached_property
 from clusterkit.aio import facades as parts
 from clusterkit.aio.bridge import Bridge
 from clusterkit.aio.messaging import AioMessaging
-from clusterkit.aio.methods import asked
 from clusterkit.blocking.bridge import Bridge as BlockingBridge
 from clusterkit.blocking.client import BlockingClient
-from clusterkit.bridge.facades import ClientFacts
+from clusterkit.bridge.facades import ClientFacade
 from clusterkit.client.client import ClusterClient
 
 
-class AioClient(AioMessaging[ClusterClient], ClientFacts[Bridge]):
+class AioClient(AioMessaging[ClusterClient], ClientFacade[Bridge]):
     """A client of a cluster, for asyncio; `clusterkit.aio.create_client` yields it.
 
     It has the methods and properties of `ClusterClient`. Every method is awaited except
@@ -32,9 +31,6 @@ class AioClient(AioMessaging[ClusterClient], ClientFacts[Bridge]):
     def __init__(self, bridge: Bridge) -> None:
         super().__init__(bridge)
         self.channels = parts.AioClientChannels(bridge, lambda client: client.channels)
-
-    owner = asked(ClusterClient.owner)
-    owners = asked(ClusterClient.owners)
 
     @cached_property
     def blocking(self) -> BlockingClient:

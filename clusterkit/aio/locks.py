@@ -10,16 +10,13 @@ from typing import TYPE_CHECKING, Any
 
 from clusterkit.aio.bridge import Bridge
 from clusterkit.aio.handlers import on_loop
-from clusterkit.aio.methods import asked, awaited
-from clusterkit.bridge.facades import Part
-from clusterkit.bridge.locks import ClaimHandle, cancel_job
+from clusterkit.bridge.locks import ClaimHandle, JobFacade, LocksFacade, cancel_job
 from clusterkit.bridge.requests import Ask, Task
 from clusterkit.errors import NodeDown
 from clusterkit.locks.blocks import OpenBlocks
-from clusterkit.locks.grant import TIMEOUT, TTL, Grant, JobRun, lease_of, locate
+from clusterkit.locks.grant import TTL, Grant, JobRun, lease_of, locate
 from clusterkit.locks.job_time_limit import coroutine_probe
-from clusterkit.locks.jobs import Job, check_task
-from clusterkit.locks.terms import Terms, lock_terms, semaphore_terms
+from clusterkit.locks.jobs import check_task
 from clusterkit.node.lock_and_job_methods import locks_of
 
 if TYPE_CHECKING:
@@ -30,11 +27,16 @@ if TYPE_CHECKING:
     from clusterkit.locks.claim import Claim
     from clusterkit.locks.lease import Lease
     from clusterkit.locks.status import LockStatus
+    from clusterkit.locks.terms import Terms
     from clusterkit.names import Duration
 
 
 class AioLock:
-    """A lock or semaphore for asyncio tasks; see `Lock`."""
+    """A lock or semaphore for asyncio tasks; see `Lock`.
+
+    The asyncio task holds it. That task is cancelled before the lease expires, even if the
+    node's thread is held up, and the block raises `LockLost`.
+    """
 
     def __init__(self, bridge: Bridge, terms: Terms) -> None:
         self._bridge = bridge
@@ -79,50 +81,15 @@ class AioLock:
                     await bridge.run(claim.settle)
 
 
-class AioJob(Part[Bridge, Job]):
+class AioJob(JobFacade[Bridge]):
     """This node's part in a job; see `Job`."""
 
-    cancel = asked(Job.cancel)
-    wait = awaited(Job.wait)
 
-
-class AioCoordination:
+class AioCoordination(LocksFacade[AioLock]):
     """The methods of `AioNode` for locks, semaphores and jobs."""
 
     _bridge: Bridge
-
-    def lock(
-        self,
-        name: str,
-        *,
-        ttl: Duration = TTL,
-        shared: bool = False,
-        reentrant: bool = False,
-        timeout: Duration = TIMEOUT,
-    ) -> AioLock:
-        """Return a lock, for `async with`; see `ClusterNode.lock`.
-
-        The asyncio task holds it. That task is cancelled before the lease expires, even
-        if the node's thread is held up, and the block raises `LockLost`.
-        """
-        terms = lock_terms(name, ttl, timeout, shared=shared, reentrant=reentrant)
-        return AioLock(self._bridge, terms)
-
-    def semaphore(
-        self,
-        name: str,
-        *,
-        size: int,
-        previous_size: int | None = None,
-        ttl: Duration = TTL,
-        reentrant: bool = False,
-        timeout: Duration = TIMEOUT,
-    ) -> AioLock:
-        """Return a semaphore, for `async with`; see `ClusterNode.semaphore`."""
-        terms = semaphore_terms(
-            name, size, previous_size, ttl, timeout, reentrant=reentrant
-        )
-        return AioLock(self._bridge, terms)
+    _lock_class: Callable[[Any, Terms], AioLock] = AioLock
 
     async def once(
         self,

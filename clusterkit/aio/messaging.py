@@ -10,9 +10,8 @@ from clusterkit.actors.server import GenServer
 from clusterkit.aio import facades as parts
 from clusterkit.aio.bridge import Bridge
 from clusterkit.aio.events import AioEvents
-from clusterkit.aio.methods import asked, awaited
 from clusterkit.aio.streams import AioStream
-from clusterkit.bridge.facades import MessagingFacts
+from clusterkit.bridge.facades import MessagingFacade
 from clusterkit.bridge.multi_call import multi_call
 from clusterkit.events import Event
 from clusterkit.node.messaging import Messaging, check_event
@@ -32,7 +31,7 @@ K = TypeVar("K", bound=Entity)
 E = TypeVar("E", bound=Event)
 
 
-class AioMessaging(MessagingFacts[Bridge, M]):
+class AioMessaging(MessagingFacade[Bridge, M]):
     """Calls, casts, streams and events of a node or client, for asyncio tasks.
 
     Args:
@@ -47,10 +46,6 @@ class AioMessaging(MessagingFacts[Bridge, M]):
         super().__init__(bridge, lambda itself: itself)
         self.kernel = parts.AioKernel(bridge, lambda itself: itself.kernel)
         self.cookies = parts.AioCookies(bridge, lambda itself: itself.cookies)
-
-    abcast = awaited(Messaging.abcast)
-    cast_nowait = asked(Messaging.cast_nowait)
-    ping = awaited(Messaging.ping)
 
     @overload
     def ref(

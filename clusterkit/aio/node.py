@@ -10,11 +10,10 @@ from clusterkit.aio import facades as parts
 from clusterkit.aio.bridge import Bridge
 from clusterkit.aio.locks import AioCoordination
 from clusterkit.aio.messaging import AioMessaging
-from clusterkit.aio.methods import asked, awaited
 from clusterkit.aio.store import AioStore
 from clusterkit.blocking.bridge import Bridge as BlockingBridge
 from clusterkit.blocking.node import BlockingNode
-from clusterkit.bridge.facades import NodeFacts
+from clusterkit.bridge.facades import NodeFacade
 from clusterkit.bridge.foreground import SIGNALS, Foreground
 from clusterkit.bridge.requests import Task
 from clusterkit.node.node import ClusterNode
@@ -28,7 +27,7 @@ P = ParamSpec("P")
 S = TypeVar("S", bound=GenServer)
 
 
-class AioNode(AioMessaging[ClusterNode], NodeFacts[Bridge], AioCoordination):
+class AioNode(AioMessaging[ClusterNode], NodeFacade[Bridge], AioCoordination):
     """A running node, for asyncio; `clusterkit.aio.create_cluster` yields it.
 
     It has the methods and properties of `ClusterNode`. Every method is awaited except
@@ -65,18 +64,6 @@ class AioNode(AioMessaging[ClusterNode], NodeFacts[Bridge], AioCoordination):
         self.channels = parts.AioChannels(bridge, lambda node: node.channels)
         self.store = AioStore(bridge, lambda node: node.store)
         self.discovery = parts.AioDiscovery(bridge, lambda node: node.discovery)
-
-    drain = asked(ClusterNode.drain)
-    meet = awaited(ClusterNode.meet)
-    owner = asked(ClusterNode.owner)
-    owners = asked(ClusterNode.owners)
-    pause = asked(ClusterNode.pause)
-    resume = asked(ClusterNode.resume)
-    set_online = asked(ClusterNode.set_online)
-    set_online_durably = awaited(ClusterNode.set_online_durably)
-    shutdown = awaited(ClusterNode.shutdown)
-    statistics = asked(ClusterNode.statistics)
-    stop = awaited(ClusterNode.stop)
 
     @overload
     async def start(self, name: str | None, server: S, /) -> ActorRef[S]: ...

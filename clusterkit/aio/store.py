@@ -5,11 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from clusterkit.aio.bridge import Bridge
-from clusterkit.aio.methods import asked, awaited
 from clusterkit.bridge.requests import Task
-from clusterkit.bridge.store import ScanThere, StoreFacts, TableFacts
-from clusterkit.store.store import Store
-from clusterkit.store.table import Table
+from clusterkit.bridge.store import ScanHandle, StoreFacade, TableFacade
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -17,24 +14,19 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-class AioStore(StoreFacts[Bridge]):
+class AioStore(StoreFacade[Bridge]):
     """Values and tables that outlive the nodes; see `Store`."""
-
-    load = awaited(Store.load)
-    save = awaited(Store.save)
-    delete = awaited(Store.delete)
-    statistics = asked(Store.statistics)
 
     def keys(self, kind: str, prefix: str = "") -> AsyncIterator[str]:
         """Iterate over the keys of a kind; see `Store.keys`."""
-        return _Scan(self._bridge, ScanThere(self._itself.keys(kind, prefix)))
+        return _Scan(self._bridge, ScanHandle(self._itself.keys(kind, prefix)))
 
     def table(self, name: str) -> AioTable:
         """Return a table; see `Store.table`. Errors are raised at its first use."""
         return AioTable(self._bridge, name)
 
 
-class AioTable(TableFacts[Bridge]):
+class AioTable(TableFacade[Bridge]):
     """A table of the store; see `Table`.
 
     The function of `update` runs in the node's thread, so it must not block.
@@ -43,42 +35,26 @@ class AioTable(TableFacts[Bridge]):
         A write may still take effect.
     """
 
-    get = awaited(Table.get)
-    contains = awaited(Table.contains)
-    set = awaited(Table.set)
-    setdefault = awaited(Table.setdefault)
-    delete = awaited(Table.delete)
-    pop = awaited(Table.pop)
-    update = awaited(Table.update)
-    add = awaited(Table.add)
-    discard = awaited(Table.discard)
-    is_member = awaited(Table.is_member)
-    get_field = awaited(Table.get_field)
-    set_field = awaited(Table.set_field)
-    delete_field = awaited(Table.delete_field)
-    count = awaited(Table.count)
-    clear = awaited(Table.clear)
-
     def __aiter__(self) -> AsyncIterator[str]:
         return self.keys()
 
     def keys(self, prefix: str = "") -> AsyncIterator[str]:
         """Iterate over the keys; see `Table.keys`."""
-        return _Scan(self._bridge, ScanThere(self._itself.keys(prefix)))
+        return _Scan(self._bridge, ScanHandle(self._itself.keys(prefix)))
 
     def values(self, prefix: str = "") -> AsyncIterator[Any]:
         """Iterate over the values; see `Table.values`."""
-        return _Scan(self._bridge, ScanThere(self._itself.values(prefix)))
+        return _Scan(self._bridge, ScanHandle(self._itself.values(prefix)))
 
     def items(self, prefix: str = "") -> AsyncIterator[tuple[str, Any]]:
         """Iterate over the keys with their values; see `Table.items`."""
-        return _Scan(self._bridge, ScanThere(self._itself.items(prefix)))
+        return _Scan(self._bridge, ScanHandle(self._itself.items(prefix)))
 
 
 class _Scan(Generic[T]):
     """An iterator that loses no item if it is interrupted."""
 
-    def __init__(self, bridge: Bridge, there: ScanThere[T]) -> None:
+    def __init__(self, bridge: Bridge, there: ScanHandle[T]) -> None:
         self._bridge = bridge
         self._there = there
 

@@ -8,17 +8,16 @@ from math import inf
 from threading import TIMEOUT_MAX, Lock
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
-from clusterkit.bridge.requests import Ask, Call, Cast, Request, Task
+from clusterkit.bridge.bridge import BaseBridge
+from clusterkit.bridge.requests import Request, Task
 from clusterkit.bridge.thread import GRACE, NodeThread
-from clusterkit.errors import CallTimeout, ClusterError
-from clusterkit.names import check_timeout
+from clusterkit.errors import ClusterError
 from clusterkit.runtime.elsewhere import Elsewhere
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Mapping, Sequence
+    from collections.abc import Awaitable, Callable
 
     from clusterkit.blocking.setups import Setups
-    from clusterkit.bridge.requests import Target
     from clusterkit.names import Duration
 
 Limit: TypeAlias = Literal["call_timeout", "busy_wait", "stream_timeout"]
@@ -29,33 +28,15 @@ SIGNAL_CHECK: Final = 1.0
 does not end a wait that it just precedes, or if another thread receives it."""
 
 
-class Bridge:
+class Bridge(BaseBridge[Literal[False]]):
     """Takes requests from any thread to a node's thread, and blocks until they end.
-
-    Args:
-        thread: The node's thread.
 
     Attributes:
         setups: What a forked process repeats; None if it cannot use this node.
     """
 
+    is_async = False
     setups: Setups | None = None
-
-    def __init__(self, thread: NodeThread) -> None:
-        self._thread = thread
-
-    def __repr__(self) -> str:
-        return f"<Bridge to {self._thread!r}>"
-
-    @property
-    def thread(self) -> NodeThread:
-        """The node's thread."""
-        return self._thread
-
-    @property
-    def node(self) -> Any:
-        """The `ClusterNode` or `ClusterClient`."""
-        return self.thread.node
 
     def within(
         self, timeout: Duration | None, default: Limit = "call_timeout"
@@ -90,15 +71,7 @@ class Bridge:
         timeout: float = inf,
         undo: Callable[[Any], Awaitable[object]] | None = None,
     ) -> Any:
-        """Post a request and wait for its outcome.
-
-        Args:
-            request: The request.
-            timeout: Seconds after which the node's thread ends it. If that thread is
-                held up, this raises `CallTimeout` soon after.
-            undo: Takes the result back, in the node's thread, if Ctrl-C interrupts this
-                when there is one.
-        """
+        """Post a request and wait for its outcome; see `BaseBridge.carry`."""
         thread = self.thread
         self._check_caller(thread)
         waiting = Lock()
@@ -118,63 +91,8 @@ class Bridge:
                     self.carry(Task(partial(undo, request.value)))
             raise
         if not request.is_over:
-            self._withdraw(request)
-            raise CallTimeout(
-                f"no answer within {timeout:g} s, since a handler holds the node's thread"
-            )
+            raise self._give_up(request, timeout)
         return request.outcome()
-
-    def _withdraw(self, request: Request) -> None:
-        request.is_withdrawn = True
-        self.thread.post(request)
-
-    def post(self, request: Request) -> None:
-        """Post a request whose outcome does not matter."""
-        request.tell = lambda: None
-        self.thread.post(request)
-
-    def ask(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-        """Call a function in the node's thread."""
-        args_, kwargs = self.thread.copier.for_method(args, kwargs)
-        return self.carry(Ask(partial(function, *args_, **kwargs)))
-
-    def run(
-        self, function: Callable[..., Awaitable[Any]], /, *args: Any, **kwargs: Any
-    ) -> Any:
-        """Run an async function in the node's thread."""
-        args_, kwargs = self.thread.copier.for_method(args, kwargs)
-        return self.carry(Task(partial(function, *args_, **kwargs)))
-
-    def call(
-        self,
-        target: Target,
-        event: str,
-        args: Sequence[Any],
-        kwargs: Mapping[str, Any],
-        timeout: Duration | None,
-    ) -> Any:
-        """Call an actor."""
-        thread = self.thread
-        if timeout is None:
-            timeout = thread.runtime.config.call_timeout
-        else:
-            timeout = check_timeout(timeout)
-        copier = thread.copier
-        args, kwargs = copier.arguments(event, args, kwargs)
-        call = Call(thread.runtime, target, event, args, kwargs, timeout, copier)
-        return self.carry(call, timeout)
-
-    def cast(
-        self,
-        target: Target,
-        event: str,
-        args: Sequence[Any],
-        kwargs: Mapping[str, Any],
-    ) -> None:
-        """Cast to an actor."""
-        thread = self.thread
-        args, kwargs = thread.copier.arguments(event, args, kwargs)
-        self.carry(Cast(thread.runtime, target, event, args, kwargs))
 
 
 def _running_loop() -> asyncio.AbstractEventLoop | None:

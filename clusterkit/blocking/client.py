@@ -5,12 +5,11 @@ from __future__ import annotations
 from clusterkit.blocking import facades as parts
 from clusterkit.blocking.bridge import Bridge
 from clusterkit.blocking.messaging import BlockingMessaging
-from clusterkit.blocking.methods import asks
-from clusterkit.bridge.facades import ClientFacts
+from clusterkit.bridge.facades import ClientFacade
 from clusterkit.client.client import ClusterClient
 
 
-class BlockingClient(BlockingMessaging[ClusterClient], ClientFacts[Bridge]):
+class BlockingClient(BlockingMessaging[ClusterClient], ClientFacade[Bridge]):
     """A client of a cluster, for any thread; `blocking.create_client` yields it.
 
     It has the methods and properties of `ClusterClient`, and each method blocks until
@@ -28,6 +27,3 @@ class BlockingClient(BlockingMessaging[ClusterClient], ClientFacts[Bridge]):
     def __init__(self, bridge: Bridge) -> None:
         super().__init__(bridge)
         self.channels = parts.BlockingClientChannels(bridge, lambda c: c.channels)
-
-    owner = asks(ClusterClient.owner)
-    owners = asks(ClusterClient.owners)

@@ -2,35 +2,33 @@
 
 from __future__ import annotations
 
-from functools import partial
+from functools import partial, wraps
 from math import inf
 from time import monotonic
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from clusterkit.blocking.bridge import Bridge
+from clusterkit.blocking.decorators import Method, decorated, includes_start
 from clusterkit.blocking.hooks import in_thread
-from clusterkit.blocking.methods import asks, blocks, blocks_within
 from clusterkit.blocking.setups import sets_up, undoes
 from clusterkit.bridge.facades import (
-    CookiesFacts,
-    DiscoveryFacts,
-    GossipFacts,
-    MastersFacts,
-    MembersFacts,
-    Part,
-    ServicesFacts,
+    ChannelsFacade,
+    ClientChannelsFacade,
+    CookiesFacade,
+    DiscoveryFacade,
+    GossipFacade,
+    KernelFacade,
+    MastersFacade,
+    MembersFacade,
+    ServicesFacade,
+    StateFacade,
+    connect,
 )
+from clusterkit.bridge.forwarding import Part, forward
 from clusterkit.client.channels import ClientChannels
-from clusterkit.cluster.cookies.keyring import Keyring
-from clusterkit.cluster.joining.auto_join import AutoJoin
-from clusterkit.cluster.membership.members import Members
-from clusterkit.cluster.ring.gossip_ring import GossipRing
 from clusterkit.cluster.services.channels import Channels
-from clusterkit.cluster.services.masters import Masters
 from clusterkit.cluster.services.services import Services
-from clusterkit.cluster.state.node_state import NodeState
 from clusterkit.names import node_info, to_seconds
-from clusterkit.net.kernel import Kernel
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -43,24 +41,10 @@ if TYPE_CHECKING:
 C = TypeVar("C", Channels, ClientChannels)
 
 
-class BlockingGossip(GossipFacts[Bridge]):
+@decorated(meet=sets_up("meeting"), seek=sets_up("seeds"))
+@decorated(meet=includes_start)
+class BlockingGossip(GossipFacade[Bridge]):
     """The ring of a node; see `GossipRing`."""
-
-    join = blocks(GossipRing.join)
-    meet = sets_up("meeting")(blocks_within(GossipRing.meet))
-    leave = blocks(GossipRing.leave)
-    insert = blocks(GossipRing.insert)
-    minsert = blocks(GossipRing.minsert)
-    update = blocks(GossipRing.update)
-    remove = blocks(GossipRing.remove)
-    mremove = blocks(GossipRing.mremove)
-    seek = sets_up("seeds")(asks(GossipRing.seek))
-    find = asks(GossipRing.find)
-    range = asks(GossipRing.range)
-    next = asks(GossipRing.next)
-    prev = asks(GossipRing.prev)
-    select_random = asks(GossipRing.select_random)
-    is_member = asks(GossipRing.is_member)
 
     @sets_up("ring hook", adds=True)
     def on_process(self, hook: Hook) -> Hook:
@@ -72,50 +56,43 @@ class BlockingGossip(GossipFacts[Bridge]):
         return hook
 
 
-class BlockingState(Part[Bridge, NodeState]):
-    """The keys that each member publishes; see `NodeState`."""
+def _kept_for_ttl(method: Method) -> Method:
+    """Let a forked process repeat `state.set`, until the key expires."""
 
-    get = asks(NodeState.get)
-    delete = undoes("state")(asks(NodeState.delete))
-    keys = asks(NodeState.keys)
-    value = asks(NodeState.value)
-    peers = asks(NodeState.peers)
-
-    def set(self, key: str, value: object, *, ttl: Duration | None = None) -> None:
-        """Set a key of this node; see `NodeState.set`."""
-        bridge = self._bridge
+    @wraps(method)
+    def kept(
+        part: Any, key: str, value: object, *, ttl: Duration | None = None
+    ) -> None:
+        bridge = part._bridge  # noqa: SLF001
         if bridge.setups is None:
-            _set(self, key, value, ttl=ttl)
+            method(part, key, value, ttl=ttl)
             return
         (copy,), _ = bridge.thread.copier.for_method((value,), {})
-        call = partial(_set, self, key, copy, ttl=ttl)
+        call = partial(method, part, key, copy, ttl=ttl)
         call()
         ends = inf if ttl is None else monotonic() + to_seconds(ttl)
         bridge.setups.add(("state", key), call, lasts=lambda _: monotonic() < ends)
 
+    return kept
 
-_set = asks(NodeState.set)
+
+@decorated(set=_kept_for_ttl, delete=undoes("state"))
+class BlockingState(StateFacade[Bridge]):
+    """The keys that each member publishes; see `NodeState`."""
 
 
-class BlockingMembers(MembersFacts[Bridge]):
+class BlockingMembers(MembersFacade[Bridge]):
     """The members of the ring and their states; see `Members`."""
 
-    all = asks(Members.all)
-    alive = asks(Members.alive)
-    state = asks(Members.state)
-    why = blocks(Members.why)
 
-
-class BlockingServices(ServicesFacts[Bridge]):
+@decorated(
+    advertise=sets_up("service"),
+    update=sets_up("service", again=forward(Services.advertise, Bridge)),
+    withdraw=undoes("service"),
+    need=sets_up("need", by=None),
+)
+class BlockingServices(ServicesFacade[Bridge]):
     """The services of the cluster; see `Services`."""
-
-    advertise = sets_up("service")(asks(Services.advertise))
-    update = sets_up("service", again=asks(Services.advertise))(asks(Services.update))
-    withdraw = undoes("service")(asks(Services.withdraw))
-    need = sets_up("need", by=None)(asks(Services.need))
-    ready = blocks(Services.ready)
-    names = asks(Services.names)
-    all = asks(Services.all)
 
     @sets_up("service hook", by=2, adds=True)
     def setup(self, name: str, hook: Callable[[Service], object]) -> None:
@@ -126,15 +103,9 @@ class BlockingServices(ServicesFacts[Bridge]):
         self._bridge.ask(self._itself.setup, name, in_thread(hook))
 
 
-class BlockingMasters(MastersFacts[Bridge]):
+@decorated(stand=sets_up("candidacy", by=0), retire=undoes("candidacy", by=0))
+class BlockingMasters(MastersFacade[Bridge]):
     """The masters of the cluster; see `Masters`."""
-
-    all = asks(Masters.all)
-    accepts = asks(Masters.accepts)
-    stand = sets_up("candidacy", by=0)(asks(Masters.stand))
-    retire = undoes("candidacy", by=0)(asks(Masters.retire))
-    promote = asks(Masters.promote)
-    demote = asks(Masters.demote)
 
 
 class BlockingJoining(Part[Bridge, C]):
@@ -156,53 +127,34 @@ class BlockingJoining(Part[Bridge, C]):
         self._bridge.ask(self._itself.join, pattern, here, kept=kept)
 
 
-class BlockingChannels(BlockingJoining[Channels]):
+@decorated(leave=undoes("channel"))
+class BlockingChannels(BlockingJoining[Channels], ChannelsFacade[Bridge]):
     """Publish and subscribe among the members; see `Channels`."""
 
-    leave = undoes("channel")(asks(Channels.leave))
-    send = blocks(Channels.send)
-    forget_kept = asks(Channels.forget_kept)
-    members = asks(Channels.members)
-    statistics = asks(Channels.statistics)
 
-
-class BlockingClientChannels(BlockingJoining[ClientChannels]):
+@decorated(leave=undoes("channel"))
+class BlockingClientChannels(
+    BlockingJoining[ClientChannels], ClientChannelsFacade[Bridge]
+):
     """Publish and subscribe, for a client; see `ClientChannels`."""
 
-    leave = undoes("channel")(asks(ClientChannels.leave))
-    send = blocks(ClientChannels.send)
 
-
-class BlockingCookies(CookiesFacts[Bridge]):
+@decorated(replace=sets_up("cookies", by=0))
+class BlockingCookies(CookiesFacade[Bridge]):
     """The cookies of a node; see `Keyring`."""
 
-    replace = sets_up("cookies", by=0)(blocks(Keyring.replace))
-    reload = blocks(Keyring.reload)
-    fingerprints = asks(Keyring.fingerprints)
 
-
-class BlockingDiscovery(DiscoveryFacts[Bridge]):
+class BlockingDiscovery(DiscoveryFacade[Bridge]):
     """What discovery has found; see `AutoJoin`."""
 
-    sources = asks(AutoJoin.sources)
-    found = asks(AutoJoin.found)
 
-
-class BlockingKernel(Part[Bridge, Kernel]):
+@decorated(disconnect=undoes("link"))
+class BlockingKernel(KernelFacade[Bridge]):
     """The links to other nodes; see `Kernel`."""
-
-    disconnect = undoes("link")(blocks(Kernel.disconnect))
-    is_connected = asks(Kernel.is_connected)
-    links = asks(Kernel.links)
 
     def connect(self, address: NodeInfo | str) -> None:
         """Connect to a node and stay connected; see `Kernel.connect`."""
-        call = partial(_connect, self, address)
+        call = partial(forward(connect, Bridge), self, address)
         call()
         if self._bridge.setups is not None:
             self._bridge.setups.add(("link", node_info(address).id), call)
-
-
-@blocks
-async def _connect(kernel: Kernel, address: NodeInfo | str) -> None:
-    await kernel.connect(address)  # its link is of no use in another thread

@@ -12,16 +12,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.blocking.bridge import Bridge
 from clusterkit.blocking.hooks import in_thread
-from clusterkit.blocking.methods import asks, blocks
-from clusterkit.bridge.facades import Part
-from clusterkit.bridge.locks import ClaimHandle, cancel_job
+from clusterkit.bridge.locks import ClaimHandle, JobFacade, LocksFacade, cancel_job
 from clusterkit.bridge.requests import Ask, Task
 from clusterkit.errors import ConfigError, NodeDown
 from clusterkit.locks.blocks import OpenBlocks
-from clusterkit.locks.grant import TIMEOUT, TTL, Grant, JobRun, locate
+from clusterkit.locks.grant import TTL, Grant, JobRun, locate
 from clusterkit.locks.job_time_limit import thread_probe
-from clusterkit.locks.jobs import Job, check_task
-from clusterkit.locks.terms import Terms, lock_terms, semaphore_terms
+from clusterkit.locks.jobs import check_task
 from clusterkit.names import check_timeout
 from clusterkit.node.lock_and_job_methods import locks_of
 
@@ -31,6 +28,7 @@ if TYPE_CHECKING:
 
     from clusterkit.locks.claim import Claim
     from clusterkit.locks.status import LockStatus
+    from clusterkit.locks.terms import Terms
     from clusterkit.names import Duration
 
 _NOT_PLAIN: Final = (
@@ -40,7 +38,11 @@ _NOT_PLAIN: Final = (
 
 
 class BlockingLock:
-    """A lock or semaphore for threads; `with` takes it. See `Lock`."""
+    """A lock or semaphore for threads; `with` takes it. See `Lock`.
+
+    The thread holds it. A thread cannot be cancelled, so call `Grant.check` before each
+    step. If the lease was lost, the end of the block raises `LockLost`.
+    """
 
     def __init__(self, bridge: Bridge, terms: Terms) -> None:
         self._bridge = bridge
@@ -89,50 +91,15 @@ class BlockingLock:
                     bridge.run(claim.settle)
 
 
-class BlockingJob(Part[Bridge, Job]):
+class BlockingJob(JobFacade[Bridge]):
     """This node's part in a job; see `Job`."""
 
-    cancel = asks(Job.cancel)
-    wait = blocks(Job.wait)
 
-
-class BlockingCoordination:
+class BlockingCoordination(LocksFacade[BlockingLock]):
     """The methods of `BlockingNode` for locks, semaphores and jobs."""
 
     _bridge: Bridge
-
-    def lock(
-        self,
-        name: str,
-        *,
-        ttl: Duration = TTL,
-        shared: bool = False,
-        reentrant: bool = False,
-        timeout: Duration = TIMEOUT,
-    ) -> BlockingLock:
-        """Return a lock, for `with`; see `ClusterNode.lock`.
-
-        The thread holds it. A thread cannot be cancelled, so call `Grant.check` before
-        each step. If the lease was lost, the end of the block raises `LockLost`.
-        """
-        terms = lock_terms(name, ttl, timeout, shared=shared, reentrant=reentrant)
-        return BlockingLock(self._bridge, terms)
-
-    def semaphore(
-        self,
-        name: str,
-        *,
-        size: int,
-        previous_size: int | None = None,
-        ttl: Duration = TTL,
-        reentrant: bool = False,
-        timeout: Duration = TIMEOUT,
-    ) -> BlockingLock:
-        """Return a semaphore, for `with`; see `ClusterNode.semaphore`."""
-        terms = semaphore_terms(
-            name, size, previous_size, ttl, timeout, reentrant=reentrant
-        )
-        return BlockingLock(self._bridge, terms)
+    _lock_class: Callable[[Any, Terms], BlockingLock] = BlockingLock
 
     def once(
         self,

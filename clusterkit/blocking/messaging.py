@@ -10,11 +10,11 @@ from clusterkit.actors.entity import Entity
 from clusterkit.actors.server import GenServer
 from clusterkit.blocking import facades as parts
 from clusterkit.blocking.bridge import Bridge
+from clusterkit.blocking.decorators import decorated, includes_start
 from clusterkit.blocking.events import BlockingEvents
-from clusterkit.blocking.methods import asks, blocks, blocks_within
 from clusterkit.blocking.ref import BlockingRef
 from clusterkit.blocking.streams import BlockingStream
-from clusterkit.bridge.facades import MessagingFacts
+from clusterkit.bridge.facades import MessagingFacade
 from clusterkit.bridge.multi_call import multi_call
 from clusterkit.events import Event
 from clusterkit.node.messaging import Messaging, check_event
@@ -33,7 +33,8 @@ K = TypeVar("K", bound=Entity)
 E = TypeVar("E", bound=Event)
 
 
-class BlockingMessaging(MessagingFacts[Bridge, M]):
+@decorated(ping=includes_start)
+class BlockingMessaging(MessagingFacade[Bridge, M]):
     """Calls, casts, streams and events of a node or client, for any thread.
 
     Args:
@@ -48,10 +49,6 @@ class BlockingMessaging(MessagingFacts[Bridge, M]):
         super().__init__(bridge, lambda itself: itself)
         self.kernel = parts.BlockingKernel(bridge, lambda itself: itself.kernel)
         self.cookies = parts.BlockingCookies(bridge, lambda itself: itself.cookies)
-
-    abcast = blocks(Messaging.abcast)
-    cast_nowait = asks(Messaging.cast_nowait)
-    ping = blocks_within(Messaging.ping)
 
     @overload
     def ref(

@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, overload
 from clusterkit.actors.server import GenServer
 from clusterkit.blocking import facades as parts
 from clusterkit.blocking.bridge import Bridge
+from clusterkit.blocking.decorators import decorated, includes_start
 from clusterkit.blocking.locks import BlockingCoordination
 from clusterkit.blocking.messaging import BlockingMessaging
-from clusterkit.blocking.methods import asks, blocks, blocks_within
 from clusterkit.blocking.ref import BlockingRef
 from clusterkit.blocking.setups import sets_up, undoes
 from clusterkit.blocking.store import BlockingStore
-from clusterkit.bridge.facades import NodeFacts
+from clusterkit.bridge.facades import NodeFacade
 from clusterkit.bridge.foreground import SIGNALS, Foreground
 from clusterkit.bridge.requests import Task
 from clusterkit.node.messaging import runtime_of
@@ -29,8 +29,17 @@ P = ParamSpec("P")
 S = TypeVar("S", bound=GenServer)
 
 
+@decorated(
+    meet=sets_up("meeting"),
+    pause=sets_up("pause"),
+    resume=undoes("pause"),
+    stop=undoes("pause"),
+    set_online=sets_up("online", by=0),
+    set_online_durably=sets_up("online", by=0),
+)
+@decorated(meet=includes_start)
 class BlockingNode(
-    BlockingMessaging[ClusterNode], NodeFacts[Bridge], BlockingCoordination
+    BlockingMessaging[ClusterNode], NodeFacade[Bridge], BlockingCoordination
 ):
     """A running node, for any thread; `clusterkit.blocking.create_cluster` yields it.
 
@@ -64,18 +73,6 @@ class BlockingNode(
         self.channels = parts.BlockingChannels(bridge, lambda node: node.channels)
         self.store = BlockingStore(bridge, lambda node: node.store)
         self.discovery = parts.BlockingDiscovery(bridge, lambda node: node.discovery)
-
-    drain = asks(ClusterNode.drain)
-    meet = sets_up("meeting")(blocks_within(ClusterNode.meet))
-    owner = asks(ClusterNode.owner)
-    owners = asks(ClusterNode.owners)
-    pause = sets_up("pause")(asks(ClusterNode.pause))
-    resume = undoes("pause")(asks(ClusterNode.resume))
-    set_online = sets_up("online", by=0)(asks(ClusterNode.set_online))
-    set_online_durably = sets_up("online", by=0)(blocks(ClusterNode.set_online_durably))
-    shutdown = blocks(ClusterNode.shutdown)
-    statistics = asks(ClusterNode.statistics)
-    stop = undoes("pause")(blocks(ClusterNode.stop))
 
     @overload
     def start(self, name: str | None, server: S, /) -> BlockingRef[S]: ...

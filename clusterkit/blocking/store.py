@@ -5,11 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from clusterkit.blocking.bridge import Bridge
-from clusterkit.blocking.methods import asks, blocks
 from clusterkit.bridge.requests import Task
-from clusterkit.bridge.store import ScanThere, StoreFacts, TableFacts
-from clusterkit.store.store import Store
-from clusterkit.store.table import Table
+from clusterkit.bridge.store import ScanHandle, StoreFacade, TableFacade
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -17,44 +14,23 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-class BlockingStore(StoreFacts[Bridge]):
+class BlockingStore(StoreFacade[Bridge]):
     """Values and tables that outlive the nodes; see `Store`."""
-
-    load = blocks(Store.load)
-    save = blocks(Store.save)
-    delete = blocks(Store.delete)
-    statistics = asks(Store.statistics)
 
     def keys(self, kind: str, prefix: str = "") -> Iterator[str]:
         """Iterate over the keys of a kind; see `Store.keys`."""
-        return _Scan(self._bridge, ScanThere(self._itself.keys(kind, prefix)))
+        return _Scan(self._bridge, ScanHandle(self._itself.keys(kind, prefix)))
 
     def table(self, name: str) -> BlockingTable:
         """Return a table; see `Store.table`. Errors are raised at its first use."""
         return BlockingTable(self._bridge, name)
 
 
-class BlockingTable(TableFacts[Bridge]):
+class BlockingTable(TableFacade[Bridge]):
     """A table of the store; see `Table`.
 
     The function of `update` runs in the node's thread, so it must not block.
     """
-
-    get = blocks(Table.get)
-    contains = blocks(Table.contains)
-    set = blocks(Table.set)
-    setdefault = blocks(Table.setdefault)
-    delete = blocks(Table.delete)
-    pop = blocks(Table.pop)
-    update = blocks(Table.update)
-    add = blocks(Table.add)
-    discard = blocks(Table.discard)
-    is_member = blocks(Table.is_member)
-    get_field = blocks(Table.get_field)
-    set_field = blocks(Table.set_field)
-    delete_field = blocks(Table.delete_field)
-    count = blocks(Table.count)
-    clear = blocks(Table.clear)
 
     def __iter__(self) -> Iterator[str]:
         return self.keys()
@@ -64,21 +40,21 @@ class BlockingTable(TableFacts[Bridge]):
 
     def keys(self, prefix: str = "") -> Iterator[str]:
         """Iterate over the keys; see `Table.keys`."""
-        return _Scan(self._bridge, ScanThere(self._itself.keys(prefix)))
+        return _Scan(self._bridge, ScanHandle(self._itself.keys(prefix)))
 
     def values(self, prefix: str = "") -> Iterator[Any]:
         """Iterate over the values; see `Table.values`."""
-        return _Scan(self._bridge, ScanThere(self._itself.values(prefix)))
+        return _Scan(self._bridge, ScanHandle(self._itself.values(prefix)))
 
     def items(self, prefix: str = "") -> Iterator[tuple[str, Any]]:
         """Iterate over the keys with their values; see `Table.items`."""
-        return _Scan(self._bridge, ScanThere(self._itself.items(prefix)))
+        return _Scan(self._bridge, ScanHandle(self._itself.items(prefix)))
 
 
 class _Scan(Generic[T]):
     """An iterator that loses no item if it is interrupted."""
 
-    def __init__(self, bridge: Bridge, there: ScanThere[T]) -> None:
+    def __init__(self, bridge: Bridge, there: ScanHandle[T]) -> None:
         self._bridge = bridge
         self._there = there
 

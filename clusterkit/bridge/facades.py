@@ -1,215 +1,166 @@
-"""Nodes, clients and their parts as other threads see them, with what they may read directly.
+"""The methods of a node, a client and their parts that both fronts forward.
 
-Both fronts add the methods, each in its own form.
+A front adds only the methods whose form differs, such as those that take a hook.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING
 
+from clusterkit.bridge import properties as p
+from clusterkit.bridge.forwarding import B_co, Part, forwarded
+from clusterkit.client.channels import ClientChannels
 from clusterkit.client.client import ClusterClient
 from clusterkit.cluster.cookies.keyring import Keyring
 from clusterkit.cluster.joining.auto_join import AutoJoin
 from clusterkit.cluster.membership.members import Members
 from clusterkit.cluster.ring.gossip_ring import GossipRing
+from clusterkit.cluster.services.channels import Channels
 from clusterkit.cluster.services.masters import Masters
 from clusterkit.cluster.services.services import Services
+from clusterkit.cluster.state.node_state import NodeState
+from clusterkit.net.kernel import Kernel
 from clusterkit.node.messaging import Messaging
 from clusterkit.node.node import ClusterNode
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-    from pathlib import Path
-
-    from clusterkit.cluster.readiness import Phase
-    from clusterkit.core import HashRing, VectorClock
-    from clusterkit.core.election import Epoch
     from clusterkit.names import NodeInfo
 
-T = TypeVar("T")
-M = TypeVar("M", bound=Messaging)
-B_co = TypeVar("B_co", bound="HasNode", covariant=True)
+
+class MessagingFacade(p.MessagingProperties[B_co, p.M]):
+    """The methods of a node, and of a client."""
+
+    abcast = forwarded(Messaging.abcast)
+    cast_nowait = forwarded(Messaging.cast_nowait)
+    ping = forwarded(Messaging.ping)
 
 
-class HasNode(Protocol):
-    """A bridge to a node's thread."""
+class ClientFacade(p.ClientProperties[B_co]):
+    """The methods of a `ClusterClient`."""
 
-    @property
-    def node(self) -> Any:
-        """The `ClusterNode` or `ClusterClient`."""
-
-
-class Part(Generic[B_co, T]):
-    """A part of a node, for use in another thread.
-
-    Args:
-        bridge: Leads to the node's thread.
-        find: Returns the part itself.
-    """
-
-    def __init__(self, bridge: B_co, find: Callable[[Any], T]) -> None:
-        self._bridge = bridge
-        self._find = find
-
-    def __repr__(self) -> str:
-        return f"<{type(self).__name__} of {self._itself!r}>"
-
-    @property
-    def _itself(self) -> T:
-        return self._find(self._bridge.node)
+    owner = forwarded(ClusterClient.owner)
+    owners = forwarded(ClusterClient.owners)
 
 
-class MessagingFacts(Part[B_co, M]):
-    """What any thread may read of a node, and of a client."""
+class NodeFacade(p.NodeProperties[B_co]):
+    """The methods of a `ClusterNode`."""
 
-    @property
-    def name(self) -> str:
-        """Name of the node or client."""
-        return self._itself.name
-
-    @property
-    def ring(self) -> HashRing:
-        """The current members of the ring, running or not, as a hash ring."""
-        return self._itself.ring
-
-
-class ClientFacts(MessagingFacts[B_co, ClusterClient]):
-    """What any thread may read of a `ClusterClient`."""
-
-    @property
-    def connected_to(self) -> str | None:
-        """The name of the connected node; None while there is none."""
-        return self._itself.connected_to
+    drain = forwarded(ClusterNode.drain)
+    meet = forwarded(ClusterNode.meet)
+    owner = forwarded(ClusterNode.owner)
+    owners = forwarded(ClusterNode.owners)
+    pause = forwarded(ClusterNode.pause)
+    resume = forwarded(ClusterNode.resume)
+    set_online = forwarded(ClusterNode.set_online)
+    set_online_durably = forwarded(ClusterNode.set_online_durably)
+    shutdown = forwarded(ClusterNode.shutdown)
+    statistics = forwarded(ClusterNode.statistics)
+    stop = forwarded(ClusterNode.stop)
 
 
-class NodeFacts(MessagingFacts[B_co, ClusterNode]):
-    """What any thread may read of a `ClusterNode`."""
+class GossipFacade(p.GossipProperties[B_co]):
+    """The methods of `node.gossip`."""
 
-    @property
-    def host(self) -> str:
-        """Address that the node listens on."""
-        return self._itself.host
-
-    @property
-    def port(self) -> int:
-        """Port that the node listens on."""
-        return self._itself.port
-
-    @property
-    def address(self) -> str:
-        """Name and advertised address of the node, as `name@host:port`."""
-        return self._itself.address
-
-    @property
-    def info(self) -> NodeInfo:
-        """Name and advertised address of the node, as a `NodeInfo`."""
-        return self._itself.info
-
-    @property
-    def incarnation(self) -> int:
-        """Number of this run of the node; see `ClusterNode.incarnation`."""
-        return self._itself.incarnation
-
-    @property
-    def is_ready(self) -> bool:
-        """Whether the node should be given work; see `ClusterNode.is_ready`."""
-        return self._itself.is_ready
-
-    @property
-    def missing_actors(self) -> list[str]:
-        """Names of actors that were given up; see `ClusterNode.missing_actors`."""
-        return self._itself.missing_actors
-
-    @property
-    def phase(self) -> Phase:
-        """Stage of the node's life; see `ClusterNode.phase`."""
-        return self._itself.phase
+    join = forwarded(GossipRing.join)
+    meet = forwarded(GossipRing.meet)
+    leave = forwarded(GossipRing.leave)
+    insert = forwarded(GossipRing.insert)
+    minsert = forwarded(GossipRing.minsert)
+    update = forwarded(GossipRing.update)
+    remove = forwarded(GossipRing.remove)
+    mremove = forwarded(GossipRing.mremove)
+    seek = forwarded(GossipRing.seek)
+    find = forwarded(GossipRing.find)
+    range = forwarded(GossipRing.range)
+    next = forwarded(GossipRing.next)
+    prev = forwarded(GossipRing.prev)
+    select_random = forwarded(GossipRing.select_random)
+    is_member = forwarded(GossipRing.is_member)
 
 
-class GossipFacts(Part[B_co, GossipRing]):
-    """What any thread may read of `node.gossip`."""
+class StateFacade(Part[B_co, NodeState]):
+    """The methods of `node.state`."""
 
-    @property
-    def name(self) -> str:
-        """The name of the node's ring; "" after it has left."""
-        return self._itself.name
-
-    @property
-    def ring(self) -> HashRing:
-        """The present members as a hash ring."""
-        return self._itself.ring
-
-    @property
-    def clock(self) -> VectorClock:
-        """The ring's vector clock."""
-        return self._itself.clock
-
-    @property
-    def ignored(self) -> dict[str, int]:
-        """Counts of ignored gossip by reason; see `GossipRing.ignored`."""
-        return self._itself.ignored
-
-    @property
-    def seeking(self) -> tuple[NodeInfo, ...]:
-        """Seeds that have not been met yet."""
-        return self._itself.seeking
+    set = forwarded(NodeState.set)
+    get = forwarded(NodeState.get)
+    delete = forwarded(NodeState.delete)
+    keys = forwarded(NodeState.keys)
+    value = forwarded(NodeState.value)
+    peers = forwarded(NodeState.peers)
 
 
-class MembersFacts(Part[B_co, Members]):
-    """What any thread may read of `node.members`."""
+class MembersFacade(p.MembersProperties[B_co]):
+    """The methods of `node.members`."""
 
-    @property
-    def health(self) -> int:
-        """The node's local health; see `Members.health`."""
-        return self._itself.health
-
-
-class ServicesFacts(Part[B_co, Services]):
-    """What any thread may read of `node.services`."""
-
-    @property
-    def missing(self) -> tuple[str, ...]:
-        """The needed services that have no provider."""
-        return self._itself.missing
-
-    @property
-    def is_ready(self) -> bool:
-        """Whether every needed service has a provider."""
-        return self._itself.is_ready
+    all = forwarded(Members.all)
+    alive = forwarded(Members.alive)
+    state = forwarded(Members.state)
+    why = forwarded(Members.why)
 
 
-class MastersFacts(Part[B_co, Masters]):
-    """What any thread may read of `node.masters`."""
+class ServicesFacade(p.ServicesProperties[B_co]):
+    """The methods of `node.services`."""
 
-    @property
-    def required(self) -> int:
-        """How many masters the cluster is to have."""
-        return self._itself.required
-
-    @property
-    def epoch(self) -> Epoch | None:
-        """The node's epoch if it is a master, else None."""
-        return self._itself.epoch
-
-    @property
-    def is_master(self) -> bool:
-        """Whether the node is a master, as far as it knows."""
-        return self._itself.is_master
+    advertise = forwarded(Services.advertise)
+    update = forwarded(Services.update)
+    withdraw = forwarded(Services.withdraw)
+    need = forwarded(Services.need)
+    ready = forwarded(Services.ready)
+    names = forwarded(Services.names)
+    all = forwarded(Services.all)
 
 
-class CookiesFacts(Part[B_co, Keyring]):
-    """What any thread may read of `node.cookies`."""
+class MastersFacade(p.MastersProperties[B_co]):
+    """The methods of `node.masters`."""
 
-    @property
-    def file(self) -> Path | None:
-        """The cookie file; None if the cookies did not come from a file."""
-        return self._itself.file
+    all = forwarded(Masters.all)
+    accepts = forwarded(Masters.accepts)
+    stand = forwarded(Masters.stand)
+    retire = forwarded(Masters.retire)
+    promote = forwarded(Masters.promote)
+    demote = forwarded(Masters.demote)
 
 
-class DiscoveryFacts(Part[B_co, AutoJoin]):
-    """What any thread may read of `node.discovery`."""
+class ChannelsFacade(Part[B_co, Channels]):
+    """The methods of `node.channels`."""
 
-    @property
-    def refused(self) -> dict[str, int]:
-        """Addresses and beacons that came to nothing, by reason."""
-        return dict[str, Any](self._itself.refused)
+    leave = forwarded(Channels.leave)
+    send = forwarded(Channels.send)
+    forget_kept = forwarded(Channels.forget_kept)
+    members = forwarded(Channels.members)
+    statistics = forwarded(Channels.statistics)
+
+
+class ClientChannelsFacade(Part[B_co, ClientChannels]):
+    """The methods of `client.channels`."""
+
+    leave = forwarded(ClientChannels.leave)
+    send = forwarded(ClientChannels.send)
+
+
+class CookiesFacade(p.CookiesProperties[B_co]):
+    """The methods of `node.cookies`."""
+
+    replace = forwarded(Keyring.replace)
+    reload = forwarded(Keyring.reload)
+    fingerprints = forwarded(Keyring.fingerprints)
+
+
+class DiscoveryFacade(p.DiscoveryProperties[B_co]):
+    """The methods of `node.discovery`."""
+
+    sources = forwarded(AutoJoin.sources)
+    found = forwarded(AutoJoin.found)
+
+
+class KernelFacade(Part[B_co, Kernel]):
+    """The methods of `node.kernel`."""
+
+    disconnect = forwarded(Kernel.disconnect)
+    is_connected = forwarded(Kernel.is_connected)
+    links = forwarded(Kernel.links)
+
+
+async def connect(kernel: Kernel, address: NodeInfo | str) -> None:
+    """Run `Kernel.connect`, and drop the link, which is of no use in another thread."""
+    await kernel.connect(address)

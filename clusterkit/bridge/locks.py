@@ -1,16 +1,24 @@
-"""`ClaimHandle`: a claim in the node's thread, for a block that runs in another."""
+"""Claims and jobs in the node's thread, for code that runs in another."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
+from clusterkit.bridge.forwarding import B_co, Part, forwarded
+from clusterkit.locks.grant import TIMEOUT, TTL
+from clusterkit.locks.jobs import Job
+from clusterkit.locks.terms import lock_terms, semaphore_terms
 from clusterkit.node.lock_and_job_methods import locks_of
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from clusterkit.locks.claim import Claim
-    from clusterkit.locks.jobs import Job
     from clusterkit.locks.terms import Terms
+    from clusterkit.names import Duration
     from clusterkit.node.node import ClusterNode
+
+L = TypeVar("L")
 
 
 class ClaimHandle:
@@ -45,6 +53,53 @@ class ClaimHandle:
         if self._claim is not None:
             self._locks.release(self._claim, self._caller)
             self._claim = None
+
+
+class LocksFacade(Generic[L]):
+    """The methods of a node that return locks; each front has its class of locks."""
+
+    _bridge: Any
+    _lock_class: Callable[[Any, Terms], L]
+
+    def lock(
+        self,
+        name: str,
+        *,
+        ttl: Duration = TTL,
+        shared: bool = False,
+        reentrant: bool = False,
+        timeout: Duration = TIMEOUT,
+    ) -> L:
+        """Return a lock, for `async with` on asyncio and `with` in a thread.
+
+        See `ClusterNode.lock`; `AioLock` and `BlockingLock` say how a lost lease ends the
+        block.
+        """
+        terms = lock_terms(name, ttl, timeout, shared=shared, reentrant=reentrant)
+        return self._lock_class(self._bridge, terms)
+
+    def semaphore(
+        self,
+        name: str,
+        *,
+        size: int,
+        previous_size: int | None = None,
+        ttl: Duration = TTL,
+        reentrant: bool = False,
+        timeout: Duration = TIMEOUT,
+    ) -> L:
+        """Return a semaphore, used as a lock is; see `ClusterNode.semaphore`."""
+        terms = semaphore_terms(
+            name, size, previous_size, ttl, timeout, reentrant=reentrant
+        )
+        return self._lock_class(self._bridge, terms)
+
+
+class JobFacade(Part[B_co, Job]):
+    """The methods of a `Job`."""
+
+    cancel = forwarded(Job.cancel)
+    wait = forwarded(Job.wait)
 
 
 async def cancel_job(job: Job) -> None:

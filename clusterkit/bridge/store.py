@@ -1,11 +1,11 @@
-"""The store and its tables as other threads see them. Both fronts add the methods."""
+"""The store and its tables as other threads see them. Each front adds the iterators."""
 
 from __future__ import annotations
 
 from collections import deque
 from typing import TYPE_CHECKING, Generic, TypeVar
 
-from clusterkit.bridge.facades import B_co, Part
+from clusterkit.bridge.forwarding import B_co, Part, forwarded
 from clusterkit.store.store import Store
 from clusterkit.store.table import Table
 
@@ -15,8 +15,13 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-class StoreFacts(Part[B_co, Store]):
-    """What any thread may read of the store."""
+class StoreFacade(Part[B_co, Store]):
+    """What both fronts have of the store."""
+
+    load = forwarded(Store.load)
+    save = forwarded(Store.save)
+    delete = forwarded(Store.delete)
+    statistics = forwarded(Store.statistics)
 
     @property
     def is_configured(self) -> bool:
@@ -24,8 +29,8 @@ class StoreFacts(Part[B_co, Store]):
         return self._itself.is_configured
 
 
-class TableFacts(Part[B_co, Table]):
-    """What any thread may read of a table.
+class TableFacade(Part[B_co, Table]):
+    """What both fronts have of a table.
 
     The table is looked up at each use, so that one of `process_node` survives a fork.
     """
@@ -34,8 +39,24 @@ class TableFacts(Part[B_co, Table]):
         super().__init__(bridge, lambda node: node.store.table(name))
         self.name = name
 
+    get = forwarded(Table.get)
+    contains = forwarded(Table.contains)
+    set = forwarded(Table.set)
+    setdefault = forwarded(Table.setdefault)
+    delete = forwarded(Table.delete)
+    pop = forwarded(Table.pop)
+    update = forwarded(Table.update)
+    add = forwarded(Table.add)
+    discard = forwarded(Table.discard)
+    is_member = forwarded(Table.is_member)
+    get_field = forwarded(Table.get_field)
+    set_field = forwarded(Table.set_field)
+    delete_field = forwarded(Table.delete_field)
+    count = forwarded(Table.count)
+    clear = forwarded(Table.clear)
 
-class ScanThere(Generic[T]):
+
+class ScanHandle(Generic[T]):
     """Iterates over a table or a kind; all methods run in the node's thread."""
 
     def __init__(self, scan: AsyncIterator[T]) -> None:

@@ -1,14 +1,20 @@
 """Both fronts have the methods and properties of the nodes and clients they stand for."""
 
 import inspect
+import pydoc
+from unittest import mock
 
 import pytest
 
-from clusterkit import ClusterClient, ClusterNode
-from clusterkit.aio import facades as aio_parts
+from clusterkit import ClusterClient, ClusterNode, aio, blocking
+from clusterkit.aio import facades as aio_parts, locks as aio_locks, store as aio_store
 from clusterkit.aio.client import AioClient
 from clusterkit.aio.node import AioNode
-from clusterkit.blocking import facades as blocking_parts
+from clusterkit.blocking import (
+    facades as blocking_parts,
+    locks as blocking_locks,
+    store as blocking_store,
+)
 from clusterkit.blocking.client import BlockingClient
 from clusterkit.blocking.node import BlockingNode
 from clusterkit.client.channels import ClientChannels
@@ -21,6 +27,7 @@ from clusterkit.cluster.services.masters import Masters
 from clusterkit.cluster.services.services import Services
 from clusterkit.cluster.state.node_state import NodeState
 from clusterkit.net.kernel import Kernel
+from tests.aio.running import on_asyncio
 from tests.structure.test_conventions import REACHED
 
 PARTS = {
@@ -106,3 +113,76 @@ def test_each_method_has_the_same_parameters(kind, front, cls):
         if inspect.isfunction(member):
             theirs = inspect.signature(getattr(front, name)).parameters
             assert [*theirs] == [*inspect.signature(member).parameters], name
+
+
+def classes(front, *modules):
+    """Return the classes of a front by their names without `front`."""
+    return {
+        name.removeprefix(front): cls
+        for module in modules
+        for name, cls in vars(module).items()
+        if name.startswith(front) and inspect.isclass(cls)
+    }
+
+
+AIO = classes("Aio", aio, aio_parts, aio_locks, aio_store)
+BLOCKING = classes("Blocking", blocking, blocking_parts, blocking_locks, blocking_store)
+BLOCKING_ONLY = {"Ref"}  # asyncio uses `ActorRef`
+NOT_AWAITED = {"ref", "proxy", "events", "stream", "lock", "semaphore", "table"}
+ITERATORS = {"Store.keys", "Table.keys", "Table.values", "Table.items"}
+RETURN_A_COROUTINE = {"call", "cast"}  # so that they raise at once without a loop
+
+
+def methods(cls):
+    members = {name: inspect.getattr_static(cls, name) for name in offered(cls)}
+    return {name: m for name, m in members.items() if inspect.isfunction(m)}
+
+
+def parameters(method):
+    found = inspect.signature(method).parameters.values()
+    return [(p.name, p.kind, p.default) for p in found]
+
+
+def test_both_fronts_have_the_same_classes():
+    assert AIO.keys() == BLOCKING.keys() - BLOCKING_ONLY
+
+
+@pytest.mark.parametrize("name", AIO)
+def test_both_fronts_have_the_same_methods(name):
+    ours, theirs = AIO[name], BLOCKING[name]
+    public = [{n for n in dir(cls) if n[0] != "_"} for cls in (ours, theirs)]
+    public[0] -= NOT_IN["Blocking"]
+    assert (
+        public[0] - {"blocking"}
+        == offered(ours) - NOT_IN["Blocking"]
+        == offered(theirs)
+        == public[1]
+    )
+    for event, method in methods(ours).items():
+        twin = methods(theirs).get(event, method)
+        assert parameters(method) == parameters(twin), event
+        is_plain = event in NOT_AWAITED | RETURN_A_COROUTINE
+        is_plain |= f"{name}.{event}" in ITERATORS
+        assert inspect.iscoroutinefunction(method) != is_plain, event
+        assert not inspect.iscoroutinefunction(twin), event
+
+
+@pytest.mark.parametrize("front", [AioNode, BlockingNode, blocking.ProcessNode])
+def test_help_shows_the_signature_and_docstring_of_the_node(front):
+    for name in ("owner", "meet"):  # plain and async on trio
+        shown = pydoc.render_doc(getattr(front, name), renderer=pydoc.plaintext)
+        original = getattr(ClusterNode, name)
+        assert f"{name}{inspect.signature(original)}" in shown
+        assert original.__doc__.splitlines()[0] in shown
+
+
+@on_asyncio
+async def test_a_mock_of_a_front_checks_arguments_and_is_awaited_as_the_front_is():
+    awaited = mock.create_autospec(AioNode, instance=True)
+    plain = mock.create_autospec(BlockingNode, instance=True)
+    awaited.owner.return_value = plain.owner.return_value = "a"
+    assert await awaited.owner("key") == plain.owner("key") == "a"
+    with pytest.raises(TypeError, match="missing"):
+        await awaited.owner()
+    with pytest.raises(TypeError, match="missing"):
+        plain.owner()

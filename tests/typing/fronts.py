@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any, assert_type
 
-from clusterkit import ActorRef, Answer, GenServer, NodeInfo, aio, blocking, call
+from clusterkit import ActorRef, Answer, GenServer, Grant, NodeInfo, aio, blocking, call
 from clusterkit.cluster.membership.members import Member
 from clusterkit.events import EventsLost, LinkUp
 
@@ -32,6 +32,11 @@ async def on_asyncio() -> None:
         assert_type(await node.meet("b@localhost:1", timeout=1.0), bool)
         assert_type(await node.multi_call(None, "c", Counter.add, 1), list[Answer[int]])
         assert_type(node.name, str)
+        assert_type(await node.store.table("t").count(), int)
+        assert_type(await node.channels.leave("news"), bool)
+        assert_type(await aio.AioNode.owner(node, "key"), NodeInfo)
+        async with node.lock("x") as grant:
+            assert_type(grant, Grant)
         async with node.events(LinkUp) as events:
             async for event in events:
                 assert_type(event, LinkUp | EventsLost)
@@ -56,6 +61,12 @@ def in_threads() -> None:
         assert_type(node.members.all(), tuple[Member, ...])
         assert_type(node.multi_call(None, "c", Counter.add, 1), list[Answer[int]])
         assert_type(node.call("c", "add", 1), Any)
+        assert_type(node.meet("b@localhost:1", timeout=1.0), bool)
+        assert_type(node.store.table("t").count(), int)
+        assert_type(blocking.BlockingNode.owner(node, "key"), NodeInfo)
+        with node.lock("x") as grant:
+            assert_type(grant, Grant)
+        node.meet("b@localhost:1", timeout="1")  # type: ignore[arg-type]
         counter.call(Counter.add, "5")  # type: ignore[arg-type]
         node.members.state()  # type: ignore[call-arg]
     process = blocking.process_node("web-{pid}", port=0)

@@ -1,0 +1,129 @@
+"""`BaseBridge`: makes requests for a node's thread. Each front adds how callers wait."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
+
+from clusterkit.bridge.requests import Ask, Call, Cast, Request, Task
+from clusterkit.errors import CallTimeout
+from clusterkit.names import check_timeout
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Mapping, Sequence
+
+    from clusterkit.bridge.requests import Target
+    from clusterkit.bridge.thread import NodeThread
+    from clusterkit.names import Duration
+
+IsAsync = TypeVar("IsAsync", bound=bool)
+
+
+class BaseBridge(ABC, Generic[IsAsync]):
+    """Takes requests from other threads to a node's thread.
+
+    `ask`, `run`, `call` and `cast` return what `carry` does.
+
+    Args:
+        thread: The node's thread.
+
+    Attributes:
+        is_async: Whether callers await `carry`; otherwise it blocks.
+    """
+
+    is_async: IsAsync
+
+    def __init__(self, thread: NodeThread) -> None:
+        self._thread = thread
+
+    def __repr__(self) -> str:
+        return f"<Bridge to {self._thread!r}>"
+
+    @property
+    def thread(self) -> NodeThread:
+        """The node's thread."""
+        return self._thread
+
+    @property
+    def node(self) -> Any:
+        """The `ClusterNode` or `ClusterClient`."""
+        return self.thread.node
+
+    @abstractmethod
+    def carry(
+        self,
+        request: Request,
+        timeout: float = inf,
+        undo: Callable[[Any], Awaitable[object]] | None = None,
+    ) -> Any:
+        """Post a request and wait for its outcome.
+
+        Args:
+            request: The request.
+            timeout: Seconds after which the node's thread ends it. If that thread is
+                held up, this raises `CallTimeout` soon after.
+            undo: Takes the result back, in the node's thread, if the caller is cancelled
+                or interrupted when there is one. Without it such a caller does not wait
+                for the node's thread.
+        """
+
+    def _withdraw(self, request: Request) -> None:
+        request.is_withdrawn = True
+        self.thread.post(request)
+
+    def _give_up(self, request: Request, timeout: float) -> CallTimeout:
+        """Withdraw a request that has outlasted its timeout, and return the error."""
+        self._withdraw(request)
+        return CallTimeout(
+            f"no answer within {timeout:g} s, since a handler holds the node's thread"
+        )
+
+    def post(self, request: Request) -> None:
+        """Post a request whose outcome does not matter."""
+        request.tell = lambda: None
+        self.thread.post(request)
+
+    def ask(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+        """Call a function in the node's thread."""
+        args_, kwargs = self.thread.copier.for_method(args, kwargs)
+        return self.carry(Ask(partial(function, *args_, **kwargs)))
+
+    def run(
+        self, function: Callable[..., Awaitable[Any]], /, *args: Any, **kwargs: Any
+    ) -> Any:
+        """Run an async function in the node's thread."""
+        args_, kwargs = self.thread.copier.for_method(args, kwargs)
+        return self.carry(Task(partial(function, *args_, **kwargs)))
+
+    def call(
+        self,
+        target: Target,
+        event: str,
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        timeout: Duration | None,
+    ) -> Any:
+        """Call an actor."""
+        thread = self.thread
+        if timeout is None:
+            timeout = thread.runtime.config.call_timeout
+        else:
+            timeout = check_timeout(timeout)
+        copier = thread.copier
+        args, kwargs = copier.arguments(event, args, kwargs)
+        call = Call(thread.runtime, target, event, args, kwargs, timeout, copier)
+        return self.carry(call, timeout)
+
+    def cast(
+        self,
+        target: Target,
+        event: str,
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+    ) -> Any:
+        """Cast to an actor."""
+        thread = self.thread
+        args, kwargs = thread.copier.arguments(event, args, kwargs)
+        return self.carry(Cast(thread.runtime, target, event, args, kwargs))

@@ -1,0 +1,123 @@
+"""`forwarded`: one line that gives both fronts a method of the node.
+
+    class MembersFacade(Part[B_co, Members]):
+        alive = forwarded(Members.alive)
+
+    class AioMembers(MembersFacade[Bridge]): ...
+
+The bridge in the brackets decides whether `alive` is awaited or blocks. Type checkers
+read that from `Forwarded.__get__`. At run time the front's class gets a real function,
+so `help`, `inspect` and `mock.create_autospec` see an ordinary method.
+"""
+
+from __future__ import annotations
+
+from functools import wraps
+from inspect import getattr_static, iscoroutinefunction
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Concatenate,
+    Generic,
+    Literal,
+    ParamSpec,
+    TypeAlias,
+    TypeVar,
+    get_args,
+    overload,
+)
+
+from clusterkit.bridge.bridge import BaseBridge
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine
+
+P = ParamSpec("P")
+R = TypeVar("R")
+T = TypeVar("T")
+B_co = TypeVar("B_co", bound=BaseBridge[Any], covariant=True)
+
+
+class Part(Generic[B_co, T]):
+    """A part of a node, for use in another thread.
+
+    Args:
+        bridge: Leads to the node's thread.
+        find: Returns the part itself.
+    """
+
+    def __init__(self, bridge: B_co, find: Callable[[Any], T]) -> None:
+        self._bridge = bridge
+        self._find = find
+
+    def __init_subclass__(cls) -> None:
+        """Give a class that names its bridge a function for each forwarded method."""
+        super().__init_subclass__()
+        for base in vars(cls).get("__orig_bases__", ()):
+            for bridge in get_args(base):
+                if isinstance(bridge, type) and issubclass(bridge, BaseBridge):
+                    for name in dir(cls):
+                        if isinstance(member := getattr_static(cls, name), Forwarded):
+                            setattr(cls, name, forward(member.method, bridge))
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} of {self._itself!r}>"
+
+    @property
+    def _itself(self) -> T:
+        return self._find(self._bridge.node)
+
+
+def forward(
+    method: Callable[..., Any], bridge: type[BaseBridge[Any]]
+) -> Callable[..., Any]:
+    """Return a method of a `Part` that runs `method` in the node's thread."""
+    carry = bridge.run if iscoroutinefunction(method) else bridge.ask
+
+    def blocks(part: Any, /, *args: Any, **kwargs: Any) -> Any:
+        return carry(part._bridge, method, part._itself, *args, **kwargs)  # noqa: SLF001
+
+    async def awaits(part: Any, /, *args: Any, **kwargs: Any) -> Any:
+        return await carry(part._bridge, method, part._itself, *args, **kwargs)  # noqa: SLF001
+
+    return wraps(method)(awaits if bridge.is_async else blocks)
+
+
+_Awaited: TypeAlias = Part[BaseBridge[Literal[True]], Any]
+_Blocking: TypeAlias = Part[BaseBridge[Literal[False]], Any]
+
+
+class Forwarded(Generic[P, R]):
+    """A method that runs in the node's thread; see `forwarded`."""
+
+    def __init__(self, method: Callable[..., Any]) -> None:
+        self.method = method
+
+    if TYPE_CHECKING:
+
+        @overload
+        def __get__(
+            self, part: _Awaited, owner: Any
+        ) -> Callable[P, Coroutine[Any, Any, R]]: ...
+        @overload
+        def __get__(self, part: _Blocking, owner: Any) -> Callable[P, R]: ...
+        @overload
+        def __get__(
+            self, part: None, owner: type[_Awaited]
+        ) -> Callable[Concatenate[Any, P], Coroutine[Any, Any, R]]: ...
+        @overload
+        def __get__(
+            self, part: None, owner: type[_Blocking]
+        ) -> Callable[Concatenate[Any, P], R]: ...
+        def __get__(self, part: object, owner: Any) -> Any: ...
+
+
+@overload
+def forwarded(
+    method: Callable[Concatenate[Any, P], Coroutine[Any, Any, R]],
+) -> Forwarded[P, R]: ...
+@overload
+def forwarded(method: Callable[Concatenate[Any, P], R]) -> Forwarded[P, R]: ...
+def forwarded(method: Callable[..., Any]) -> Forwarded[..., Any]:
+    """Declare that both fronts have a method, plain or async, with its signature."""
+    return Forwarded(method)
