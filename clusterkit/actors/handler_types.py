@@ -4,10 +4,15 @@
 bound method on an instance. For a type checker it returns a `CallMethod` with the same
 `__get__`. That is covariant in the actor and in the whole type of the method, so that a
 subclass may override a handler under the rules for any other method.
+
+Python's types cannot map the methods of a class, so proxies borrow these two views. An
+async proxy is typed as an instance, where the result of a plain handler can be awaited.
+A blocking proxy is typed as the class, where a handler can be called without an actor.
 """
 
 from __future__ import annotations
 
+from collections.abc import Awaitable
 from typing import (
     TYPE_CHECKING,
     Any,
@@ -36,23 +41,34 @@ S_co = TypeVar("S_co", bound="GenServer", covariant=True)
 F_co = TypeVar("F_co", covariant=True)
 
 
-class PlainCallHandler(CallHandler[S_contra, P, R_co]):
-    """A plain `def` with `@call`, on its class."""
+class PlainResult(Awaitable[R_co], Any):  # type: ignore[misc]
+    """What a plain handler returns: the value on an actor, an awaitable on a proxy.
 
-    def __call__(  # type: ignore[override]
-        self, actor: S_contra, /, *args: P.args, **kwargs: P.kwargs
-    ) -> R_co:
-        """Call the method of an actor; there is nothing to await."""
+    It stands in a union with `Any`, so that it can also be None, or be assigned to.
+    """
+
+    def __await__(self) -> Generator[Any, None, R_co]:
         raise NotImplementedError
 
 
-class PlainCastHandler(CastHandler[S_contra, P]):
-    """A plain `def` with `@cast`, on its class."""
+class _OnClass(Generic[S_contra, P, R_co, F_co]):
+    """A handler on its class: `Base.add(self, 5)`, or `add(5)` of a blocking proxy."""
 
-    def __call__(  # type: ignore[override]
+    @overload
+    def __call__(
         self, actor: S_contra, /, *args: P.args, **kwargs: P.kwargs
-    ) -> None:
-        """Call the method of an actor; there is nothing to await."""
+    ) -> F_co: ...
+    @overload
+    def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R_co: ...
+    def __call__(self, /, *args: Any, **kwargs: Any) -> Any: ...
+
+
+class ClassCall(_OnClass[S_contra, P, R_co, F_co], CallHandler[S_contra, P, R_co]):  # type: ignore[misc]
+    """A method with `@call`, on its class; `F` is what the function returns."""
+
+
+class ClassCast(_OnClass[S_contra, P, None, F_co], CastHandler[S_contra, P]):  # type: ignore[misc]
+    """A method with `@cast`, on its class; `F` is what the function returns."""
 
 
 class CallMethod(Generic[S_co, F_co]):
@@ -63,13 +79,21 @@ class CallMethod(Generic[S_co, F_co]):
         self: CallMethod[S, Callable[P, Coroutine[Any, Any, R]]],
         instance: None,
         owner: type[Any],
-    ) -> CallHandler[S, P, R]: ...
+    ) -> ClassCall[S, P, R, Coroutine[Any, Any, R]]: ...
     @overload
     def __get__(
         self: CallMethod[S, Callable[P, R]], instance: None, owner: type[Any]
-    ) -> PlainCallHandler[S, P, R]: ...
+    ) -> ClassCall[S, P, R, R]: ...
     @overload
-    def __get__(self, instance: GenServer, owner: type[Any]) -> F_co: ...
+    def __get__(
+        self: CallMethod[Any, Callable[P, Coroutine[Any, Any, R]]],
+        instance: GenServer,
+        owner: type[Any],
+    ) -> Callable[P, Coroutine[Any, Any, R]]: ...
+    @overload
+    def __get__(
+        self: CallMethod[Any, Callable[P, R]], instance: GenServer, owner: type[Any]
+    ) -> Callable[P, PlainResult[R] | Any]: ...
     def __get__(self, instance: object, owner: type[Any]) -> Any:
         """Return the handler on the class, the bound method on an instance."""
 
@@ -82,13 +106,21 @@ class CastMethod(Generic[S_co, F_co]):
         self: CastMethod[S, Callable[P, Coroutine[Any, Any, None]]],
         instance: None,
         owner: type[Any],
-    ) -> CastHandler[S, P]: ...
+    ) -> ClassCast[S, P, Coroutine[Any, Any, None]]: ...
     @overload
     def __get__(
         self: CastMethod[S, Callable[P, None]], instance: None, owner: type[Any]
-    ) -> PlainCastHandler[S, P]: ...
+    ) -> ClassCast[S, P, None]: ...
     @overload
-    def __get__(self, instance: GenServer, owner: type[Any]) -> F_co: ...
+    def __get__(
+        self: CastMethod[Any, Callable[P, Coroutine[Any, Any, None]]],
+        instance: GenServer,
+        owner: type[Any],
+    ) -> Callable[P, Coroutine[Any, Any, None]]: ...
+    @overload
+    def __get__(
+        self: CastMethod[Any, Callable[P, None]], instance: GenServer, owner: type[Any]
+    ) -> Callable[P, PlainResult[None] | Any]: ...
     def __get__(self, instance: object, owner: type[Any]) -> Any:
         """Return the handler on the class, the bound method on an instance."""
 

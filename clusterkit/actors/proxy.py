@@ -10,15 +10,16 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast as typed
 from weakref import WeakKeyDictionary
 
 from clusterkit.actors.server import GenServer
+from clusterkit.errors import ConfigError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.actors.ref import ActorRef
 
-S = TypeVar("S", bound=GenServer)
+    MakeMethod = Callable[[str, str], Callable[..., Any]]
 
-_proxy_classes: WeakKeyDictionary[type[GenServer], type[Proxy]] = WeakKeyDictionary()
+S = TypeVar("S", bound=GenServer)
 
 
 class Proxy:
@@ -32,7 +33,7 @@ class Proxy:
 
     _class_name = "GenServer"
 
-    def __init__(self, ref: ActorRef[Any]) -> None:
+    def __init__(self, ref: Any) -> None:
         object.__setattr__(self, "_ref", ref)
 
     def __repr__(self) -> str:
@@ -59,40 +60,56 @@ class Proxy:
         )
 
 
-def proxy_for(cls: type[S], ref: ActorRef[S]) -> S:
-    """Return a proxy for the actor that a reference names.
+class Proxies:
+    """Makes the proxies for one kind of reference, with a class for each actor class.
 
     Args:
-        cls: The actor's class, whose handlers the proxy gets.
-        ref: The reference. Its timeout applies to the calls.
-
-    Raises:
-        TypeError: `cls` is not a class of actors.
+        calling: Returns the method for the event of a `@call`.
+        casting: The same for a `@cast`.
     """
-    if not _is_actor_class(cls):
-        raise TypeError(f"a proxy needs the actor's class, not {cls!r:.100}")
-    made = _proxy_classes.get(cls)
-    if made is None:
-        made = _proxy_classes[cls] = _proxy_class(cls)
-    return typed("S", made(ref))
+
+    def __init__(self, calling: MakeMethod, casting: MakeMethod) -> None:
+        self._methods = {"call": calling, "cast": casting, "stream": _streaming}
+        self._classes: WeakKeyDictionary[type, type[Proxy]] = WeakKeyDictionary()
+
+    def make(self, cls: type[S], ref: object) -> S:
+        """Return a proxy for the actor that a reference names.
+
+        Args:
+            cls: The actor's class, whose handlers the proxy gets.
+            ref: The reference. Its timeout applies to the calls.
+
+        Raises:
+            TypeError: `cls` is not a class of actors.
+        """
+        if not _is_actor_class(cls):
+            raise TypeError(f"a proxy needs the actor's class, not {cls!r:.100}")
+        made = self._classes.get(cls)
+        if made is None:
+            made = self._classes[cls] = self._proxy_class(cls)
+        return typed("S", made(ref))
+
+    def _proxy_class(self, cls: type[GenServer]) -> type[Proxy]:
+        name = cls.__name__
+        body = {"__slots__": (), "_class_name": name, "__doc__": cls.__doc__}
+        methods = {}
+        for event, handler in cls._clusterkit_handlers.items():
+            methods[event] = method = self._methods[handler.mark](event, name)
+            method.__name__, method.__doc__ = event, handler.function.__doc__
+            method.__qualname__ = f"<proxy of {name}>.{event}"
+        return type(f"{name}Proxy", (Proxy,), {**body, **methods})
 
 
 def _is_actor_class(thing: object) -> bool:
     return isinstance(thing, type) and issubclass(thing, GenServer)
 
 
-def _proxy_class(cls: type[GenServer]) -> type[Proxy]:
-    name = cls.__name__
-    body: dict[str, Any] = {
-        "__slots__": (),
-        "_class_name": name,
-        "__doc__": cls.__doc__,
-    }
-    for event, handler in cls._clusterkit_handlers.items():
-        body[event] = method = _METHODS[handler.mark](event, name)
-        method.__name__, method.__doc__ = event, handler.function.__doc__
-        method.__qualname__ = f"<proxy of {name}>.{event}"
-    return type(f"{name}Proxy", (Proxy,), body)
+def check_alone(ref: object, at: str | None, key: str | None) -> None:
+    """Raise a `ConfigError` if `at` or `key` came with the reference for a proxy."""
+    if key is not None:
+        raise ConfigError(f"{ref} is a reference already; leave out key={key!r}")
+    if at is not None:
+        raise ConfigError(f"{ref} has a node already; leave out at={at!r}")
 
 
 def _sender(ref: ActorRef[Any]) -> Any:
@@ -132,4 +149,4 @@ def _streaming(event: str, name: str) -> Callable[..., Any]:
     return method
 
 
-_METHODS = {"call": _calling, "cast": _casting, "stream": _streaming}
+proxy_for = Proxies(_calling, _casting).make

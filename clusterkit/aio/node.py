@@ -31,8 +31,8 @@ class AioNode(AioMessaging[ClusterNode], NodeFacade[Bridge], AioCoordination):
     """A running node, for asyncio; `clusterkit.aio.create_cluster` yields it.
 
     It has the methods and properties of `ClusterNode`. Every method is awaited except
-    `ref`, `events`, `stream`, `lock` and `semaphore`. Arguments and results are copied,
-    as between nodes.
+    `ref`, `proxy`, `events`, `stream`, `lock` and `semaphore`. Arguments and results are
+    copied, as between nodes.
 
     Cancellation:
         A cancelled task does not wait for the node's thread, except in `start`, which

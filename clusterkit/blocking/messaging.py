@@ -7,12 +7,14 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from clusterkit.actors.addressing import name_and_node
 from clusterkit.actors.entity import Entity
+from clusterkit.actors.proxy import check_alone
+from clusterkit.actors.ref import ActorRef
 from clusterkit.actors.server import GenServer
 from clusterkit.blocking import facades as parts
 from clusterkit.blocking.bridge import Bridge
 from clusterkit.blocking.decorators import decorated, includes_start
 from clusterkit.blocking.events import BlockingEvents
-from clusterkit.blocking.ref import BlockingRef
+from clusterkit.blocking.ref import BlockingRef, proxy_for
 from clusterkit.blocking.streams import BlockingStream
 from clusterkit.bridge.facades import MessagingFacade
 from clusterkit.bridge.multi_call import multi_call
@@ -67,6 +69,34 @@ class BlockingMessaging(MessagingFacade[Bridge, M]):
     ) -> BlockingRef[S]:
         """Return a typed reference to an actor; see `ClusterNode.ref`."""
         return BlockingRef(self._bridge, *name_and_node(cls, name, at, key))
+
+    @overload
+    def proxy(
+        self,
+        cls: type[S],
+        target: str | BlockingRef[S] | ActorRef[S],
+        /,
+        *,
+        at: str | None = None,
+    ) -> type[S]: ...
+    @overload
+    def proxy(self, cls: type[K], target: str, /, *, key: str) -> type[K]: ...
+    def proxy(
+        self, cls: Any, target: Any, /, *, at: str | None = None, key: str | None = None
+    ) -> Any:
+        """Return an object whose methods call an actor and block; see `ClusterNode.proxy`.
+
+        Type checkers take it for the class, `type[Counter]`. That gives them the
+        arguments and the result of each handler, with nothing to await.
+        """
+        if isinstance(target, BlockingRef | ActorRef):
+            check_alone(target, at, key)
+        else:
+            target = BlockingRef(self._bridge, *name_and_node(cls, target, at, key))
+        if isinstance(target, ActorRef):
+            timeout = target._timeout  # noqa: SLF001
+            target = BlockingRef(self._bridge, target.name, target.node, timeout)
+        return proxy_for(cls, target)
 
     def call(
         self,

@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+from contextvars import copy_context
 from functools import partial
-from typing import TYPE_CHECKING, Generic, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar
 
 from clusterkit.actors.addressing import node_name
 from clusterkit.actors.handler_errors import not_a_handler
 from clusterkit.actors.handlers import CallHandler, CastHandler
+from clusterkit.actors.proxy import Proxies
 from clusterkit.actors.stream_handlers import StreamHandler
 from clusterkit.blocking.streams import BlockingStream
+from clusterkit.bridge.requests import Ask
 from clusterkit.names import OWNER, Duration, check_actor_name, check_timeout
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from clusterkit.actors.ref import ActorRef
     from clusterkit.actors.server import GenServer
     from clusterkit.blocking.bridge import Bridge
@@ -68,9 +73,12 @@ class BlockingRef(Generic[S_co]):
         """
         if not isinstance(handler, CallHandler):
             raise not_a_handler(handler, "call")
-        bridge, left = self._bridge.within(self._timeout)
-        answer: R = bridge.call(self._target(bridge), handler.event, args, kwargs, left)
+        answer: R = self._call(handler.event, args, kwargs)
         return answer
+
+    def _call(self, event: str, args: Any, kwargs: Any) -> Any:
+        bridge, left = self._bridge.within(self._timeout)
+        return bridge.call(self._target(bridge), event, args, kwargs, left)
 
     def cast(
         self, handler: CastHandler[S_co, P], /, *args: P.args, **kwargs: P.kwargs
@@ -78,8 +86,24 @@ class BlockingRef(Generic[S_co]):
         """Send a message without waiting for the handler; see `ActorRef.cast`."""
         if not isinstance(handler, CastHandler):
             raise not_a_handler(handler, "cast")
+        self._cast(handler.event, args, kwargs)
+
+    def _cast(self, event: str, args: Any, kwargs: Any) -> None:
         bridge, _ = self._bridge.within(None, "busy_wait")
-        bridge.cast(self._target(bridge), handler.event, args, kwargs)
+        bridge.cast(self._target(bridge), event, args, kwargs)
+
+    def cast_nowait(
+        self, handler: CastHandler[S_co, P], /, *args: P.args, **kwargs: P.kwargs
+    ) -> None:
+        """Send like `cast`, but raise if there is no room; see `ActorRef.cast_nowait`."""
+        if not isinstance(handler, CastHandler):
+            raise not_a_handler(handler, "cast")
+        bridge, _ = self._bridge.within(None, "busy_wait")
+        copies, named = bridge.thread.copier.arguments(handler.event, args, kwargs)
+        node, name = self._target(bridge)
+        send = bridge.thread.runtime.cast_nowait
+        run = copy_context().run  # the caller's, for middleware
+        bridge.carry(Ask(partial(run, send, node, name, handler.event, copies, named)))
 
     def stream(
         self, handler: StreamHandler[S_co, P, R], /, *args: P.args, **kwargs: P.kwargs
@@ -100,3 +124,14 @@ class BlockingRef(Generic[S_co]):
             bridge,
             partial(stream, *self._target(bridge), event, *copies, self._timeout),
         )
+
+
+def _calling(event: str, _: str) -> Callable[..., Any]:
+    return lambda self, /, *args, **kwargs: self._ref._call(event, args, kwargs)  # noqa: SLF001
+
+
+def _casting(event: str, _: str) -> Callable[..., Any]:
+    return lambda self, /, *args, **kwargs: self._ref._cast(event, args, kwargs)  # noqa: SLF001
+
+
+proxy_for = Proxies(_calling, _casting).make

@@ -6,7 +6,7 @@ from unittest import mock
 
 import pytest
 
-from clusterkit import ClusterClient, ClusterNode, aio, blocking
+from clusterkit import ActorRef, ClusterClient, ClusterNode, aio, blocking
 from clusterkit.aio import facades as aio_parts, locks as aio_locks, store as aio_store
 from clusterkit.aio.client import AioClient
 from clusterkit.aio.node import AioNode
@@ -69,13 +69,11 @@ def offered(cls, names=None):
     }
 
 
-# The methods of a proxy have the types of the actor's, which are async.
-NOT_IN = {"Aio": set(), "Blocking": {"proxy"}}
 FRONTS = [
-    ("Aio", AioNode, ClusterNode),
-    ("Aio", AioClient, ClusterClient),
-    ("Blocking", BlockingNode, ClusterNode),
-    ("Blocking", BlockingClient, ClusterClient),
+    (AioNode, ClusterNode),
+    (AioClient, ClusterClient),
+    (BlockingNode, ClusterNode),
+    (BlockingClient, ClusterClient),
 ]
 SET_AT_START = {ClusterNode: {"name", "host", "port"}, ClusterClient: {"name"}}
 ATTRIBUTES = {"Keyring": {"file"}}
@@ -93,9 +91,9 @@ def test_a_part_has_the_same_names(front, part):
     assert offered(getattr(parts, front + part)) == wanted(PARTS[part])
 
 
-@pytest.mark.parametrize(("kind", "front", "cls"), FRONTS)
-def test_a_front_has_the_same_names(kind, front, cls):
-    assert offered(front) == (offered(cls) | SET_AT_START[cls]) - NOT_IN[kind]
+@pytest.mark.parametrize(("front", "cls"), FRONTS)
+def test_a_front_has_the_same_names(front, cls):
+    assert offered(front) == offered(cls) | SET_AT_START[cls]
 
 
 @pytest.mark.parametrize(
@@ -106,9 +104,9 @@ def test_discovery_has_what_programs_read(parts):
     assert offered(parts) - {"refused"} <= offered(AutoJoin)
 
 
-@pytest.mark.parametrize(("kind", "front", "cls"), FRONTS)
-def test_each_method_has_the_same_parameters(kind, front, cls):
-    for name in sorted(offered(cls) - {"serve_forever"} - NOT_IN[kind]):
+@pytest.mark.parametrize(("front", "cls"), FRONTS)
+def test_each_method_has_the_same_parameters(front, cls):
+    for name in sorted(offered(cls) - {"serve_forever"}):
         member = inspect.getattr_static(cls, name)
         if inspect.isfunction(member):
             theirs = inspect.signature(getattr(front, name)).parameters
@@ -143,6 +141,10 @@ def parameters(method):
     return [(p.name, p.kind, p.default) for p in found]
 
 
+def test_a_blocking_reference_has_the_methods_of_a_reference():
+    assert offered(blocking.BlockingRef) - {"to_send"} == offered(ActorRef)
+
+
 def test_both_fronts_have_the_same_classes():
     assert AIO.keys() == BLOCKING.keys() - BLOCKING_ONLY
 
@@ -151,15 +153,9 @@ def test_both_fronts_have_the_same_classes():
 def test_both_fronts_have_the_same_methods(name):
     ours, theirs = AIO[name], BLOCKING[name]
     public = [{n for n in dir(cls) if n[0] != "_"} for cls in (ours, theirs)]
-    public[0] -= NOT_IN["Blocking"]
-    assert (
-        public[0] - {"blocking"}
-        == offered(ours) - NOT_IN["Blocking"]
-        == offered(theirs)
-        == public[1]
-    )
+    assert public[0] - {"blocking"} == offered(ours) == offered(theirs) == public[1]
     for event, method in methods(ours).items():
-        twin = methods(theirs).get(event, method)
+        twin = methods(theirs)[event]
         assert parameters(method) == parameters(twin), event
         is_plain = event in NOT_AWAITED | RETURN_A_COROUTINE
         is_plain |= f"{name}.{event}" in ITERATORS

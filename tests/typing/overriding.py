@@ -75,7 +75,7 @@ async def use(square: ActorRef[Square], shape: ActorRef[Shape]) -> None:
     await total([square])
     same: ActorRef[Shape] = square
 
-    await Shape.area(square)  # type: ignore[arg-type]
+    await Shape.area(square)  # type: ignore[call-overload]
     other: ActorRef[Square] = shape  # type: ignore[assignment]
     await shape.call(Square.area)  # type: ignore[arg-type]
     await square.call(Square.scaled, "x")  # type: ignore[arg-type]
