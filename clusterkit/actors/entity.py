@@ -7,7 +7,7 @@ delivers each `Reminder` that they have set.
 from __future__ import annotations
 
 from datetime import datetime, timedelta  # noqa: TC003 - for `get_type_hints`
-from typing import TYPE_CHECKING, Any, ClassVar, Final, cast as typed
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Protocol, cast as typed
 
 from clusterkit.actors.callables import is_async
 from clusterkit.actors.server import GenServer, reserve
@@ -19,8 +19,6 @@ from clusterkit.wire.registration import register_conversion
 
 if TYPE_CHECKING:
     from datetime import time, tzinfo
-
-    from clusterkit.entities.activation import Activation
 
 _OWN: Final = frozenset(
     {"key", "idle", "dump", "load", "merge", "save"}
@@ -176,9 +174,7 @@ class Entity(GenServer):
         Cancellation:
             The value may be saved or not, so the entity ends as after `NotSaved`.
         """
-        activation = typed("Activation", self._clusterkit_process)
-        await activation.save(self)
-        await activation.host.reminders.after_save(activation)
+        await _keeper(self).save_with_reminders(self)
 
     async def remind(
         self,
@@ -223,17 +219,14 @@ class Entity(GenServer):
         Cancellation:
             The reminder may be set or not.
         """
-        activation = typed("Activation", self._clusterkit_process)
-        times = at, after, every, zone
-        await activation.host.reminders.set(activation, self, name, times)
+        await _keeper(self).set_reminder(self, name, (at, after, every, zone))
 
     async def cancel_reminder(self, name: str) -> None:
         """Remove the reminder `name`, if there is one, even if it is due already.
 
         Errors and cancellation are as for `remind`.
         """
-        activation = typed("Activation", self._clusterkit_process)
-        await activation.host.reminders.cancel(activation, self, name)
+        await _keeper(self).cancel_reminder(self, name)
 
     async def list_reminders(self) -> tuple[Reminder, ...]:
         """Return the reminders of this entity, the earliest first.
@@ -246,8 +239,7 @@ class Entity(GenServer):
         Cancellation:
             Ends the wait.
         """
-        activation = typed("Activation", self._clusterkit_process)
-        return await activation.host.reminders.of(activation, activation.key)
+        return await _keeper(self).list_reminders()
 
     async def handle_reminder(self, reminder: Reminder) -> None:
         """Handle a reminder that is due, in its turn among the messages.
@@ -266,3 +258,25 @@ class Entity(GenServer):
 
 
 reserve(Entity, "key")
+
+
+class Keeper(Protocol):
+    """What an entity needs of the process that runs it, an `Activation`."""
+
+    async def save_with_reminders(self, entity: Entity) -> None:
+        """Save the value, and restore the reminders that belong to it."""
+
+    async def set_reminder(
+        self, entity: Entity, name: str, times: tuple[object, object, object, object]
+    ) -> None:
+        """Set a reminder with `at`, `after`, `every` and `zone`."""
+
+    async def cancel_reminder(self, entity: Entity, name: str) -> None:
+        """Remove a reminder."""
+
+    async def list_reminders(self) -> tuple[Reminder, ...]:
+        """Return the reminders of the key."""
+
+
+def _keeper(entity: Entity) -> Keeper:
+    return typed("Keeper", entity._clusterkit_process)  # noqa: SLF001

@@ -176,7 +176,7 @@ class GenServer:
     @property
     def node(self) -> ClusterNode:
         """The `ClusterNode` that this actor runs on."""
-        return self._clusterkit_process.runtime.node
+        return typed("ClusterNode", self._clusterkit_process.runtime.node)
 
     @property
     def name(self) -> str:

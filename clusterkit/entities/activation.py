@@ -30,6 +30,7 @@ from clusterkit.runtime.send.entity_router import LOCATE
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
+    from clusterkit.actors.entity import Entity, Keeper, Reminder
     from clusterkit.entities.host import EntityHost
     from clusterkit.entities.kind import Kind
     from clusterkit.entities.last_save import LastSave
@@ -138,6 +139,25 @@ class Activation(EntityProcess):
         self.host.waiting.discard(self)
         self.close("stale")  # if it runs, it has loaded an older value
 
+    async def save_with_reminders(self, entity: Entity) -> None:
+        """Save the value, and restore the reminders that belong to it."""
+        await self.save(entity)
+        await self.host.reminders.after_save(self)
+
+    async def set_reminder(
+        self, entity: Entity, name: str, times: tuple[object, object, object, object]
+    ) -> None:
+        """Set a reminder."""
+        await self.host.reminders.set(self, entity, name, times)
+
+    async def cancel_reminder(self, entity: Entity, name: str) -> None:
+        """Remove a reminder."""
+        await self.host.reminders.cancel(self, entity, name)
+
+    async def list_reminders(self) -> tuple[Reminder, ...]:
+        """Return the reminders of the key."""
+        return await self.host.reminders.of(self, self.key)
+
     async def wait(self, deadline: float) -> None:
         """Wait for a message or `mailbox.wake`, while the entity does not run."""
         with nullcontext() if deadline == inf else trio.move_on_at(deadline):
@@ -222,3 +242,7 @@ class Activation(EntityProcess):
         if event == REMIND:
             return self.host.reminders.handle(self, args)
         return super().handle_call(event, args, kwargs)
+
+
+if TYPE_CHECKING:
+    _: type[Keeper] = Activation  # mypy checks that it is what `Entity` takes it for

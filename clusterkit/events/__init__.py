@@ -10,6 +10,7 @@ another. Only `EventsLost` is not: it concerns one subscriber.
 
 from __future__ import annotations
 
+from clusterkit.core.ring.cause import Cause
 from clusterkit.events.actors import (
     ActorGaveUp,
     ActorRestarted,
@@ -42,7 +43,6 @@ from clusterkit.events.members import (
     StateUpdated,
 )
 from clusterkit.events.ring import (
-    Cause,
     Left,
     Removed,
     RingChanged,

@@ -2,22 +2,15 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Literal, TypeAlias
+from typing import TYPE_CHECKING
 
 from clusterkit.events.base import Event
 from clusterkit.frozen import frozen
 
 if TYPE_CHECKING:
     from clusterkit.core import HashRing
+    from clusterkit.core.ring.cause import Cause
     from clusterkit.names import NodeInfo
-
-
-Cause: TypeAlias = Literal[
-    "insert", "update", "remove", "join", "leave", "merge", "address"
-]
-"""What changed the ring. `insert`, `update`, `remove`, `leave`: the command of that
-name, given to this node. `join`: that command, a `meet`, or another ring that inserted
-this node. `merge`: an update from a peer. `address`: this node's new address."""
 
 
 @frozen

@@ -64,7 +64,6 @@ if TYPE_CHECKING:
     from clusterkit.net.kernel import Kernel
     from clusterkit.net.link import Link
     from clusterkit.net.peer import Peer
-    from clusterkit.node.node import ClusterNode
     from clusterkit.runtime.process.restart_strategy import Children
 
 S = TypeVar("S", bound=GenServer)
@@ -119,7 +118,7 @@ class Runtime:
         given_up: Those that were given up, and perhaps started again since.
     """
 
-    node: ClusterNode
+    node: object
     kernel: Kernel
     _nursery: trio.Nursery  # from `run` on
 

@@ -14,8 +14,8 @@ from clusterkit.frozen import frozen
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
+    from clusterkit.core.ring.cause import Cause
     from clusterkit.core.ring.registers import Entry
-    from clusterkit.events import Cause
     from clusterkit.names import NodeInfo
 
 

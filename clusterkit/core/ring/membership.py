@@ -29,9 +29,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
     from random import Random
 
+    from clusterkit.core.ring.cause import Cause
     from clusterkit.core.ring.effects import Effect
     from clusterkit.core.vector_clock import VectorClock
-    from clusterkit.events import Cause
 
 _SAVES_PER_TTL = 16
 """How often the state is saved within `ttl`, even if nothing changes. So the age of the

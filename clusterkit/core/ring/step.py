@@ -25,8 +25,8 @@ from clusterkit.core.ring.state import Kind, Message, RingState
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
 
+    from clusterkit.core.ring.cause import Cause
     from clusterkit.core.ring.local_state import LocalState
-    from clusterkit.events import Cause
 
 
 class Step:
