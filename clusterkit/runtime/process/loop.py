@@ -19,7 +19,7 @@ from clusterkit.actors.callables import result_of
 from clusterkit.actors.class_options import setting
 from clusterkit.actors.server import Caller, GenServer
 from clusterkit.actors.typecheck.arguments import misfit_behind
-from clusterkit.core.restarts import RestartWindow
+from clusterkit.core.restart_intensity import RestartWindow
 from clusterkit.errors import (
     ActorDown,
     CallError,
