@@ -197,3 +197,10 @@ async def test_large_answers_do_not_refuse_the_calls_of_the_same_read():
     async with pair(actors={"x": Log}, config=config) as (a, b):
         actor = await in_one_read(a, b, *two_frames("zeros", 30_000))
         assert actor.handled == 2 * GATHER
+
+
+@virtual
+async def test_crashing_calls_of_one_read_in_frames_of_their_own_cause_one_restart():
+    async with pair(actors={"x": Log}) as (a, b):
+        frames = [[[m.CALL, "x", "do", ["crash"], None, n, 0]] for n in range(2)]
+        assert (await in_one_read(a, b, *frames)).restarts == 1
