@@ -7,10 +7,8 @@ address and one weight, and all its positions follow from its id and weight.
 
 from __future__ import annotations
 
-from binascii import b2a_base64
 from bisect import bisect_left, bisect_right
 from collections.abc import Collection, Iterable, Mapping
-from hashlib import sha256
 from typing import Any, TypeVar, overload
 
 from clusterkit.config import DEFAULT_PFACTOR, DEFAULT_WEIGHT
@@ -252,13 +250,9 @@ class HashRing:
         Raises:
             RingError: The ring is empty.
         """
-        if isinstance(key, str):
-            key = key.encode()
         index = self._index or self._sort()
-        # `point_of`, inlined: the call would be a twentieth of the time of a lookup.
-        point = b2a_base64(sha256(key).digest())
         try:
-            return index.owners[bisect_right(index.points, point)]
+            return index.owners[bisect_right(index.points, point_of(key))]
         except IndexError:
             raise RingError("the ring is empty: insert a node first") from None
 
