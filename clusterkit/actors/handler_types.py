@@ -32,6 +32,10 @@ if TYPE_CHECKING:
     from clusterkit.actors.stream import Stream
     from clusterkit.actors.stream_handlers import GeneratorHandler, StreamHandler
 
+    _Anything = Any
+else:
+    _Anything = object  # the metaclass of `Any` conflicts with that of `Awaitable`
+
 G = TypeVar("G")
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -41,7 +45,7 @@ S_co = TypeVar("S_co", bound="GenServer", covariant=True)
 F_co = TypeVar("F_co", covariant=True)
 
 
-class PlainResult(Awaitable[R_co], Any):  # type: ignore[misc]
+class PlainResult(Awaitable[R_co], _Anything):  # type: ignore[misc]
     """What a plain handler returns: the value on an actor, an awaitable on a proxy.
 
     It stands in a union with `Any`, so that it can also be None, or be assigned to.
