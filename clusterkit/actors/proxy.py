@@ -115,7 +115,7 @@ def check_alone(ref: object, at: str | None, key: str | None) -> None:
 def _sender(ref: ActorRef[Any]) -> Any:
     """Return what sends for a reference in the present thread, as in `ActorRef`."""
     runtime = ref._runtime  # noqa: SLF001
-    return runtime if runtime.thread.ours else runtime.elsewhere
+    return runtime if runtime.thread.ours else runtime.foreign
 
 
 # The methods return the coroutine of the runtime, as those of `ActorRef` do.
@@ -133,8 +133,7 @@ def _calling(event: str, _: str) -> Callable[..., Any]:
 def _casting(event: str, _: str) -> Callable[..., Any]:
     def method(self: Proxy, /, *args: object, **kwargs: object) -> Any:
         ref = self._ref
-        done = ref._runtime.quick_casts.cast(ref.node, ref.name, event, args, kwargs)  # noqa: SLF001
-        return done or _sender(ref).cast(ref.node, ref.name, event, args, kwargs)
+        return _sender(ref).cast(ref.node, ref.name, event, args, kwargs)
 
     return method
 

@@ -9,14 +9,12 @@ from clusterkit.actors.handlers import CallHandler, CastHandler
 from clusterkit.actors.proxy import Proxy
 from clusterkit.actors.stream_handlers import StreamHandler
 from clusterkit.names import OWNER, Duration, to_seconds
-from clusterkit.trio_internals import DONE, RUNNING, give_way
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine
 
     from clusterkit.actors.server import GenServer
     from clusterkit.actors.stream import OpenStream
-    from clusterkit.runtime.fastpath.send import OpenBurst
     from clusterkit.runtime.runtime import Runtime
 
 P = ParamSpec("P")
@@ -40,7 +38,7 @@ class ActorRef(Generic[S_co]):
         node: The name of its node; `*` for an entity, whose node may change.
     """
 
-    __slots__ = ("_burst", "_cls", "_runtime", "_sender", "_timeout", "name", "node")
+    __slots__ = ("_runtime", "_timeout", "name", "node")
 
     def __init__(
         self,
@@ -48,13 +46,9 @@ class ActorRef(Generic[S_co]):
         name: str,
         node: str,
         timeout: float | None = None,
-        cls: type[GenServer] | None = None,
     ) -> None:
         self._runtime = runtime
-        self._sender = runtime.router if node == OWNER else runtime
         self._timeout = timeout
-        self._cls = cls  # for the texts of errors; None if it has travelled
-        self._burst: OpenBurst | None = None
         self.name = name
         self.node = node
 
@@ -83,7 +77,7 @@ class ActorRef(Generic[S_co]):
                 moves.
         """
         seconds = to_seconds(timeout)
-        return ActorRef(self._runtime, self.name, self.node, seconds, self._cls)
+        return ActorRef(self._runtime, self.name, self.node, seconds)
 
     # `call` and `cast` return the coroutine of the runtime instead of awaiting it. That
     # saves a tenth of a microsecond per message in each direction.
@@ -135,7 +129,7 @@ class ActorRef(Generic[S_co]):
         if not isinstance(handler, CallHandler):
             raise not_a_handler(handler, "call")
         runtime = self._runtime
-        here = self._sender if runtime.thread.ours else runtime.elsewhere
+        here = runtime if runtime.thread.ours else runtime.foreign
         return here.call(
             self.node, self.name, handler.event, args, kwargs, self._timeout
         )
@@ -179,7 +173,7 @@ class ActorRef(Generic[S_co]):
         if not isinstance(handler, StreamHandler):
             raise not_a_handler(handler, "stream")
         runtime = self._runtime
-        here = runtime if runtime.thread.ours else runtime.elsewhere
+        here = runtime if runtime.thread.ours else runtime.foreign
         return here.stream(
             self.node, self.name, handler.event, args, kwargs, self._timeout
         )
@@ -220,31 +214,10 @@ class ActorRef(Generic[S_co]):
             to wait, or at every 256th cast of a busy sender. A cast that raises
             `trio.Cancelled` was not sent.
         """
-        burst = self._burst
-        if burst is not None:  # a third quicker than the way through `QuickCasts`
-            try:  # `ready_task`, inlined
-                task = RUNNING.task
-            except AttributeError:
-                task = None
-            if (
-                handler is burst.handler
-                and not kwargs
-                and task is not None
-                and task._runner is burst.run.runner  # noqa: SLF001
-                and not task._cancel_status.effectively_cancelled  # noqa: SLF001
-                and burst.writer.add(args)
-            ):
-                return DONE if next(burst.may_go_on) else give_way()
-            self._burst = None
         if not isinstance(handler, CastHandler):
             raise not_a_handler(handler, "cast")
         runtime = self._runtime
-        done = runtime.quick_casts.cast(
-            self.node, self.name, handler.event, args, kwargs, self, handler
-        )
-        if done is not None:
-            return done
-        here = self._sender if runtime.thread.ours else runtime.elsewhere
+        here = runtime if runtime.thread.ours else runtime.foreign
         return here.cast(self.node, self.name, handler.event, args, kwargs)
 
     def cast_nowait(
@@ -264,7 +237,7 @@ class ActorRef(Generic[S_co]):
             raise not_a_handler(handler, "cast")
         runtime = self._runtime
         if not runtime.thread.ours:
-            raise runtime.elsewhere.error()
+            raise runtime.foreign.error()
         runtime.cast_nowait(self.node, self.name, handler.event, args, kwargs)
 
 

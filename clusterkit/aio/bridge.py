@@ -13,7 +13,7 @@ from clusterkit.bridge.bridge import BaseBridge
 from clusterkit.bridge.requests import Request, Task
 from clusterkit.bridge.thread import GRACE
 from clusterkit.errors import ClusterError
-from clusterkit.runtime.elsewhere import Elsewhere
+from clusterkit.runtime.thread_guard import ForeignThread
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
@@ -120,7 +120,7 @@ class Bridge(BaseBridge[Literal[True]]):
         await BaseBridge.cast(self, *message)
 
 
-class OnAsyncio(Elsewhere):
+class OnAsyncio(ForeignThread):
     """Makes references work in asyncio tasks.
 
     Args:

@@ -84,7 +84,7 @@ class _Block:
             await self.end()
             raise
         started.outcome()
-        self._thread.runtime.elsewhere = OnAsyncio(self.bridge)
+        self._thread.runtime.foreign = OnAsyncio(self.bridge)
         self._is_open = True
         if self._ended.is_told:  # it has died at once
             self.check()

@@ -12,7 +12,7 @@ from clusterkit.bridge.bridge import BaseBridge
 from clusterkit.bridge.requests import Request, Task
 from clusterkit.bridge.thread import GRACE, NodeThread
 from clusterkit.errors import ClusterError
-from clusterkit.runtime.elsewhere import Elsewhere
+from clusterkit.runtime.thread_guard import ForeignThread
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -102,7 +102,7 @@ def _running_loop() -> asyncio.AbstractEventLoop | None:
         return None
 
 
-class OnThreads(Elsewhere):
+class OnThreads(ForeignThread):
     """Tells other threads how to use a reference that an actor has sent."""
 
     def error(self) -> ClusterError:

@@ -45,7 +45,7 @@ def start(thread: NodeThread) -> Callable[[], None]:
             thread.close()
             raise
         started.outcome()
-        thread.runtime.elsewhere = OnThreads(thread.runtime.thread)
+        thread.runtime.foreign = OnThreads(thread.runtime.thread)
 
     return wait
 

@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 from contextvars import copy_context
-from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import trio
 
 from clusterkit.actors.addressing import parse_target
-from clusterkit.errors import ClusterError, Moved, NodeDown
-from clusterkit.names import OWNER
+from clusterkit.errors import ClusterError, NodeDown
 from clusterkit.runtime.middleware.outcome import Withdrawn
-from clusterkit.runtime.send.entity_router import has_not_run
 from clusterkit.runtime.send.pending_calls import Pending
+from clusterkit.wire.messages import CALL, CAST
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -21,6 +19,7 @@ if TYPE_CHECKING:
 
     from clusterkit.bridge.copies import Copier
     from clusterkit.runtime.runtime import Runtime
+    from clusterkit.runtime.send.envelope import Envelope
 
     Target: TypeAlias = "tuple[str, str] | str"
     """Names of the node and the actor, or a text as for `ClusterNode.call`."""
@@ -139,14 +138,17 @@ class Task(Request):
     async def _run(self, scope: trio.CancelScope) -> None:
         try:
             with scope:
-                self.end(await self._function())
+                await self._work()
+            if scope.cancelled_caught:
+                self.end(error=withdrawn())
         except Exception as error:  # noqa: BLE001 - the caller raises it
             self.end(error=error)
-        finally:  # cancelled by the caller, or with the node
-            if not self.is_over:
-                self.end(
-                    error=withdrawn() if scope.cancelled_caught else NodeDown(ENDED)
-                )
+        except BaseException:  # cancelled with the node
+            self.end(error=NodeDown(ENDED))
+            raise
+
+    async def _work(self) -> None:
+        self.end(await self._function())
 
     def stop(self) -> None:
         """Cancel the task."""
@@ -160,7 +162,9 @@ ENDED = "this node or client has ended"
 class _Message(Task):
     """Sends a message to an actor, in a task only if it has to wait."""
 
-    __slots__ = ("_args", "_event", "_kwargs", "_runtime", "_target")
+    __slots__ = ("_args", "_envelope", "_event", "_kwargs", "_runtime", "_target")
+
+    _envelope: Envelope  # from `begin` on
 
     def __init__(
         self,
@@ -179,18 +183,17 @@ class _Message(Task):
         self._scope = None
         self._context = copy_context()  # the caller's, for middleware
 
-    def _address(self) -> tuple[str, str]:
-        """Return the names of the node and the actor."""
+    def _address(self, kind: int, timeout: float | None = None) -> Envelope:
+        """Put the message into an envelope."""
         if isinstance(self._target, tuple):
-            return self._target
-        actor, node = parse_target(self._runtime.kernel, self._target)
-        return node, actor
-
-    def _begin_task(
-        self, nursery: trio.Nursery, function: Callable[[], Awaitable[Any]]
-    ) -> None:
-        self._function = function
-        super().begin(nursery)
+            node, actor = self._target
+        else:
+            actor, node = parse_target(self._runtime.kernel, self._target)
+        envelope = self._envelope = self._runtime.outbound.envelope(
+            kind, node, actor, self._event, self._args, self._kwargs, timeout
+        )
+        envelope.context = self._context
+        return envelope
 
 
 class _PendingCall(Pending):
@@ -219,9 +222,7 @@ class Call(_Message):
         copier: Copies an answer that an actor of this node may still change.
     """
 
-    __slots__ = ("_copier", "_leave_hooks", "_pending", "_retry", "_timeout")
-
-    _leave_hooks: Callable[..., None] | None  # from `_make` on
+    __slots__ = ("_copier", "_nursery", "_timeout")
 
     def __init__(
         self,
@@ -236,122 +237,51 @@ class Call(_Message):
         super().__init__(runtime, target, event, args, kwargs)
         self._timeout = timeout
         self._copier = copier
-        self._pending: Pending | None = None
-        self._retry: tuple[trio.Nursery, str, float] | None = None
 
     def begin(self, nursery: trio.Nursery) -> None:
-        """Send the call; in a task if the link to the actor's node is busy."""
-        message = (*self._address(), self._event, self._args, self._kwargs)
-        runtime, timeout = self._runtime, self._timeout
-        if message[0] == OWNER:
-            self._call_entity(nursery, message[1])
-            return
-        send = self._open_observed if runtime.middleware.outgoing else runtime.open_call
-        self._pending = send(*message, timeout, self._make)
-        if self._pending is None:
-            self._begin_task(nursery, partial(runtime.call, *message, timeout))
+        """Send the call. No task waits for its answer: that comes to `answered`."""
+        self._nursery = nursery
+        envelope = self._address(CALL, self._timeout)
+        envelope.make = self._make
+        if self._runtime.outbound.try_send(envelope) is not None:
+            super().begin(nursery)
 
-    def _open_observed(self, *call: Any) -> Pending | None:
-        """Send the call with the caller's context variables, for middleware."""
-        # A copy, since an answer that comes at once may enter the context again.
-        return self._context.copy().run(self._runtime.open_call, *call)
+    async def _work(self) -> None:
+        await self._runtime.outbound.send(self._envelope)
+        if self.is_withdrawn and not self.is_over:  # just as its wait had ended
+            self.stop()
 
-    def _call_entity(self, nursery: trio.Nursery, name: str) -> None:
-        """Send the call to the owner of a key. Only a wait or a retry needs a task."""
-        runtime, owner = self._runtime, self._runtime.router.owner(name)
-        message = name, self._event, self._args, self._kwargs, self._timeout
-        self._retry = retry = nursery, name, runtime.now() + self._timeout
-        send = self._open_observed if runtime.middleware.outgoing else runtime.open_call
-        if owner is not None:
-            try:
-                pending = send(owner, *message, self._make)
-            except ClusterError as error:
-                if not has_not_run(error):
-                    raise
-                self._call_again(*retry, error)
-                return
-            if pending is None:  # the link is busy; a redirect is followed at once
-                self._call_again(*retry, Moved(owner))
-            elif self._scope is None:  # otherwise it has failed while it was sent
-                self._pending = pending
-        elif runtime.kernel.home == runtime.name:
-            self._call_again(*retry, None)
-        else:  # a client: it first waits for a node, and says why it reaches none
-            self._begin_task(nursery, partial(runtime.call, OWNER, *message))
-
-    def _call_again(
-        self,
-        nursery: trio.Nursery,
-        name: str,
-        deadline: float,
-        failure: BaseException | None,
-    ) -> None:
-        self._pending = None
-        again = self._runtime.router.call_again
-        message = name, self._event, self._args, self._kwargs
-        once = partial(self._try_at, nursery)
-        self._begin_task(nursery, partial(again, *message, deadline, failure, once))
-
-    async def _try_at(
-        self,
-        nursery: trio.Nursery,
-        node: str,
-        name: str,
-        event: str,
-        args: Sequence[Any],
-        kwargs: Mapping[str, Any],
-        timeout: float,
-    ) -> Any:
-        """Make one further try to call an entity."""
-        runtime = self._runtime
-        if node != runtime.name:
-            return await runtime.outbound.call(node, name, event, args, kwargs, timeout)
-        # A request copies the answer before the entity's next message can change it.
-        await trio.lowlevel.checkpoint_if_cancelled()
-        call = Call(runtime, (node, name), event, args, kwargs, timeout, self._copier)
-        over = trio.Event()
-        call.tell = over.set
-        call.begin(nursery)
-        try:
-            await over.wait()
-        finally:
-            if not call.is_over:
-                call.stop()
-        return call.outcome()
-
-    def _make(self, leave_hooks: Callable[..., None] | None = None) -> Pending:
-        self._leave_hooks = leave_hooks
+    def _make(self) -> Pending:
         pending = _PendingCall()
         pending.request = self
         return pending
 
     def answered(self, pending: Pending) -> None:
-        """End with what the call has ended with."""
-        if self._leave_hooks is not None:
-            self._leave_hooks(pending.error)
+        """End with what the call has ended with, unless it is to be sent again."""
         if pending.error is not None:
-            if self._retry is not None and has_not_run(pending.error):
-                self._call_again(*self._retry, pending.error)
+            if self._runtime.outbound.may_repeat(self._envelope, pending.error):
+                super().begin(self._nursery)
             else:
                 self.end(error=pending.error)
-        elif pending.peer is not self._runtime.here:
+            return
+        self._envelope.end(None)
+        if pending.peer is not self._runtime.here:
             self.end(pending.value)  # nobody else has it
-        else:
-            try:
-                self.end(self._copier.value(pending.value))
-            except ClusterError as error:
-                self.end(error=error)
+            return
+        try:  # now, before the actor's next message can change it
+            self.end(self._copier.value(pending.value))
+        except ClusterError as error:
+            self.end(error=error)
 
     def stop(self) -> None:
         """Withdraw the call."""
-        pending = self._pending
+        pending = self._envelope.pending
         if pending is None:
             super().stop()
             return
         pending.peer.dependents -= 1
         self._runtime.calls.give_up(pending)
-        if self._leave_hooks is not None:
-            self._leave_hooks(withdrawn())
+        self._envelope.end(withdrawn())
         self.end(error=withdrawn())
 
 
@@ -362,9 +292,11 @@ class Cast(_Message):
 
     def begin(self, nursery: trio.Nursery) -> None:
         """Send the cast; in a task if there is no room for it."""
-        message = (*self._address(), self._event, self._args, self._kwargs)
-        runtime = self._runtime
-        if self._context.run(runtime.cast_if_room, *message):
+        if self._runtime.outbound.try_send(self._address(CAST)) is None:
             self.end()
         else:
-            self._begin_task(nursery, partial(runtime.cast, *message))
+            super().begin(nursery)
+
+    async def _work(self) -> None:
+        await self._runtime.outbound.send(self._envelope)
+        self.end()

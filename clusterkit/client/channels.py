@@ -113,8 +113,9 @@ class ClientChannels:
             As for a call.
         """
         data = encode_value(self._runtime.kernel.codec, value)
-        node = await self._runtime.find("", self._runtime.config.call_timeout)
-        self._runtime.contact.expect_current("channels")
+        contact, timeout = self._runtime.contact, self._runtime.config.call_timeout
+        node = contact.node or await contact.connected(timeout)
+        contact.expect_current("channels")
         sent: int = await self._runtime.call(
             node, CLIENTS, "send", (channel, data), {}, None
         )

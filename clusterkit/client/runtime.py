@@ -6,32 +6,29 @@ the time of the call.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-import trio
-
 from clusterkit.actors.ref import ActorRef, take_ref
-from clusterkit.actors.stream import OpenStream
-from clusterkit.names import OWNER, check_timeout
+from clusterkit.names import OWNER
 from clusterkit.runtime.runtime import Runtime
-from clusterkit.runtime.send.streams import ClientEnd
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Sequence
 
     from clusterkit.actors.middleware import Middleware
     from clusterkit.client.contact import Contact
     from clusterkit.config import Config
     from clusterkit.events import Event
     from clusterkit.net.kernel import Kernel
-    from clusterkit.runtime.send.pending_calls import MakePending, Pending
+    from clusterkit.runtime.send.envelope import Envelope, Wait
 
 CONNECTED: Final = ""
 """Stands for the connected node in a reference."""
 
 
 class ClientRuntime(Runtime):
-    """Sends the messages of a client.
+    """Sends the messages of a client, and is their `Resolver`.
 
     Args:
         name: The client's name.
@@ -55,50 +52,41 @@ class ClientRuntime(Runtime):
         middleware: Sequence[Middleware] = (),
     ) -> None:
         super().__init__(name, config, first_call_id, notify, middleware=middleware)
-        self.call = self._call
-        self.cast = self._cast
-        self.cast_nowait = self._cast_nowait
-        self.open_call = self._open_call
-        self.cast_if_room = self._cast_if_room
+        self.resolver = self
+        self.router.why_no_view = self._why_no_view
 
     def attach(self, kernel: Kernel) -> None:
         """Send with `kernel` from now on; see `Runtime.attach`."""
         super().attach(kernel)
         kernel.home = CONNECTED
 
-    def stream(
-        self,
-        node: str,
-        actor: str,
-        event: str,
-        args: Sequence[Any],
-        kwargs: Mapping[str, Any],
-        timeout: float | None,
-    ) -> OpenStream[Any]:
-        """Return a stream that `async with` opens; see `ActorRef.stream`."""
-        end = _ClientEnd(self, (node, actor), event, args, kwargs, timeout)
-        return OpenStream(end)
-
-    async def find(self, node: str, timeout: float) -> str:
-        """Return the name of the node that a message goes to.
-
-        Wait for a connected node if it is meant, or if only it can know the address.
-
-        Args:
-            node: The node's name, or `CONNECTED`.
-            timeout: Seconds to wait at most.
-
-        Raises:
-            NodeDown: No node is connected.
-        """
-        contact = self.contact
+    def known_node(self, node: str, actor: str) -> str | None:
+        """Return the connected node or the owner of an entity, if that is meant."""
         if node == CONNECTED:
-            return contact.node or await contact.connected(timeout)
-        if contact.node is None:
+            return self.contact.node
+        return self.router.known_node(node, actor)
+
+    def resolve(self, envelope: Envelope) -> Wait | None:
+        """Write the node into an envelope, or return what that has to wait for."""
+        return (
+            self._need_contact(envelope)
+            or self.router.resolve(envelope)
+            or self._need_contact(envelope)  # for the address of the owner
+        )
+
+    def _need_contact(self, envelope: Envelope) -> Wait | None:
+        """Wait for a connected node if it is meant, or if only it can know the way."""
+        contact = self.contact
+        if contact.node is None and envelope.may_wait:
             contact.hurry()
-            if not self._knows(node):
-                await contact.connected(timeout)
-        return node
+            if envelope.node == CONNECTED or not self._knows(envelope.node):
+                return partial(contact.connected, envelope.deadline - self.now())
+        if envelope.node == CONNECTED:
+            envelope.node = self._connected_now()
+        return None
+
+    def _why_no_view(self) -> str | None:
+        return str(self.contact.error()) if self.contact.node is None else None
 
     def _knows(self, node: str) -> bool:
         """Return whether a message can go on its way without news of the members."""
@@ -119,91 +107,6 @@ class ClientRuntime(Runtime):
         if self.contact.node is None:
             raise self.contact.error()
         return self.contact.node
-
-    async def _call(
-        self,
-        node: str,
-        actor: str,
-        event: str,
-        args: Sequence[Any],
-        kwargs: Mapping[str, Any],
-        timeout: float | None,
-    ) -> Any:
-        if self.contact.node is None:
-            if timeout is None:
-                timeout = self.config.call_timeout
-            check_timeout(timeout)
-            ends = trio.current_time() + timeout
-            node = await self.find(node, timeout)
-            timeout = max(0.0, ends - trio.current_time())
-        to = node or self._connected_now()
-        return await self.outbound.call(to, actor, event, args, kwargs, timeout)
-
-    async def _cast(
-        self,
-        node: str,
-        actor: str,
-        event: str,
-        args: Sequence[Any],
-        kwargs: Mapping[str, Any],
-    ) -> None:
-        if self.contact.node is None:
-            node = await self.find(node, self.config.busy_wait)
-        to = node or self._connected_now()
-        await self.outbound.cast(to, actor, event, args, kwargs)
-
-    def _cast_nowait(
-        self,
-        node: str,
-        actor: str,
-        event: str,
-        args: Sequence[Any],
-        kwargs: Mapping[str, Any],
-    ) -> None:
-        to = node or self._connected_now()
-        self.outbound.cast_nowait(to, actor, event, args, kwargs)
-
-    def _open_call(
-        self,
-        node: str,
-        actor: str,
-        event: str,
-        args: Sequence[Any],
-        kwargs: Mapping[str, Any],
-        timeout: float,
-        make: MakePending,
-    ) -> Pending | None:
-        if self.contact.node is None:  # only `call` can wait for one
-            return None
-        to = node or self.contact.node
-        return self.outbound.open_call(to, actor, event, args, kwargs, timeout, make)
-
-    def _cast_if_room(
-        self,
-        node: str,
-        actor: str,
-        event: str,
-        args: Sequence[Any],
-        kwargs: Mapping[str, Any],
-    ) -> bool:
-        if self.contact.node is None:  # only `cast` can wait for one
-            return False
-        to = node or self.contact.node
-        return self.outbound.cast_if_room(to, actor, event, args, kwargs)
-
-
-class _ClientEnd(ClientEnd):
-    """The end of a stream that a client opens."""
-
-    __slots__ = ()
-
-    async def open(self) -> None:
-        """Open the stream, at the connected node if no other is named."""
-        runtime, (node, actor) = self._runtime, self._target
-        if isinstance(runtime, ClientRuntime):
-            node = await runtime.find(node, self.idle_timeout)
-        self._target = node, actor
-        await super().open()
 
 
 def made_ref(runtime: ClientRuntime, parts: Any) -> ActorRef[Any]:

@@ -17,7 +17,7 @@ from clusterkit.errors import OutboxFull
 from clusterkit.frozen import frozen
 from clusterkit.wire.bulk import MAX_WHOLE
 from clusterkit.wire.conversation import Conversations, FailedRecords
-from clusterkit.wire.messages import ASKS, CAST, DOWN
+from clusterkit.wire.messages import ASKS, CALL, CAST, DOWN
 from clusterkit.wire.outbox import CONTROL
 from clusterkit.wire.outbox_entry import Entry
 from clusterkit.wire.streams import WindowExcess
@@ -253,6 +253,18 @@ class Peer:
             return 0
         return self.outbox.append(data, kind, about, flow)
 
+    def post_call(self, data: bytes, call_id: int, actor: str) -> int:
+        """Queue an encoded call, which depends on the peer from now on; return its ticket."""
+        outbox = self.outbox
+        ticket = outbox.append(data, CALL, call_id, actor)
+        self.dependents += 1
+        waiting = len(outbox.queue)
+        if waiting >= GATHER or self.dependents == 1:
+            self.flush()  # enough for a frame, or the only call
+        elif waiting <= 1:
+            self.wake()
+        return ticket
+
     def _must_hold(self, kind: int, actor: str) -> bool:
         if kind == CAST:
             return self.choke_on(actor) is not None
@@ -369,11 +381,11 @@ class Peer:
 
     @property
     def has_fast_path(self) -> bool:
-        """Whether a small cast can be queued without any further check."""
-        outbox = self.outbox
+        """Whether a small message can be queued without any further check."""
+        outbox, burst = self.outbox, self.outbox.burst
         return (
-            outbox.small_bytes < self.fast_path_bytes
-            and outbox.line_length < self.fast_path_messages
+            (outbox.bytes if burst is None else burst.size) < self.fast_path_bytes
+            and len(outbox.queue if burst is None else burst) < self.fast_path_messages
             and not self.choked
             and outbox.bulk is None
         )

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 from clusterkit.actors.addressing import name_and_node, node_name, parse_target
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.handlers import no_event
-from clusterkit.actors.proxy import proxy_for
+from clusterkit.actors.proxy import check_alone, proxy_for
 from clusterkit.actors.ref import ActorRef
 from clusterkit.actors.server import GenServer
 from clusterkit.cluster.reserved_names import NODE
@@ -86,7 +86,7 @@ class Messaging(ABC):
             ConfigError: `name`, `at` or `key` is invalid.
         """
         name, at = name_and_node(cls, name, at, key)
-        return ActorRef(self._runtime, name, self._node_name(at), cls=cls)
+        return ActorRef(self._runtime, name, self._node_name(at))
 
     @overload
     def proxy(
@@ -116,7 +116,7 @@ class Messaging(ABC):
         results and a forgotten `await`. They do not find uses of what only the actor
         itself has, such as `counter.value`; these raise `AttributeError`. A proxy
         cannot be sent to other actors; send a reference. Handlers without `async` are
-        awaited, too, which type checkers take for a mistake: call those by reference.
+        awaited, too.
 
         Args:
             cls: The actor's class.
@@ -131,11 +131,9 @@ class Messaging(ABC):
         """
         if not isinstance(target, ActorRef):
             name, at = name_and_node(cls, target, at, key)
-            target = ActorRef(self._runtime, name, self._node_name(at), cls=cls)
-        elif key is not None:
-            raise ConfigError(f"{target} is a reference already; leave out key={key!r}")
-        elif at is not None:
-            raise ConfigError(f"{target} has a node already; leave out at={at!r}")
+            target = ActorRef(self._runtime, name, self._node_name(at))
+        else:
+            check_alone(target, at, key)
         return proxy_for(cls, target)
 
     # `call` and `cast` are no `async def`: in a thread without an event loop their

@@ -22,8 +22,7 @@ from clusterkit.actors.supervisor import Supervisor
 from clusterkit.actors.typecheck.handlers import check_arguments
 from clusterkit.errors import ConfigError, NodeDown, NoSuchActor
 from clusterkit.runtime.drop_counts import DropCounts, DroppedCasts
-from clusterkit.runtime.elsewhere import Elsewhere
-from clusterkit.runtime.fastpath.send import NoQuickCasts, QuickCasts
+from clusterkit.runtime.fastpath.send import QuickSender
 from clusterkit.runtime.local_peer import LocalPeer
 from clusterkit.runtime.middleware.chain import MiddlewareChain
 from clusterkit.runtime.monitors import Monitors
@@ -38,12 +37,12 @@ from clusterkit.runtime.receive.open_calls import InboundCalls
 from clusterkit.runtime.registry import Registry
 from clusterkit.runtime.send.call_cycles import Cycles
 from clusterkit.runtime.send.entity_router import Router
-from clusterkit.runtime.send.observed_outbound import ObservedOutbound
+from clusterkit.runtime.send.link_room import LinkRoom
 from clusterkit.runtime.send.outbound import Outbound, no_actor
 from clusterkit.runtime.send.pending_calls import Calls
 from clusterkit.runtime.send.streams import ClientEnd
 from clusterkit.runtime.start_gate import Ending
-from clusterkit.runtime.thread_guard import ThreadGuard
+from clusterkit.runtime.thread_guard import ForeignThread, ThreadGuard
 from clusterkit.wire import messages as m
 from clusterkit.wire.frame import array_header
 
@@ -65,6 +64,7 @@ if TYPE_CHECKING:
     from clusterkit.net.link import Link
     from clusterkit.net.peer import Peer
     from clusterkit.runtime.process.restart_strategy import Children
+    from clusterkit.runtime.send.envelope import Envelope, Resolver
 
 S = TypeVar("S", bound=GenServer)
 
@@ -89,13 +89,15 @@ class Runtime:
         node: The `ClusterNode`; actors have it as `self.node`.
         kernel: The node's links; see `attach`.
         thread: Guard for the thread that runs the node.
-        elsewhere: Takes what references are asked for in other threads.
+        foreign: Takes what references are asked for in other threads.
         here: The peer that stands for this node itself.
         tools: The peer that stands for the tools whose calls and casts this node makes.
         for_tools: Sends these; `outbound` sends those of actors and programs.
-        quick_casts: What a reference tries before `cast`.
+        call: That of `outbound`, or its shortcut; likewise `cast` and `cast_nowait`.
+        link_room: Says whether a link takes a message.
         registry: The actors, by name.
-        router: Sends messages to entities, wherever they are.
+        router: Knows the owners of entities.
+        resolver: Finds the node of a message that names none; on a node, the router.
         activate: Returns a new entity for a name that is not in the registry; None if
             this node hosts no such kind. Raises `MailboxFull` if it has no room.
         activate_for_cast: The same for a cast from this node, which may wait for room.
@@ -120,6 +122,9 @@ class Runtime:
 
     node: object
     kernel: Kernel
+    call: Callable[..., Coroutine[Any, Any, Any]]
+    cast: Callable[..., Coroutine[Any, Any, None]]
+    cast_nowait: Callable[..., None]
     _nursery: trio.Nursery  # from `run` on
 
     def __init__(
@@ -137,7 +142,7 @@ class Runtime:
         self.notify = notify
         self.copies = copy_local
         self.thread = ThreadGuard.here()
-        self.elsewhere = Elsewhere(self.thread)
+        self.foreign = ForeignThread(self.thread)
         self.here = LocalPeer(name)
         self.tools = LocalPeer(name)
         self.registry = Registry()
@@ -147,12 +152,9 @@ class Runtime:
         self.dropped_casts = DroppedCasts(trio.current_time)
         self.backpressure = Backpressure(self)
         self.middleware = MiddlewareChain(self, middleware)
-        sender = ObservedOutbound if self.middleware.outgoing else Outbound
-        self.outbound = sender(self, self.here)
-        self.quick_casts: QuickCasts | NoQuickCasts = (
-            NoQuickCasts() if self.middleware.outgoing else self.outbound.quick_casts
-        )
-        self.for_tools = sender(self, self.tools)
+        self.outbound = Outbound(self, self.here)
+        self.for_tools = Outbound(self, self.tools)
+        self.link_room = LinkRoom(self)
         self.inbound = Inbound(self)
         self.inbound_calls = InboundCalls(self)
         self.monitors = Monitors(self)
@@ -168,13 +170,9 @@ class Runtime:
         # used for every message.
         self.now = trio.lowlevel.current_clock().current_time
         self.router = Router(self)
+        self.resolver: Resolver = self.router
         self.activate: Callable[[str], Process | None] = lambda _: None
         self.activate_for_cast: Callable[[str], Process | None] = self.activate
-        self.call: Callable[..., Coroutine[Any, Any, Any]] = self.outbound.call
-        self.cast = self.outbound.cast
-        self.cast_nowait: Callable[..., None] = self.outbound.cast_nowait
-        self.open_call = self.outbound.open_call
-        self.cast_if_room = self.outbound.cast_if_room
         self.spent_at_once = 0.0
         self.inlines = shortcuts.is_on("loop")
         self.absent: Collection[str] = ()
@@ -192,8 +190,20 @@ class Runtime:
         # Bound once, since both are used for every message.
         self.link_to = kernel.route
         self.encode = kernel.codec.encode
-        self.outbound.attach(kernel)
-        self.for_tools.attach(kernel)
+        self._choose_senders()
+
+    def observe_sending(self, observer: Callable[[Envelope], None]) -> None:
+        """Show each message that is sent to a function, before middleware sees it."""
+        self.outbound.observers.insert(0, observer)
+        self._choose_senders()
+
+    def _choose_senders(self) -> None:
+        """Send by the shortcuts, unless something has to see every message."""
+        general = self.outbound
+        quick = general if general.observers else QuickSender(self)
+        self.call = (quick if shortcuts.is_on("call") else general).call
+        casts = quick if shortcuts.is_on("cast") else general
+        self.cast, self.cast_nowait = casts.cast, casts.cast_nowait
 
     async def run(
         self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
@@ -283,7 +293,7 @@ class Runtime:
         if type(process.server).init is not GenServer.init:
             process.startup = startup = Startup(process)
             await self.wait_for(process, startup)
-        return ActorRef(self, process.name, self.name, None, type(process.server))
+        return ActorRef(self, process.name, self.name)
 
     async def wait_for(self, process: Process, change: Startup | StopRequest) -> None:
         """Wait for the start or the stop of an actor, and note that in `awaited`."""

@@ -10,10 +10,14 @@ from __future__ import annotations
 
 import os
 import threading
+from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
 
 from clusterkit.errors import ClusterError
 from clusterkit.trio_internals import Run
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine
 
 
 class ThreadGuard(threading.local):
@@ -64,6 +68,34 @@ class ThreadGuard(threading.local):
             "trio.from_thread.run(node.call, …) or trio.from_thread.run_sync(…); a "
             "thread that trio did not start also passes trio_token="
         )
+
+
+class ForeignThread:
+    """What a reference does in a thread other than its node's: it refuses.
+
+    A node that asyncio programs use has a subclass that carries messages over.
+
+    Args:
+        thread: Guard for the node's thread.
+    """
+
+    def __init__(self, thread: ThreadGuard) -> None:
+        self._thread = thread
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__}>"
+
+    def error(self) -> ClusterError:
+        """Return the error for a use in this thread."""
+        return self._thread.error()
+
+    def _refuse(self, *_: Any) -> Any:
+        raise self.error()
+
+    # They take the arguments of their namesakes in `Runtime`.
+    call: Callable[..., Coroutine[Any, Any, Any]] = _refuse
+    cast: Callable[..., Coroutine[Any, Any, None]] = _refuse
+    stream: Callable[..., Any] = _refuse
 
 
 _guards: WeakSet[ThreadGuard] = WeakSet()

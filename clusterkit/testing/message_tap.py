@@ -1,14 +1,13 @@
 """Records the messages between the actors of simulated nodes.
 
-A tap replaces some methods of a node's runtime by ones that also record. A call gets a
-number when it is encoded, by which the other node's answer is recognised. A cast has
-none, but casts from one node to an actor arrive in order.
+A tap observes what a node sends, and replaces some methods of its runtime by ones that
+also record. A call gets a number when it is encoded, by which the other node's answer
+is recognised. A cast has none, but casts from one node to an actor arrive in order.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -18,7 +17,6 @@ import trio
 from clusterkit.actors.stream import OpenStream
 from clusterkit.cluster.reserved_names import OWN
 from clusterkit.names import OWNER
-from clusterkit.runtime.fastpath.send import NoQuickCasts
 from clusterkit.runtime.faults import describe, from_fault
 from clusterkit.runtime.send.streams import ClientEnd
 from clusterkit.testing.recording import Kind, Moment, Recording, shown, shown_call
@@ -26,10 +24,11 @@ from clusterkit.wire import messages as m
 from clusterkit.wire.frame import MAX_FRAME
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
     from clusterkit.net.peer import Peer
     from clusterkit.runtime.runtime import Runtime
+    from clusterkit.runtime.send.envelope import Envelope
     from clusterkit.wire.messages import Record
 
 _MESSAGES: Final = frozenset({m.CALL, m.CAST, m.OPEN})
@@ -129,7 +128,7 @@ class _StreamEnd(ClientEnd):
 
 
 class _NodeTap:
-    """The tap of one node; its methods stand in for those of the runtime.
+    """The tap of one node.
 
     A message to an entity is recorded when the router sends it to a node.
     """
@@ -140,68 +139,36 @@ class _NodeTap:
         self._name = runtime.name
         self._runtime = runtime
         self._calling: dict[trio.lowlevel.Task, _Call] = {}
-        self._call, runtime.call = runtime.call, self.call
-        self._cast, runtime.cast = runtime.cast, self.cast
-        runtime.quick_casts = NoQuickCasts()
-        self._cast_nowait, runtime.cast_nowait = runtime.cast_nowait, self.cast_nowait
+        runtime.observe_sending(self._observe)
         self._encode, runtime.encode = runtime.encode, self.encode
         runtime.stream = self.stream  # type: ignore[method-assign]
         inbound = runtime.inbound
         self._deliver = inbound.deliver
         inbound.deliver = self.deliver  # type: ignore[method-assign]
 
-    async def call(
-        self,
-        node: str,
-        actor: str,
-        event: str,
-        args: Sequence[Any],
-        kwargs: Mapping[str, Any],
-        timeout: float | None,
-    ) -> Any:
-        if _is_internal(actor) or node == OWNER:
-            return await self._call(node, actor, event, args, kwargs, timeout)
-        sent = self._send(node, shown_call(actor, event, args, kwargs))
+    def _observe(self, envelope: Envelope) -> None:
+        """Record that a call or a cast is sent; `stream` does so for streams."""
+        node, actor = envelope.node, envelope.actor
+        if _is_internal(actor) or envelope.kind == m.OPEN:
+            return
+        text = shown_call(actor, envelope.event, envelope.args, envelope.kwargs)
+        sent, task = self._send(node, text), trio.lowlevel.current_task()
         call = _Call(self._name, sent)
-        task = trio.lowlevel.current_task()
-        self._calling[task] = call
-        try:
-            value = await self._call(node, actor, event, args, kwargs, timeout)
-        except BaseException as error:
-            if not call.is_over:
+        if envelope.kind == m.CALL:
+            self._calling[task] = call
+        elif node != self._name:
+            self._tap.expect_cast(sent)
+
+        def end(error: BaseException | None) -> None:
+            if envelope.kind == m.CALL:
+                del self._calling[task]
+            if error is not None and not call.is_over:
+                self._tap.forget_cast(sent)
                 self._fail(error)
-            raise
-        finally:
-            del self._calling[task]
-        if node == self._name:
-            self._finish_here(sent, f" = {shown(value)}")
-        return value
+            elif envelope.pending is not None and node == self._name:
+                self._finish_here(sent, f" = {shown(envelope.pending.value)}")
 
-    async def cast(
-        self,
-        node: str,
-        actor: str,
-        event: str,
-        args: Sequence[Any],
-        kwargs: Mapping[str, Any],
-    ) -> None:
-        if _is_internal(actor) or node == OWNER:
-            return await self._cast(node, actor, event, args, kwargs)
-        with self._casting(node, shown_call(actor, event, args, kwargs)):
-            return await self._cast(node, actor, event, args, kwargs)
-
-    def cast_nowait(
-        self,
-        node: str,
-        actor: str,
-        event: str,
-        args: Sequence[Any],
-        kwargs: Mapping[str, Any],
-    ) -> None:
-        if _is_internal(actor) or node == OWNER:
-            return self._cast_nowait(node, actor, event, args, kwargs)
-        with self._casting(node, shown_call(actor, event, args, kwargs)):
-            return self._cast_nowait(node, actor, event, args, kwargs)
+        envelope.on_end += (end,)
 
     def stream(
         self,
@@ -247,18 +214,6 @@ class _NodeTap:
         moment = self._recording.add(Kind.SEND, self._name, text, to=node)
         moment.arrived = node == self._name
         return moment
-
-    @contextmanager
-    def _casting(self, node: str, text: str) -> Iterator[None]:
-        moment = self._send(node, text)
-        if node != self._name:
-            self._tap.expect_cast(moment)
-        try:
-            yield
-        except BaseException as error:
-            self._tap.forget_cast(moment)
-            self._fail(error)
-            raise
 
     def _take(self, sender: str, record: Record) -> None:
         """Record that a call, a cast or the request for a stream has arrived."""

@@ -46,13 +46,13 @@ HOST = {**HERE, "entities": {"cart": Cart}}
 @pytest.fixture
 def tasks(monkeypatch):
     """The calls that have needed a trio task."""
-    begun, begin = [], requests.Call._begin_task
+    begun, work = [], requests.Call._work
 
-    def noting(request, *args):
-        begin(request, *args)
+    async def noting(request):
         begun.append(request)
+        await work(request)
 
-    monkeypatch.setattr(requests.Call, "_begin_task", noting)
+    monkeypatch.setattr(requests.Call, "_work", noting)
     return begun
 
 

@@ -12,7 +12,7 @@ import clusterkit
 ROOT = Path(clusterkit.__file__).parent
 TASK = {"RUNNING", "_runner", "_cancel_status", "effectively_cancelled"}
 ANYTHING = {"trio_internals.py", "testing/virtual_clock.py"}
-INLINED = {"runtime/fastpath/send.py": TASK, "actors/ref.py": TASK}
+INLINED = {"runtime/fastpath/send.py": TASK}
 
 CLASSES = (
     _run.Task,

@@ -187,7 +187,7 @@ class MembershipSync:
         elif turn.before.state >= DEAD > turn.after.state:
             self._runtime.kernel.declare_alive(turn.name)
         if turn.after.state >= DEAD:
-            self._runtime.outbound.wake_senders(turn.name)
+            self._runtime.link_room.wake_senders(turn.name)
 
     async def _call(self, peer: str, event: str, *args: Any) -> Any:
         timeout = self._runtime.config.call_timeout

@@ -191,9 +191,7 @@ class Scheduler:
         owner = runtime.router.owner(entity)
         timeout = min(FIRST_TIMEOUT * 2**claimed.failures, LONGEST_TIMEOUT)
         try:
-            knows_cron = await runtime.router.call(
-                OWNER, entity, REMIND, (name,), {}, timeout
-            )
+            knows_cron = await runtime.call(OWNER, entity, REMIND, (name,), {}, timeout)
         except ClusterError as error:
             has_left = not self._is_host() or runtime.router.owner(entity) != owner
             if has_left and isinstance(error, (ActorDown, NodeDown)):

@@ -1,30 +1,28 @@
-"""Queues a cast without a coroutine, if nothing about it is unusual.
+"""Shortcuts that queue a usual call or cast without an envelope.
 
-That holds for nearly all casts. `Outbound` sends the others, and raises all errors.
+Each hands whatever is unusual to `Outbound`, which raises all errors. None is taken
+where middleware or a tap has to see what a node sends.
 """
 
 from __future__ import annotations
 
-from itertools import cycle
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
+from clusterkit import shortcuts
 from clusterkit.errors import ClusterError
-from clusterkit.trio_internals import DONE, RUNNING, Run, give_way
+from clusterkit.names import OWNER
+from clusterkit.runtime.fastpath.inline import take_now
+from clusterkit.trio_internals import DONE, RUNNING, give_way, park
 from clusterkit.wire.bulk import MAX_WHOLE
 from clusterkit.wire.burst import BurstWriter
-from clusterkit.wire.messages import CAST
+from clusterkit.wire.messages import CALL, CAST, MAX_BUDGET, budget_ms
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
+    from collections.abc import Mapping, Sequence
 
-    from clusterkit.actors.ref import ActorRef
-    from clusterkit.runtime.local_peer import LocalPeer
+    from clusterkit.net.link import Link
     from clusterkit.runtime.runtime import Runtime
-
-YIELD_EVERY: Final = 256
-"""Casts after which their sender lets other tasks run. Yielding after each cast costs
-seven eighths of the throughput; never yielding lets one actor block the node."""
 
 MIN_BURST: Final = 8
 """Queued casts after which the next one may begin a burst."""
@@ -33,136 +31,203 @@ SMALL_CAST: Final = 1024
 """Average size in bytes up to which casts gain by a burst."""
 
 
-class OpenBurst:
-    """What a reference needs to add casts to a burst by itself.
-
-    It need not look at the link: whatever forbids a cast there closes the writer.
+class QuickSender:
+    """Sends the messages that need not wait. Its verbs are those of `Outbound`.
 
     Args:
-        writer: Takes the arguments.
-        handler: The handler of the burst.
-        run: The node's.
-        may_go_on: See `QuickCasts`.
+        runtime: The node's, with its kernel.
     """
 
-    __slots__ = ("handler", "may_go_on", "run", "writer")
-
-    def __init__(
-        self, writer: BurstWriter, handler: object, run: Run, may_go_on: Iterator[bool]
-    ) -> None:
-        self.writer = writer
-        self.handler = handler
-        self.run = run
-        self.may_go_on = may_go_on
-
-
-class QuickCasts:
-    """Sends the casts that need not wait.
-
-    Args:
-        runtime: The node's.
-        here: What actors of this node get as the origin of these casts.
-        send_later: Sends a cast that has turned out to be large or invalid. It gets the
-            arguments of `cast`, and the encoded record if there is one.
-
-    Attributes:
-        may_go_on: Yields for each cast whether its sender may keep the processor.
-    """
-
-    def __init__(
-        self,
-        runtime: Runtime,
-        here: LocalPeer,
-        send_later: Callable[..., Coroutine[Any, Any, None]],
-    ) -> None:
-        self.may_go_on = cycle([True] * (YIELD_EVERY - 1) + [False])
+    def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
-        self._here = here
-        self._send_later = send_later
-        self._run = runtime.thread.run
+        self._outbound = runtime.outbound
+        self._kernel = runtime.kernel
+        self._calls = runtime.calls
+        self._here = runtime.here
         self._name = runtime.name
+        self._run = runtime.thread.run
+        self._now = runtime.now
+        self._known_node = runtime.resolver.known_node
         self._actors = {} if runtime.copies else runtime.registry.table
+        self._may_go_on = runtime.outbound.may_go_on
+        self._timeout = runtime.config.call_timeout
+        self._budget = budget_ms(self._timeout)
+        self._bursts = shortcuts.is_on("burst")
+        self._takes_now = shortcuts.is_on("take_now")
 
     def __repr__(self) -> str:
-        return f"<QuickCasts of {self._name}>"
+        return f"<QuickSender of {self._name}>"
 
-    def cast(  # noqa: C901, PLR0911, PLR0912 - not split up, as every cast passes through
+    async def call(  # noqa: C901 - not split up, as every call passes through
         self,
         node: str,
         actor: str,
         event: str,
         args: Sequence[Any],
         kwargs: Mapping[str, Any],
-        ref: ActorRef[Any] | None = None,
-        handler: object = None,
-    ) -> Coroutine[Any, Any, None] | None:
-        """Try to cast to an actor, from any thread; see `ActorRef.cast`.
+        timeout: float | None,
+    ) -> Any:
+        """Call an actor that has room, here or on a connected node.
 
-        If the cast begins a burst, `ref` learns of it, for further casts to `handler`.
-
-        Returns:
-            What the sender has to await; None if nothing was done.
+        GAIN_CALL
         """
-        try:  # `ready_task`, inlined like `full`, `put`, `has_fast_path` and `append`
-            task = RUNNING.task
-            if (
-                task._runner is not self._run.runner  # noqa: SLF001
-                or task._cancel_status.effectively_cancelled  # noqa: SLF001
-            ):
-                return None
-        except AttributeError:
-            return None
-        if node == self._name:
+        task, calls, pending = self._run.ready_task(), self._calls, None
+        to = node if node and node != OWNER else self._known_node(node, actor)
+        seconds = self._timeout if timeout is None else timeout
+        if task is None or to is None or not (timeout is None or _is_usual(timeout)):
+            pass
+        elif to == self._name:
             process = self._actors.get(actor)
-            if process is None:
-                return None
-            mailbox = process.mailbox
-            if len(mailbox.queue) >= mailbox.mark or mailbox.bytes >= mailbox.byte_mark:
-                return None
-            if mailbox.task is not None:
-                mailbox.wake()
-            record = [CAST, actor, event, args, kwargs or None]  # a tuple will do
-            mailbox.queue.append((record, self._here, 0, inf))
-            return DONE if next(self.may_go_on) else give_way()
-        kernel = self._runtime.kernel
-        link = kernel.peers.get(node)
-        if link is None:
-            return None
-        outbox = link.outbox
-        if outbox.burst is not None:
-            if not kwargs and outbox.burst.offer(actor, event, args):
-                return DONE if next(self.may_go_on) else give_way()
-            outbox.end_burst()
-        if (
-            (waiting := len(outbox.queue)) >= link.fast_path_messages
-            or outbox.bytes >= link.fast_path_bytes
-            or link.choked
-            or outbox.bulk is not None
-            or kernel.ended
+            if (
+                process is not None
+                and (process.awaits_message or not process.waits_for(task))
+                and not (mailbox := process.mailbox).full
+            ):
+                calls.last_id = number = calls.last_id + 1
+                record = [CALL, actor, event, [*args], kwargs or None, number, 0]
+                here, now = self._here, self._now()
+                pending = calls.open(number, here, actor, event, seconds, now)
+                here.dependents += 1
+                if not (
+                    self._takes_now
+                    and mailbox.task is not None
+                    and take_now(process, [record], 0, here, now, inf)
+                ):
+                    here.open_calls[number] = record
+                    mailbox.put((record, here, 0, inf))
+        elif (
+            (link := self._kernel.peers.get(to)) is not None
+            and link.connection is not None
+            and link.has_fast_path
+            and not self._kernel.ended
         ):
-            return None
-        try:
-            data = kernel.codec.encode(
-                [CAST, actor, event, [*args], kwargs or None], link.max_message
+            calls.last_id = number = calls.last_id + 1
+            budget = self._budget if timeout is None else budget_ms(timeout)
+            record = [CALL, actor, event, [*args], kwargs or None, number, budget]
+            try:
+                data = self._kernel.codec.encode(record, link.max_message)
+            except ClusterError:
+                pass
+            else:
+                now = self._now()
+                pending = calls.open(number, link, actor, event, seconds, now)
+                pending.ticket = link.post_call(data, number, actor)
+        if pending is None or task is None:
+            return await self._outbound.call(node, actor, event, args, kwargs, timeout)
+        if pending.id in calls.pending:  # `Calls.wait`, inlined
+            pending.task, is_over = task, False
+            try:
+                await park(task, pending)
+                is_over = True
+            finally:
+                if not is_over:
+                    calls.give_up(pending)
+                    pending.peer.dependents -= 1
+        if pending.error is not None:
+            message = node, actor, event, args, kwargs, timeout
+            return await self._outbound.call(*message, (pending, now))
+        pending.peer.dependents -= 1
+        return pending.value
+
+    def cast(
+        self,
+        node: str,
+        actor: str,
+        event: str,
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        waits: bool = True,  # noqa: FBT001, FBT002 - quicker than a keyword
+    ) -> Any:
+        """Queue a cast here and now; return what its sender has to await.
+
+        GAIN_CAST
+        """
+        data: bytes | None = b""
+        try:  # `ready_task`, inlined like `Mailbox.full` and `put`
+            task = RUNNING.task
+            is_ready = (
+                task._runner is self._run.runner  # noqa: SLF001
+                and not task._cancel_status.effectively_cancelled  # noqa: SLF001
             )
-        except ClusterError:  # the `await` has to raise it
-            return self._send_later(node, actor, event, args, kwargs)
-        size = len(data)
-        if size > MAX_WHOLE:
-            return self._send_later(node, actor, event, args, kwargs, data)
-        outbox.queue.append((data, CAST, actor))
-        outbox.bytes += size
-        if not waiting:  # otherwise the writer is awake, or will be
+        except AttributeError:
+            is_ready = False
+        if not is_ready:
+            pass
+        elif node == self._name:
+            process = self._actors.get(actor)
+            if process is not None:
+                mailbox = process.mailbox
+                if (
+                    len(mailbox.queue) < mailbox.mark
+                    and mailbox.bytes < mailbox.byte_mark
+                ):
+                    if mailbox.task is not None:
+                        mailbox.wake()
+                    record = [
+                        CAST,
+                        actor,
+                        event,
+                        args,
+                        kwargs or None,
+                    ]  # a tuple will do
+                    mailbox.queue.append((record, self._here, 0, inf))
+                    return DONE if not waits or next(self._may_go_on) else give_way()
+        elif (link := self._kernel.peers.get(node)) is not None:
+            burst = link.outbox.burst
+            if (
+                burst is not None and not kwargs and burst.offer(actor, event, args)
+            ) or (data := self._cast_there(link, actor, event, args, kwargs)) is None:
+                return DONE if not waits or next(self._may_go_on) else give_way()
+        elif (known := self._known_node(node, actor)) is not None:
+            return self.cast(known, actor, event, args, kwargs, waits)
+        general = self._outbound.cast if waits else self._outbound.cast_nowait
+        return general(node, actor, event, args, kwargs, data or b"")
+
+    def cast_nowait(
+        self, node: str, actor: str, event: str, args: Any, kwargs: Any
+    ) -> None:
+        """Do as `cast`, but never let the sender wait."""
+        self.cast(node, actor, event, args, kwargs, waits=False)
+
+    def _cast_there(
+        self,
+        link: Link,
+        actor: str,
+        event: str,
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+    ) -> bytes | None:
+        """Queue a cast and return None, or return its record as far as it is encoded.
+
+        GAIN_BURST
+        """
+        kernel, outbox = self._kernel, link.outbox
+        if kernel.ended or not link.has_fast_path:
+            return b""
+        record = [CAST, actor, event, [*args], kwargs or None]
+        try:
+            data = kernel.codec.encode(record, link.max_message)
+        except ClusterError:
+            return b""
+        if len(data) > MAX_WHOLE:
+            return data
+        outbox.append(data, CAST, actor)
+        before = len(outbox.queue) - 1
+        if not before:  # otherwise the writer is awake, or will be
             link.wake()
-        elif waiting == MIN_BURST and outbox.bytes <= MIN_BURST * SMALL_CAST:
-            burst = BurstWriter(kernel.codec, actor, event, len(args))
-            if link.begin_burst(burst) and ref is not None:
-                ref._burst = OpenBurst(burst, handler, self._run, self.may_go_on)  # noqa: SLF001
-        return DONE if next(self.may_go_on) else give_way()
+        elif (
+            before == MIN_BURST and self._bursts and outbox.bytes <= before * SMALL_CAST
+        ):
+            link.begin_burst(BurstWriter(kernel.codec, actor, event, len(args)))
+        return None
 
 
-class NoQuickCasts:
-    """Takes the place of `QuickCasts` where something has to see every cast."""
+# As for `Outbound.call`: the name in the warning about a coroutine that is not awaited.
+QuickSender.call.__qualname__ = "ActorRef.call"
 
-    def cast(self, *_: object) -> None:
-        """Do nothing."""
+
+def _is_usual(timeout: object) -> bool:
+    """Return whether a timeout is surely valid."""
+    if type(timeout) is float:
+        return timeout >= 0
+    return type(timeout) is int and 0 <= timeout < MAX_BUDGET

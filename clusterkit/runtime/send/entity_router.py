@@ -7,14 +7,13 @@ call that has certainly not run is repeated, so a handler still runs at most onc
 
 from __future__ import annotations
 
-from math import floor, inf
-from typing import TYPE_CHECKING, Any, Final
+from functools import partial
+from typing import TYPE_CHECKING, Final
 
 import trio
 
 from clusterkit.core.placement import Placement
 from clusterkit.errors import (
-    ClusterError,
     ConfigError,
     Moved,
     NodeDown,
@@ -22,14 +21,15 @@ from clusterkit.errors import (
     NoSuchActor,
     RingError,
 )
-from clusterkit.names import check_timeout
+from clusterkit.names import OWNER
+from clusterkit.wire.messages import CALL, CAST
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Mapping, Sequence
+    from collections.abc import Callable
 
-    from clusterkit.client.contact import Contact
     from clusterkit.names import NodeInfo
     from clusterkit.runtime.runtime import Runtime
+    from clusterkit.runtime.send.envelope import Envelope, Wait
 
 REDIRECTS: Final = 4
 """Redirects that a call follows before it pauses and looks for the owner again."""
@@ -53,9 +53,7 @@ def has_not_run(error: BaseException) -> bool:
 
 
 class Router:
-    """Sends the calls and casts of a node or client to entities.
-
-    Its methods take the same arguments as those of `Outbound`; the node is `OWNER`.
+    """The `Resolver` for entities: it replaces the node `OWNER` by the owner of the key.
 
     Args:
         runtime: The node's.
@@ -63,11 +61,13 @@ class Router:
     Attributes:
         placement: The hosts, as this node sees them now.
         is_starting: Whether the node starts its `actors=`, and has met no other yet.
+        why_no_view: Says why no host can be known just now, if that is so.
     """
 
     def __init__(self, runtime: Runtime) -> None:
         self.placement = Placement()
         self.is_starting = False
+        self.why_no_view: Callable[[], str | None] = lambda: None
         self._runtime = runtime
         self._now = runtime.now
         self._owners: dict[str, str] = {}
@@ -110,40 +110,55 @@ class Router:
         return owner
 
     def _no_host(self, kind: str) -> str:
-        """Return why no host is known. A client without a node cannot know any."""
-        contact: Contact | None = getattr(self._runtime, "contact", None)
-        if contact is not None and contact.node is None:
-            return str(contact.error())
-        return self.placement.no_host(kind)
+        return self.why_no_view() or self.placement.no_host(kind)
 
-    async def call(
-        self,
-        _: str,
-        name: str,
-        event: str,
-        args: Sequence[Any],
-        kwargs: Mapping[str, Any],
-        timeout: float | None,
-    ) -> Any:
-        """Call an entity; see `ActorRef.call`."""
-        began, failure = self._now(), None
-        if self.is_starting:
+    def known_node(self, node: str, actor: str) -> str | None:
+        """Return the owner of an entity, if it is this node or a connected one."""
+        if node != OWNER or self.is_starting:
+            return None
+        owner = self._owners.get(actor) or self.owner(actor)
+        if owner is None or owner == self._runtime.name or self._is_connected(owner):
+            return owner
+        return None
+
+    def _is_connected(self, node: str) -> bool:
+        link = self._runtime.kernel.peers.get(node)
+        return link is not None and link.connection is not None
+
+    def resolve(self, envelope: Envelope) -> Wait | None:
+        """Address a message for an entity to its owner, or return the pause to make."""
+        if envelope.node != OWNER:
+            return None
+        runtime, name = self._runtime, envelope.actor
+        if self.is_starting and envelope.kind == CALL:
             self._refuse_init(name)
-        owner = self._owners.get(name) or self.owner(name)
-        if owner is not None:
-            try:
-                return await self._runtime.call(
-                    owner, name, event, args, kwargs, timeout
-                )
-            except ClusterError as error:
-                if not has_not_run(error):
-                    raise
-                failure = error
-        if timeout is None:
-            timeout = self._runtime.config.call_timeout
-        check_timeout(timeout)
-        deadline = began + timeout
-        return await self.call_again(name, event, args, kwargs, deadline, failure)
+        owner = self.owner(name)
+        if owner is None and not envelope.may_wait:
+            raise self._unreachable(name, None)
+        if owner is None or envelope.redirects:
+            return partial(self._pause, envelope, envelope.failure)
+        if envelope.kind == CAST and owner != runtime.name:
+            # A cast in the outbox to a node that has crashed would never reach the next
+            # owner.
+            if not envelope.may_wait:
+                runtime.link_room.expect_up(runtime.link_to(owner), name)
+            elif not self._is_connected(owner):
+                return partial(self._dial, envelope, owner)
+        envelope.node = owner
+        return None
+
+    def may_repeat(self, envelope: Envelope, error: BaseException) -> bool:
+        """Readdress a call that has not reached its entity; return whether it is one."""
+        was_tried = envelope.is_keyed and envelope.node != OWNER
+        if not (was_tried and envelope.kind == CALL and has_not_run(error)):
+            return False
+        envelope.failure = error
+        envelope.redirects += 1
+        follows = envelope.redirects <= REDIRECTS
+        moved_to = error.node if follows and isinstance(error, Moved) else None
+        envelope.readdress(moved_to or OWNER)
+        envelope.shorten_timeout(self._now())
+        return True
 
     def _refuse_init(self, name: str) -> None:
         """Raise a `ConfigError` if the node's start waits for the caller."""
@@ -154,117 +169,32 @@ class Router:
                 "init; call it later, as with send_after, or use node.start for this actor"
             )
 
-    async def call_again(
-        self,
-        name: str,
-        event: str,
-        args: Sequence[Any],
-        kwargs: Mapping[str, Any],
-        deadline: float,
-        failure: BaseException | None,
-        call: Callable[..., Awaitable[Any]] | None = None,
-    ) -> Any:
-        """Repeat a call until it has reached its entity; return the answer.
+    async def _dial(self, envelope: Envelope, owner: str) -> None:
+        """Pause, and dial the owner meanwhile."""
+        link = self._runtime.link_to(owner)
+        link.dependents += 1
+        try:
+            link.ensure_dialling()
+            await self._pause(envelope, NodeDown(f"{owner} is down"))
+        finally:
+            link.dependents -= 1
 
-        Args:
-            name: The entity, as `kind/key`.
-            event: The event.
-            args: The arguments.
-            kwargs: The keyword arguments.
-            deadline: When the caller gives up.
-            failure: Why the first try has not run; None if there was no host.
-            call: Makes one try, in place of `Outbound.call`.
-        """
-        call = call or self._runtime.call
-        pause, redirects = FIRST_PAUSE, 0
-        while True:
-            owner = failure.node if isinstance(failure, Moved) else None
-            redirects += 1
-            if owner is None or redirects > REDIRECTS:
-                pause, redirects = await self._pause(name, pause, deadline, failure), 0
-                owner = self.owner(name)
-            if owner is not None:
-                left = _coarse(deadline - self._now())
-                try:
-                    return await call(owner, name, event, args, kwargs, left)
-                except ClusterError as error:
-                    if not has_not_run(error):
-                        raise
-                    failure = error
-
-    async def cast(
-        self,
-        _: str,
-        name: str,
-        event: str,
-        args: Sequence[Any],
-        kwargs: Mapping[str, Any],
-    ) -> None:
-        """Cast to an entity; see `ActorRef.cast`.
-
-        Wait until its owner is connected. A cast in the outbox to a node that has crashed
-        would never reach the next owner.
-        """
-        owner = self.connected_owner(name) or await self._wait_for_owner(name)
-        await self._runtime.cast(owner, name, event, args, kwargs)
-
-    def cast_nowait(
-        self,
-        _: str,
-        name: str,
-        event: str,
-        args: Sequence[Any],
-        kwargs: Mapping[str, Any],
-    ) -> None:
-        """Cast to an entity without waiting; see `ActorRef.cast_nowait`."""
-        runtime, owner = self._runtime, self.owner(name)
-        if owner is None:
-            raise self._unreachable(name, None)
-        if owner != runtime.name:
-            runtime.outbound.expect_up(runtime.link_to(owner), name)
-        runtime.cast_nowait(owner, name, event, args, kwargs)
-
-    def connected_owner(self, name: str) -> str | None:
-        """Return the owner of an entity, if it is this node or a connected one."""
-        runtime, owner = self._runtime, self.owner(name)
-        if owner is None or owner == runtime.name:
-            return owner
-        link = runtime.kernel.peers.get(owner)
-        return owner if link is not None and link.connection is not None else None
-
-    async def _wait_for_owner(self, name: str) -> str:
-        deadline, pause = self._now() + self._runtime.config.busy_wait, FIRST_PAUSE
-        while (owner := self.connected_owner(name)) is None:
-            owner = self.owner(name)
-            if owner is None:
-                pause = await self._pause(name, pause, deadline, None)
-                continue
-            link = self._runtime.link_to(owner)
-            link.dependents += 1  # so that it is dialled
-            try:
-                link.ensure_dialling()
-                down = NodeDown(f"{owner} is down")
-                pause = await self._pause(name, pause, deadline, down)
-            finally:
-                link.dependents -= 1
-        return owner
-
-    async def _pause(
-        self, name: str, pause: float, deadline: float, failure: BaseException | None
-    ) -> float:
-        """Wait before the next try; return the next pause.
+    async def _pause(self, envelope: Envelope, failure: BaseException | None) -> None:
+        """Wait before the next try.
 
         Raises:
             NodeDown: There is no time for another try, or this node is ending and knows
                 no host.
         """
-        runtime = self._runtime
+        runtime, name, deadline = self._runtime, envelope.actor, envelope.deadline
+        envelope.pause = min(2 * envelope.pause or FIRST_PAUSE, LONGEST_PAUSE)
+        envelope.redirects = 0
         is_hopeless = runtime.ending is not None and self.owner(name) is None
         if not is_hopeless and not runtime.kernel.ended:
-            with trio.move_on_at(min(deadline, self._now() + pause)):
+            with trio.move_on_at(min(deadline, self._now() + envelope.pause)):
                 await self.changed()
             if self._now() < deadline:
-                return min(2 * pause, LONGEST_PAUSE)
+                return
         raise self._unreachable(name, failure)
 
     def _unreachable(self, name: str, failure: BaseException | None) -> NodeDown:
@@ -277,10 +207,3 @@ class Router:
         else:
             why = str(failure)
         return NodeDown(f"{name} cannot be reached: {why}", "not sent")
-
-
-def _coarse(seconds: float) -> float:
-    """Round a timeout down, since the text of a `CallTimeout` shows it."""
-    if seconds == inf:
-        return inf
-    return floor(seconds * 10) / 10 if seconds > 1 else max(0.0, round(seconds, 2))

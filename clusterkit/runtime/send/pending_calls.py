@@ -18,15 +18,13 @@ from typing import TYPE_CHECKING, Any, Final, cast
 import trio
 
 from clusterkit.errors import CallTimeout, ClusterError
-from clusterkit.trio_internals import WOKEN, Run, park, unpark
-from clusterkit.wire.messages import REPLY
+from clusterkit.trio_internals import park, unpark
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import TypeAlias
 
     from clusterkit.runtime.local_peer import Origin
-    from clusterkit.wire.messages import Record
 
     MakePending: TypeAlias = "Callable[[], Pending]"
 
@@ -35,7 +33,7 @@ LEAD: Final = 1.0
 
 
 class Pending:
-    """One call that waits for its answer.
+    """One call that waits for its answer; `Calls.open` fills it in.
 
     Attributes:
         id: Its number.
@@ -51,8 +49,6 @@ class Pending:
         cycle: Describes the cycle of calls that it waits for. Only set if there is one.
     """
 
-    cycle: str
-
     __slots__ = (
         "actor",
         "cycle",
@@ -67,26 +63,17 @@ class Pending:
         "value",
     )
 
-    def begin(
-        self,
-        id: int,
-        peer: Origin,
-        actor: str,
-        event: str,
-        timeout: float,
-        deadline: float,
-    ) -> None:
-        """Set all attributes. This is no `__init__`, so `Outbound.call` can inline it."""
-        self.id = id
-        self.peer = peer
-        self.actor = actor
-        self.event = event
-        self.timeout = timeout
-        self.deadline: float | None = deadline
-        self.ticket = 0
-        self.task: trio.lowlevel.Task | None = None
-        self.value: Any = None
-        self.error: BaseException | None = None
+    id: int
+    peer: Origin
+    ticket: int
+    actor: str
+    event: str
+    timeout: float
+    deadline: float | None
+    task: trio.lowlevel.Task | None
+    value: Any
+    error: BaseException | None
+    cycle: str
 
     def __repr__(self) -> str:
         return f"<Pending {self.id} {self.actor}@{self.peer.name} {self.event}>"
@@ -137,7 +124,6 @@ class Calls:
         # A heap: when to look at a call next, its number, and its deadline.
         self._deadlines: list[tuple[float, int, float]] = []
         self._reaper = trio.CancelScope()
-        self._reschedule = Run().reschedule
         self.reaps_at = -inf
 
     def open(
@@ -155,7 +141,10 @@ class Calls:
         if deadline < self.reaps_at:
             self.reap_at(deadline)
         pending = self.pending[id] = make()
-        pending.begin(id, peer, actor, event, timeout, deadline)
+        pending.id, pending.peer, pending.ticket = id, peer, 0
+        pending.actor, pending.event = actor, event
+        pending.timeout, pending.deadline = timeout, deadline
+        pending.task = pending.value = pending.error = None
         return pending
 
     def reap_at(self, deadline: float) -> None:
@@ -203,27 +192,6 @@ class Calls:
             unpark(pending.task, pending)
         else:
             pending.over()
-
-    def resolve_leading(self, records: list[Record], peer: Origin) -> int:
-        """Hand the replies that a frame begins with to their tasks; return how many.
-
-        It stops at the first record that needs more than that.
-        """
-        calls, reschedule = self.pending, self._reschedule
-        before = len(calls)
-        for record in records:
-            if record[0] != REPLY:
-                break
-            pending = calls.get(record[1])
-            if pending is None or pending.peer is not peer:
-                break
-            if (task := pending.task) is None:
-                break
-            del calls[pending.id]
-            pending.value = record[2]
-            if task.custom_sleep_data is pending:  # `unpark`, inlined
-                reschedule(task, WOKEN)
-        return before - len(calls)
 
     def fail(self, id: int, peer: Origin, error: BaseException) -> None:
         """End a call with an error, if it was sent to `peer`."""

@@ -18,7 +18,7 @@ from clusterkit.errors import (
     NodeDown,
     OutboxFull,
 )
-from clusterkit.runtime.fastpath.send import YIELD_EVERY
+from clusterkit.runtime.send.outbound import YIELD_EVERY
 from clusterkit.trio_internals import DONE
 from clusterkit.wire import messages as m
 from tests.unit.nodes import abandon, cut_off, link_of, pair, virtual

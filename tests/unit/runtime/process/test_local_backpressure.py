@@ -10,7 +10,7 @@ from clusterkit.errors import (
     CallTimeout,
     MailboxFull,
 )
-from clusterkit.runtime.fastpath.send import YIELD_EVERY
+from clusterkit.runtime.send.outbound import YIELD_EVERY
 from tests.unit.nodes import (
     alone,
     virtual,

@@ -1,0 +1,139 @@
+"""One call, cast or request for a stream, from its sender until it has ended."""
+
+from __future__ import annotations
+
+from math import floor, inf
+from typing import TYPE_CHECKING, Any, Protocol
+
+from clusterkit.names import OWNER
+from clusterkit.runtime.send.pending_calls import Pending
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Mapping, Sequence
+    from contextvars import Context
+    from typing import TypeAlias
+
+    from clusterkit.net.link import Link
+    from clusterkit.runtime.process.process import Process
+
+    Wait: TypeAlias = "Callable[[], Awaitable[object]]"
+    """Returns when another try to send is worthwhile, or raises why none is."""
+
+
+class Resolver(Protocol):
+    """Finds the node for a message that names none."""
+
+    def resolve(self, envelope: Envelope) -> Wait | None:
+        """Write the node into an envelope, or return what that has to wait for."""
+
+    def known_node(self, node: str, actor: str) -> str | None:
+        """Return the node that `node` stands for, if a message can go there at once."""
+
+
+class Opener(Protocol):
+    """Queues the request for a stream, once there is room for it."""
+
+    def open_here(self, envelope: Envelope, process: Process) -> None:
+        """Open the stream to an actor of this node."""
+
+    def open_there(self, envelope: Envelope, link: Link) -> None:
+        """Open the stream to an actor of another node."""
+
+
+class Envelope:
+    """A message, and how far it has come. `Outbound.envelope` makes one.
+
+    A sender may set `may_wait`, `context`, `make` and `opener` before the first try.
+
+    Attributes:
+        kind: `CALL`, `CAST` or `OPEN`.
+        node: The actor's node. It may be `OWNER`, or a client's `CONNECTED`, until the
+            resolver has replaced that.
+        timeout: Seconds that a call has left, or for which a cast waits.
+        began: When the message began to wait.
+        metadata: What middleware has added.
+        may_wait: Whether a cast waits, rather than raise, if it cannot be queued.
+        context: Where middleware runs, if not in the context of the current task.
+        make: Returns the entry of a call among the pending ones.
+        opener: The caller's end of a stream.
+        is_keyed: Whether the actor is an entity that the router looks for.
+        is_resolved: Whether `node` is settled, and middleware has seen the message.
+        on_end: What observers want to have called when this try ends.
+        link: The link to `node`, once it was looked up.
+        data: The encoded record of a cast, once there is one.
+        is_admitted: Whether a cast may be queued although its actor is choked.
+        pending: The entry of a call that is queued.
+        failure: Why the last try to call an entity has not run.
+        redirects: Such tries since the last pause.
+        pause: Seconds of that pause.
+    """
+
+    metadata: dict[str, str] | None = None
+    may_wait = True
+    context: Context | None = None
+    make: Callable[[], Pending] = Pending
+    opener: Opener
+    is_resolved = is_admitted = False
+    on_end: tuple[Callable[[BaseException | None], None], ...] = ()
+    link: Link | None = None
+    data = b""
+    pending: Pending | None = None
+    failure: BaseException | None = None
+    redirects = 0
+    pause = 0.0
+
+    def __init__(
+        self,
+        kind: int,
+        node: str,
+        actor: str,
+        event: str,
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        timeout: float,
+        now: float,
+    ) -> None:
+        self.kind = kind
+        self.node = node
+        self.actor = actor
+        self.event = event
+        self.args = args
+        self.kwargs = kwargs
+        self.timeout = self._patience = timeout
+        self.began = now
+        self.is_keyed = node == OWNER
+
+    def __repr__(self) -> str:
+        return f"<Envelope {self.actor}@{self.node} {self.event}>"
+
+    @property
+    def deadline(self) -> float:
+        """When the sender stops waiting."""
+        return self.began + self._patience
+
+    def record(self, *of_a_call: int) -> list[Any]:
+        """Return the record of a cast; with a number and a budget, that of a call."""
+        args, kwargs = [*self.args], self.kwargs or None
+        record = [self.kind, self.actor, self.event, args, kwargs, *of_a_call]
+        if self.metadata:
+            record.append(self.metadata)
+        return record
+
+    def shorten_timeout(self, now: float) -> None:
+        """Leave a call the time that remains after a wait or a failed try."""
+        left = max(0.0, self.deadline - now)
+        if self.is_keyed and left < inf:  # rounded down, since a `CallTimeout` shows it
+            left = floor(left * 10) / 10 if left > 1 else round(left, 2)
+        self.timeout = left
+
+    def end(self, error: BaseException | None) -> None:
+        """Tell the observers that this try has ended, the innermost first."""
+        ends, self.on_end = self.on_end, ()
+        for end in reversed(ends):
+            end(error)
+
+    def readdress(self, node: str) -> None:
+        """Prepare another try, at another node."""
+        self.node = node
+        self.is_resolved = False
+        self.metadata = self.link = self.pending = None

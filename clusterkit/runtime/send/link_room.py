@@ -1,0 +1,171 @@
+"""Whether a busy link takes a message now, makes it wait, or refuses it."""
+
+from __future__ import annotations
+
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from clusterkit.errors import CallTimeout, NodeDown, OutboxFull
+from clusterkit.net.peer import SendLimit
+from clusterkit.wire import messages as m
+from clusterkit.wire.bulk import MAX_WHOLE
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from clusterkit.net.link import Link
+    from clusterkit.runtime.runtime import Runtime
+    from clusterkit.runtime.send.envelope import Envelope, Wait
+    from clusterkit.wire.outbox_entry import Entry
+
+_SIZED: Final = frozenset({bytes, bytearray, str})
+
+
+class LinkRoom:
+    """Admits messages to links.
+
+    Args:
+        runtime: The node's.
+    """
+
+    def __init__(self, runtime: Runtime) -> None:
+        self._runtime = runtime
+
+    def admit_call(self, envelope: Envelope, link: Link) -> Wait | None:
+        """Return what a call or stream has to wait for; None if it may be queued.
+
+        A large call waits until those before it are nearly sent, as large casts do.
+        Otherwise many of them would be encoded at once or fill the outbox, and delay
+        all small messages.
+
+        Raises:
+            NodeDown: The peer is down.
+            MailboxFull: The actor has choked this node.
+            OutboxFull: The outbox is full, and its policy is not to wait.
+        """
+        actor, is_busy = envelope.actor, not link.has_fast_path
+        if is_busy or link.connection is None:
+            self.expect_up(link, actor)
+        if not is_busy:
+            return None
+        if link.refuses_calls(actor):
+            raise self._runtime.backpressure.full(link.name, actor, envelope.event)
+        limit: SendLimit | None = None
+        if not self._make_room(envelope, link):
+            limit = SendLimit.OUTBOX
+        elif envelope.kind == m.CALL and (
+            _looks_large(envelope.args) or _looks_large(envelope.kwargs.values())
+        ):
+            limit = link.reached_limit(actor, large=True)
+        return None if limit is None else partial(self._wait, envelope, link, limit)
+
+    def admit_cast(self, envelope: Envelope, link: Link) -> Wait | None:
+        """Return what an encoded cast has to wait for; None if it may be queued.
+
+        Raises:
+            NodeDown: The link was given up.
+            MailboxFull, OutboxFull: There is no room, and the peer is dead or has left,
+                or the policy or the sender is not to wait.
+        """
+        if link.has_fast_path or envelope.is_admitted:
+            return None
+        if link.given_up is not None:
+            text = f"{link.name} is down: the link was given up ({link.given_up})"
+            raise NodeDown(text, outcome="not sent")
+        limit = None
+        if policy := link.choke_on(envelope.actor):
+            is_in_vain = policy == "raise" or not envelope.may_wait
+        elif not self._make_room(envelope, link):
+            is_in_vain, limit = False, SendLimit.OUTBOX
+        else:
+            large = len(envelope.data) > MAX_WHOLE
+            limit = link.reached_limit(envelope.actor, large=large)
+            if limit is None or not envelope.may_wait:
+                return None
+            is_in_vain = False
+        if is_in_vain or self._is_absent(link):
+            self._stop_waiting(envelope, link)
+            return None
+        return partial(self._wait, envelope, link, limit)
+
+    def expect_up(self, link: Link, actor: str) -> None:
+        """Dial the peer if no connection is open or on its way.
+
+        Raises:
+            NodeDown: The peer is down, or is an absent member. Calls to the actors of
+                the node itself may still dial an absent member, since gossip has to
+                find out whether it is back.
+        """
+        link.ensure_dialling()
+        is_absent = not actor.startswith("_") and self._is_absent(link)
+        if link.down or is_absent or link.given_up is not None:
+            raise NodeDown(f"{link.name} is down", outcome="not sent")
+
+    def wake_senders(self, node: str) -> None:
+        """Let tasks that wait for room for messages to a node check its state again."""
+        link = self._runtime.kernel.peers.get(node)
+        if link is not None and link.connection is None:
+            link.wake_senders()
+
+    def _is_absent(self, link: Link) -> bool:
+        """Return whether the peer is dead or has left, and has not connected again."""
+        return link.connection is None and link.name in self._runtime.absent
+
+    def _make_room(self, envelope: Envelope, link: Link) -> bool:
+        """Return whether the outbox has room; if it is full, apply its policy first."""
+        if not link.full:
+            return True
+
+        def count(entry: Entry) -> None:
+            runtime, to = self._runtime, str(entry.about)
+            if not to.startswith("_"):  # no loss: the node's own actors repeat it
+                runtime.drop_counts.drop("outbox_oldest", peer=link.name, actor=to)
+
+        try:
+            return link.make_room(wait=envelope.may_wait, dropped=count)
+        except OutboxFull:
+            self._count_refusal(link, envelope.actor)
+            raise
+
+    def _count_refusal(self, link: Link, actor: str) -> None:
+        self._runtime.drop_counts.refuse("outbox_full", peer=link.name, actor=actor)
+
+    async def _wait(
+        self, envelope: Envelope, link: Link, limit: SendLimit | None
+    ) -> None:
+        """Wait until the outbox is below a limit; without one, for an Unchoke."""
+        with trio.move_on_at(envelope.deadline):
+            await (
+                link.wait_for_change() if limit is None else link.wait_for_room(limit)
+            )
+            return
+        self._stop_waiting(envelope, link)
+
+    def _stop_waiting(self, envelope: Envelope, link: Link) -> None:
+        """Refuse a message that has found no room, unless it is a cast that can be held."""
+        actor, event = envelope.actor, envelope.event
+        text = f"the outbox to {link.name} stayed full for {envelope.timeout:g} s"
+        if envelope.kind != m.CAST:
+            self._count_refusal(link, actor)
+            raise CallTimeout(text, to=f"{actor}@{link.name}", event=event)
+        if link.progress.get(actor, -inf) > envelope.began and not link.full:
+            envelope.is_admitted = True  # a surplus delays the Unchoke, not the actor
+            return
+        if link.choke_on(actor):
+            raise self._runtime.backpressure.full(link.name, actor, event)
+        self._count_refusal(link, actor)
+        if self._is_absent(link):
+            text = f"the outbox to {link.name} is full, and the node is down"
+        raise OutboxFull(text)
+
+
+def _looks_large(values: Iterable[Any]) -> bool:
+    """Return quickly whether arguments are likely to make a large message.
+
+    Only the arguments themselves are looked at, not the values inside. A large message
+    that this misses is sent without a wait, and only limited by the size of the outbox.
+    """
+    return any(type(v) in _SIZED and len(v) > MAX_WHOLE for v in values)
