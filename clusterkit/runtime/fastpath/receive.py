@@ -12,7 +12,7 @@ from math import inf
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.net.peer import GATHER
-from clusterkit.runtime.fastpath.inline import handle_burst, lose_rest, take_now
+from clusterkit.runtime.fastpath.inline import lose_rest, take_now
 from clusterkit.shortcuts import is_on
 from clusterkit.wire import messages as m
 
@@ -20,7 +20,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.net.peer import Peer
-    from clusterkit.runtime.process.process import Process
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.wire.messages import Record
 
@@ -35,8 +34,6 @@ def shortcuts_by_kind() -> dict[int, list[FrameShortcut]]:
     by_kind: dict[int, list[FrameShortcut]] = {m.CALL: [], m.CAST: []}
     if is_on("take_now"):
         by_kind[m.CALL].append(answer_calls)
-    if is_on("handle_burst"):
-        by_kind[m.CAST].append(handle_casts)
     if is_on("deliver_casts"):
         by_kind[m.CAST].append(deliver_casts)
     return by_kind
@@ -76,50 +73,25 @@ def answer_calls(
     return done
 
 
-def handle_casts(
-    runtime: Runtime, peer: Peer, records: list[Record], size: int, *_: float
-) -> int:
-    """Handle a frame of casts that are alike in the reader's task; see `handle_burst`.
-
-    Without it a cast takes 1.08 times the instructions at both ends together.
-    """
-    process, connection = _actor_with_room(runtime, records, size), peer.connection
-    if process is None or not handle_burst(process, records, peer, size):
-        return 0
-    if process.ended is not None and connection is not None:
-        connection.after_read.append(partial(lose_rest, process))
-    return len(records)
-
-
 def deliver_casts(
     runtime: Runtime, peer: Peer, records: list[Record], size: int, *_: float
 ) -> int:
     """Queue a frame of casts to one actor in one step.
 
-    Without it a cast to an `async def` handler takes 1.13 times the instructions at both
-    ends together.
+    Without it a cast takes 1.13 times the instructions at both ends together.
     """
-    process = _actor_with_room(runtime, records, size)
-    if process is None or not m.are_casts_to(records[0][m.ACTOR], records):
+    actor, count = records[0][m.ACTOR], len(records)
+    process = runtime.registry.get(actor) if count >= MANY else None
+    if process is None:
         return 0
     mailbox = process.mailbox
+    if (
+        len(mailbox.queue) + count > mailbox.mark
+        or mailbox.bytes + count * size > mailbox.byte_mark
+        or not m.are_casts_to(actor, records)
+    ):
+        return 0
     mailbox.wake()
     mailbox.queue.extend(zip(records, repeat(peer), repeat(size), repeat(inf)))
-    mailbox.bytes += size * len(records)
-    return len(records)
-
-
-def _actor_with_room(
-    runtime: Runtime, records: list[Record], size: int
-) -> Process | None:
-    """Return the actor of the first record, if they are many and all fit its mailbox."""
-    count = len(records)
-    process = runtime.registry.get(records[0][m.ACTOR]) if count >= MANY else None
-    if process is None:
-        return None
-    mailbox = process.mailbox
-    fits = (
-        len(mailbox.queue) + count <= mailbox.mark
-        and mailbox.bytes + count * size <= mailbox.byte_mark
-    )
-    return process if fits else None
+    mailbox.bytes += count * size
+    return count
