@@ -17,7 +17,6 @@ Shortcut = Literal[
     "call",  # opens a call without an envelope
     "deliver_casts",  # queues the leading casts of a frame at once
     "take_now",  # runs a plain handler in the task that brings its call
-    "handle_burst",  # does the same for casts that are alike
     "loop",  # the actor's loop runs usual handlers without `dispatch`
     "sleep",  # this and the next two: see `trio_internals`
     "task",
