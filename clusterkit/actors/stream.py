@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 from clusterkit.errors import ConfigError, StreamTooLong
-from clusterkit.wire.streams import RAW
+from clusterkit.wire.stream_flow_control import RAW
 
 if TYPE_CHECKING:
     from types import TracebackType

@@ -20,8 +20,8 @@ if TYPE_CHECKING:
     from clusterkit.config import Config
     from clusterkit.net.transport import Stream
     from clusterkit.wire.codec import Codec
-    from clusterkit.wire.conversation import Conversations
     from clusterkit.wire.handshake import Dialer, Event, Handshake
+    from clusterkit.wire.resume import Conversations
 
 E = TypeVar("E")
 

@@ -23,8 +23,8 @@ from clusterkit.net.peer import LinkStatistics, Peer
 from clusterkit.net.reconnect import Reconnect
 from clusterkit.net.retry_policy import RetryPolicy
 from clusterkit.wire import messages as m
-from clusterkit.wire.conversation import FailedRecords
 from clusterkit.wire.outbox import CONTROL, SENT_AFTER_RESTART
+from clusterkit.wire.resume import FailedRecords
 from clusterkit.wire.traffic import Traffic
 
 if TYPE_CHECKING:

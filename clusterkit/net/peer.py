@@ -16,11 +16,11 @@ import trio
 from clusterkit.errors import OutboxFull
 from clusterkit.frozen import frozen
 from clusterkit.wire.bulk import MAX_WHOLE
-from clusterkit.wire.conversation import Conversations, FailedRecords
 from clusterkit.wire.messages import ASKS, CALL, CAST, DOWN
 from clusterkit.wire.outbox import CONTROL
 from clusterkit.wire.outbox_entry import Entry
-from clusterkit.wire.streams import WindowExcess
+from clusterkit.wire.resume import Conversations, FailedRecords
+from clusterkit.wire.stream_flow_control import WindowExcess
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable

@@ -89,7 +89,7 @@ empty."""
 # ms, window. All but the last are a Call's fields. A Reply, Fault or Cancel ends the
 # stream. A Chunk: kind, stream id, side, form, data. A Credit: kind, stream id, side,
 # bytes. An End: kind, stream id, side, code or "", details. The side is that of the
-# record's sender; see `wire/streams.py`.
+# record's sender; see `wire/stream_flow_control.py`.
 CHUNK: Final = 13
 CREDIT: Final = 14
 OPEN: Final = 15

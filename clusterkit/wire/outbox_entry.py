@@ -51,4 +51,4 @@ class Entry(NamedTuple):
     about: int | str | None
     """For a Call, Open, Reply or Fault the call's id; for a Cast the actor; for a
     Down the actor that gets it, if known; for a Chunk, Credit or End the result of
-    `streams.about`. Otherwise None."""
+    `stream_flow_control.about`. Otherwise None."""

@@ -20,8 +20,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from clusterkit.wire.codec import Codec
-    from clusterkit.wire.conversation import Conversations
     from clusterkit.wire.messages import Record
+    from clusterkit.wire.resume import Conversations
 
 HAS_CONTROLS: Final = 1
 HAS_DEEP_VALUES: Final = 2

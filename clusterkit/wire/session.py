@@ -42,9 +42,9 @@ if TYPE_CHECKING:
 
     from clusterkit.wire.burst import Burst
     from clusterkit.wire.codec import Codec
-    from clusterkit.wire.conversation import Conversations
     from clusterkit.wire.messages import Record
     from clusterkit.wire.outbox_entry import RawEntry
+    from clusterkit.wire.resume import Conversations
     from clusterkit.wire.seal import Sealer
 
     Batch = tuple[list[Record], int]

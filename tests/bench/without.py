@@ -18,7 +18,7 @@ from clusterkit.net import kernel
 from clusterkit.runtime.receive import open_calls as inbound_calls
 from clusterkit.runtime.send import outbound
 from clusterkit.wire import bulk, outbox, session
-from clusterkit.wire.conversation import Outgoing
+from clusterkit.wire.resume import Outgoing
 from clusterkit.wire.seal import TAG_BYTES, Sealer
 
 if TYPE_CHECKING:

@@ -22,7 +22,6 @@ import msgpack
 from clusterkit.errors import EncodeError, MessageTooLarge, ProtocolError
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
-from clusterkit.wire.conversation import Conversations, Outgoing
 from clusterkit.wire.frame import HEADER, LENGTH, SEALED_OVERHEAD, FrameReader
 from clusterkit.wire.handshake import (
     Challenged,
@@ -36,6 +35,7 @@ from clusterkit.wire.handshake import (
     Welcomed,
 )
 from clusterkit.wire.handshake_messages import MAX_GREETING
+from clusterkit.wire.resume import Conversations, Outgoing
 from clusterkit.wire.seal import TAG_BYTES, Sealer
 from clusterkit.wire.session import FRAME_LIMIT, Limits, Session
 from tests.unit.wire.protocol_vectors import (

@@ -9,8 +9,8 @@ from clusterkit.wire import messages as m
 from clusterkit.wire.bulk import MAX_WHOLE
 from clusterkit.wire.burst import BurstWriter
 from clusterkit.wire.codec import Codec
-from clusterkit.wire.conversation import Outgoing
 from clusterkit.wire.outbox import Outbox
+from clusterkit.wire.resume import Outgoing
 from tests.property.wire_values import ANYTHING
 
 LIMIT = 2**20

@@ -12,10 +12,10 @@ from hypothesis import given, strategies as st
 from clusterkit.errors import ProtocolError
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
-from clusterkit.wire.conversation import Conversations
 from clusterkit.wire.frame import HEADER, LENGTH, SEALED_OVERHEAD
 from clusterkit.wire.handshake import Dialer, Identity, Listener, Resume
 from clusterkit.wire.handshake_messages import MAX_GREETING
+from clusterkit.wire.resume import Conversations
 from clusterkit.wire.seal import Sealer
 from clusterkit.wire.session import Limits, Session
 

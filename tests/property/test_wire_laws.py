@@ -11,9 +11,9 @@ from hypothesis import given, settings, strategies as st
 from clusterkit.errors import EncodeError, MessageTooLarge, ProtocolError
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
-from clusterkit.wire.conversation import Conversations
 from clusterkit.wire.frame import LENGTH, FrameReader, array_header
 from clusterkit.wire.outbox import Outbox
+from clusterkit.wire.resume import Conversations
 from clusterkit.wire.seal import Sealer
 from clusterkit.wire.session import Limits, Session
 

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
-from clusterkit.wire.conversation import Conversations
 from clusterkit.wire.handshake import (
     Challenged,
     Dialer,
@@ -25,6 +24,7 @@ from clusterkit.wire.handshake import (
     Refused,
     Welcomed,
 )
+from clusterkit.wire.resume import Conversations
 from clusterkit.wire.session import Limits, Session
 
 COOKIE = b"monster"

@@ -36,8 +36,8 @@ if TYPE_CHECKING:
     from clusterkit.net.peer import Peer
     from clusterkit.runtime.process.process import Process
     from clusterkit.runtime.runtime import Runtime
-    from clusterkit.wire.conversation import FailedRecords
     from clusterkit.wire.messages import Record
+    from clusterkit.wire.resume import FailedRecords
 
 logger = logging.getLogger("clusterkit.actors")
 

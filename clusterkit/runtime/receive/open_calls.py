@@ -18,7 +18,7 @@ from clusterkit.runtime.local_peer import LocalPeer, Origin
 from clusterkit.runtime.streams.server import SERVER_END
 from clusterkit.wire import messages as m
 from clusterkit.wire.messages import REPLY
-from clusterkit.wire.streams import ASKED, about
+from clusterkit.wire.stream_flow_control import ASKED, about
 
 if TYPE_CHECKING:
     from collections.abc import Container

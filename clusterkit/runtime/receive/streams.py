@@ -15,7 +15,7 @@ from clusterkit.runtime.send.streams import ClientEnd, PendingStream
 from clusterkit.runtime.streams.server import SERVER_END, ServerEnd, idle_timeout_of
 from clusterkit.runtime.streams.transport import RemoteTransport, end_error
 from clusterkit.wire import messages as m
-from clusterkit.wire.streams import ASKED, OPENER, Chunk, about
+from clusterkit.wire.stream_flow_control import ASKED, OPENER, Chunk, about
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -22,8 +22,8 @@ from clusterkit.runtime.streams.end import StreamEnd
 from clusterkit.runtime.streams.server import ServerEnd
 from clusterkit.runtime.streams.transport import LocalTransport, RemoteTransport
 from clusterkit.wire import messages as m
+from clusterkit.wire.stream_flow_control import OPENER
 from clusterkit.wire.stream_values import encode_open
-from clusterkit.wire.streams import OPENER
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

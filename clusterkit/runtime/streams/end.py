@@ -1,6 +1,6 @@
 """One end of a stream: its two directions, and the tasks that wait for them.
 
-`wire/streams.py` counts the credit; this module has the tasks. What arrives through
+`wire/stream_flow_control.py` counts the credit; this module has the tasks. What arrives through
 `put`, `grant`, `receive_end` and `close` is accepted at once, and stays in this end
 until it is read. So a slow reader delays no other stream. What is sent waits for credit
 and for room on the link.
@@ -14,7 +14,7 @@ import trio
 
 from clusterkit.errors import BadMessage, StreamClosed, StreamTimeout
 from clusterkit.runtime.faults import text_of
-from clusterkit.wire.streams import MAX_CREDIT, Inflow, Outflow
+from clusterkit.wire.stream_flow_control import MAX_CREDIT, Inflow, Outflow
 from clusterkit.wire.validation import Undecodable
 
 if TYPE_CHECKING:
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
     from clusterkit.errors import ClusterError, StreamError
     from clusterkit.runtime.thread_guard import ThreadGuard
-    from clusterkit.wire.streams import Chunk
+    from clusterkit.wire.stream_flow_control import Chunk
 
 YIELD_EVERY: Final = 64
 """Messages after which a task that never has to wait lets others run."""

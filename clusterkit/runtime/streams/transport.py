@@ -9,8 +9,15 @@ from clusterkit.net.peer import UNSENT_BULK, SendLimit
 from clusterkit.runtime.faults import fault_forms, from_fault
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import too_large
+from clusterkit.wire.stream_flow_control import (
+    CHUNK_BYTES,
+    CHUNK_COST,
+    PACKED,
+    RAW,
+    Chunk,
+    about,
+)
 from clusterkit.wire.stream_values import CHUNK_ROOM, decode_value, encode_value
-from clusterkit.wire.streams import CHUNK_BYTES, CHUNK_COST, PACKED, RAW, Chunk, about
 from clusterkit.wire.validation import Undecodable
 
 if TYPE_CHECKING:
@@ -34,7 +41,7 @@ class RemoteTransport:
         codec: The node's.
         peer: The node of the other end.
         id: Number of the stream.
-        side: The side of this end; see `wire/streams.py`.
+        side: The side of this end; see `wire/stream_flow_control.py`.
     """
 
     __slots__ = ("_about", "_codec", "_id", "_peer", "_side")

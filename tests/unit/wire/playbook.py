@@ -16,7 +16,6 @@ import pytest
 from clusterkit.errors import ProtocolError
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
-from clusterkit.wire.conversation import Conversations
 from clusterkit.wire.handshake import Dialer, Identity, Listener, Resume
 from clusterkit.wire.handshake_messages import (
     Challenge,
@@ -26,6 +25,7 @@ from clusterkit.wire.handshake_messages import (
     read_greeting,
 )
 from clusterkit.wire.outbox_entry import Entry
+from clusterkit.wire.resume import Conversations
 from clusterkit.wire.seal import Sealer
 from clusterkit.wire.session import Limits, Session
 

@@ -9,11 +9,11 @@ import pytest
 
 from clusterkit.wire import messages as m
 from clusterkit.wire.bulk import PIECE
-from clusterkit.wire.conversation import Conversations, FailedRecords
 from clusterkit.wire.reassembly import MIN_PIECE, Reassembly, Room
 from clusterkit.wire.receiver import MAX_REFUSALS
+from clusterkit.wire.resume import Conversations, FailedRecords
 from clusterkit.wire.session import FRAME_LIMIT
-from clusterkit.wire.streams import ASKED, OPENER
+from clusterkit.wire.stream_flow_control import ASKED, OPENER
 
 from .playbook import call, cast, play_session, sealed
 

@@ -22,11 +22,11 @@ from clusterkit.actors.ref import ActorRef, take_ref
 from clusterkit.core.ring.registers import Entry, Record, Registers, Stamp
 from clusterkit.wire import extensions, messages as m, registration
 from clusterkit.wire.codec import Codec
-from clusterkit.wire.conversation import Conversations
 from clusterkit.wire.frame import array_header
 from clusterkit.wire.handshake import Dialer, Identity, Listener, Resume
 from clusterkit.wire.handshake_messages import KINDS
 from clusterkit.wire.messages import FIELDS, NAMES
+from clusterkit.wire.resume import Conversations
 from clusterkit.wire.session import Limits, Session
 from clusterkit.wire.stream_values import decode_value, encode_open
 

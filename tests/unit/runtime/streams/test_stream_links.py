@@ -18,9 +18,9 @@ from clusterkit.net.peer import UNSENT_BULK
 from clusterkit.runtime.streams.end import SIGN_OF_LIFE
 from clusterkit.testing import MemoryNetwork
 from clusterkit.wire import messages as m
-from clusterkit.wire.conversation import FailedRecords
 from clusterkit.wire.outbox_entry import Entry
-from clusterkit.wire.streams import CHUNK_BYTES, CHUNK_COST
+from clusterkit.wire.resume import FailedRecords
+from clusterkit.wire.stream_flow_control import CHUNK_BYTES, CHUNK_COST
 from tests.unit.nodes import abandon, cut_off, on_network, pair, virtual
 from tests.unit.streams import (
     EVERYWHERE,

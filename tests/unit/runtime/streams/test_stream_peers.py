@@ -16,7 +16,7 @@ from clusterkit.errors import (
 from clusterkit.net.peer import UNSENT_BULK
 from clusterkit.runtime.streams.server import MAX_AHEAD
 from clusterkit.wire import messages as m
-from clusterkit.wire.streams import ASKED, CHUNK_COST, OPENER, PACKED, RAW
+from clusterkit.wire.stream_flow_control import ASKED, CHUNK_COST, OPENER, PACKED, RAW
 from tests.unit.nodes import on_network, pair, statistics_of, virtual
 from tests.unit.streams import (
     Files,

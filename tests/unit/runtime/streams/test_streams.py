@@ -26,7 +26,7 @@ from clusterkit.errors import (
     StreamTimeout,
     StreamTooLong,
 )
-from clusterkit.wire.streams import CHUNK_BYTES
+from clusterkit.wire.stream_flow_control import CHUNK_BYTES
 from tests.unit.nodes import alone, pair, statistics_of, virtual
 from tests.unit.servers import Counter
 from tests.unit.streams import (

@@ -12,8 +12,8 @@ import pytest
 
 from clusterkit.errors import ProtocolError
 from clusterkit.wire import messages as m
-from clusterkit.wire.conversation import Conversations, Outgoing
 from clusterkit.wire.handshake_messages import Proof, Welcome
+from clusterkit.wire.resume import Conversations, Outgoing
 
 from .playbook import TERMS, entry
 

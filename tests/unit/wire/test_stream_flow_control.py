@@ -12,8 +12,7 @@ from clusterkit.errors import EncodeError, MessageTooLarge, StreamError, StreamO
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.frame import array_header
-from clusterkit.wire.stream_values import decode_value, encode_open, encode_value
-from clusterkit.wire.streams import (
+from clusterkit.wire.stream_flow_control import (
     CHUNK_BYTES,
     CHUNK_COST,
     MAX_WINDOW_EXCESS,
@@ -23,6 +22,7 @@ from clusterkit.wire.streams import (
     Outflow,
     WindowExcess,
 )
+from clusterkit.wire.stream_values import decode_value, encode_open, encode_value
 from clusterkit.wire.validation import MAX_DEPTH, Undecodable
 
 WINDOW = 1_000
