@@ -6,7 +6,7 @@ comes later finds no call; it is counted and dropped.
 
 Most calls are answered long before any deadline. So a call only notes its deadline, and
 makes sure that the reaper wakes by then. The reaper puts the calls that it finds into a heap.
-It wakes somewhat earlier, so that `cycles` can find out why a call is not answered.
+It wakes somewhat earlier, so that `call_cycles` can find out why a call has no answer.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The caller's end of a stream: opens it, here or on another node, and closes it.
 
 For the rest of the node an open stream is a call without an answer: it has a call's
-number, and ends in the same ways. See `calls`.
+number, and ends in the same ways. See `pending_calls`.
 """
 
 from __future__ import annotations
