@@ -3,17 +3,12 @@
 from __future__ import annotations
 
 import inspect
-from types import CoroutineType
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from clusterkit.errors import ConfigError
-from clusterkit.trio_internals import DONE
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine
-
-COROUTINES: Final = (CoroutineType, type(DONE))
-"""The types that `ActorRef.cast` returns. A plain handler must return neither."""
 
 
 def is_async(function: object) -> bool:

@@ -9,9 +9,10 @@ A shortcut may run a handler without `dispatch`, but leaves its result to `compl
 from __future__ import annotations
 
 from math import inf
+from types import CoroutineType
 from typing import TYPE_CHECKING, Any
 
-from clusterkit.actors.callables import COROUTINES, not_awaited, result_of
+from clusterkit.actors.callables import not_awaited, result_of
 from clusterkit.actors.handler_errors import MAX_TEXT, unknown_handler
 from clusterkit.actors.handlers import LATER, LIFECYCLE
 from clusterkit.actors.server import concurrent_caller
@@ -24,6 +25,7 @@ from clusterkit.runtime.middleware.sampler import NO_PASS
 from clusterkit.runtime.process import crash_log
 from clusterkit.runtime.process.mailbox import abandoned
 from clusterkit.runtime.streams.server import SERVER_END
+from clusterkit.trio_internals import DONE
 from clusterkit.wire.messages import ARGS, ASKS, CAST, EVENT, KIND, KWARGS, OPEN
 
 if TYPE_CHECKING:
@@ -190,9 +192,16 @@ def complete(
         error: What it has raised instead; `is_crash` holds for it.
         around: The middleware that has seen the message begin.
     """
-    caller = concurrent_caller.get() or loop.current_caller
-    if error is None and (caller is not None or type(value) in COROUTINES):
-        error = _misuse(handler, record, origin, value, caller)
+    caller = (
+        concurrent_caller.get()
+        if handler and handler.concurrent
+        else loop.current_caller
+    )
+    # `ActorRef.cast` returns `DONE` in place of a coroutine.
+    if (value is DONE or type(value) is CoroutineType) and handler and handler.is_plain:
+        error = not_awaited(handler.event, value)
+    elif caller is not None and error is None:
+        error = _wrong_answer(record, origin, value, caller)
     if around is not None or error is not None:
         _show(loop, handler, record, origin, error, around)
         if error is not None and not _is_answered(loop, record, origin, error, around):
@@ -222,22 +231,16 @@ def _send(loop: Loop, origin: Any) -> None:
         origin.wake()  # more answers follow, but the next may take long
 
 
-def _misuse(
-    handler: Handler | None,
-    record: Record,
-    origin: Any,
-    value: Any,
-    caller: Caller | None,
+def _wrong_answer(
+    record: Record, origin: Any, value: Any, caller: Caller
 ) -> Exception | None:
-    """Return the error for a value that a handler must not return; None if it may."""
-    if handler is not None and handler.is_plain and type(value) in COROUTINES:
-        return not_awaited(handler.event, value)
+    """Return the error for a value that does not fit how the handler answers, or None."""
     if value is LATER:
         if record[KIND] == OPEN and not abandoned(record, origin):
             return RuntimeError(
                 "a @stream handler cannot return later(): it answers by returning"
             )
-    elif value is not None and caller is not None and caller.answered:
+    elif value is not None and caller.answered:
         return RuntimeError("the handler replied and returned a value too")
     return None
 

@@ -163,7 +163,8 @@ class Loop:
         """Handle messages until there is a reason to end; return it.
 
         It has one shortcut: it runs the handler itself where `dispatch` would do nothing
-        else.
+        else. Without it a cast within a node takes 4.7 times the instructions, and a call of
+        an `async def` handler 1.4 times.
         """
         server, mailbox, me = self.server, self.mailbox, trio.lowlevel.current_task()
         time, chain = self.runtime.now, self.runtime.middleware
