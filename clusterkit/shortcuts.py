@@ -18,9 +18,8 @@ Shortcut = Literal[
     "deliver_casts",  # queues the leading casts of a frame at once
     "take_now",  # runs a plain handler in the task that brings its call
     "loop",  # the actor's loop runs usual handlers without `dispatch`
-    "sleep",  # this and the next two: see `trio_internals`
+    "sleep",  # this and the next: see `trio_internals`
     "task",
-    "wake",
 ]
 NAMES: Final[tuple[Shortcut, ...]] = get_args(Shortcut)
 

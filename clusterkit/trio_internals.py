@@ -9,7 +9,6 @@ way, and `FAILED` says why.
   takes less than half of the time.
 - *task*: the current task's private attributes tell its event loop and whether it is
   cancelled. A cast then needs no coroutine, which would cost a quarter of its time.
-- *wake*: the event loop's own `reschedule` saves the look-up of the current thread.
 """
 
 from __future__ import annotations
@@ -57,8 +56,7 @@ class _Woken:
         pass
 
 
-WOKEN: Final[Any] = _Woken()
-"""What `Run.reschedule` has to pass to a task that sleeps in `park`."""
+_WOKEN: Final[Any] = _Woken()
 
 _request: object = None  # what a task yields to trio; `_probe_sleep` finds it out
 
@@ -90,7 +88,7 @@ def unpark(task: Task, spot: object) -> None:
         RuntimeError: It does, and trio does not run in this thread. Nothing has changed.
     """
     if task.custom_sleep_data is spot:
-        _wake(task, WOKEN)
+        _wake(task, _WOKEN)
 
 
 def is_parked(task: Task, spot: object) -> bool:
@@ -109,12 +107,6 @@ class Run:
 
     def __init__(self) -> None:
         self.runner: Any = getattr(RUNNING, "runner", None) if is_on("task") else None
-
-    @property
-    def reschedule(self) -> Callable[[Task, Any], None]:
-        """Wakes a parked task of this run with `WOKEN`. It may check no thread."""
-        is_known = self.runner is not None and "wake" not in FAILED
-        return self.runner.reschedule if is_known else _wake
 
     def ready_task(self) -> Task | None:
         """Return the current task, if it is known to be of this run and not cancelled.
@@ -219,7 +211,7 @@ async def _let_others_run() -> None:
         await cancel_shielded_checkpoint()
 
 
-async def _try_sleeps(wake: Callable[[Task, Any], None]) -> None:
+async def _try_sleeps() -> None:
     """Let two tasks sleep in turn, and wake and cancel them."""
     spot, rounds = object(), dict[Task, int]()
 
@@ -235,7 +227,7 @@ async def _try_sleeps(wake: Callable[[Task, Any], None]) -> None:
         for task in [*rounds] * 2:
             expect("a task sleeps until it is woken", holds=is_parked(task, spot))
             after = {**rounds, task: rounds[task] + 1}
-            wake(task, WOKEN)
+            reschedule(task, _WOKEN)
             expect("waking clears the sleep data", holds=not is_parked(task, spot))
             await _let_others_run()
             expect("only the woken task runs, and once", holds=rounds == after)
@@ -250,11 +242,7 @@ def _probe_sleep() -> None:
     global _request  # noqa: PLW0603 - a global is the quickest for `_park_quickly`
     with closing(wait_task_rescheduled(lambda _: Abort.SUCCEEDED)) as sleep:  # noqa: ASYNC105
         _request = sleep.send(None)
-    trio.run(_try_sleeps, reschedule)
-
-
-async def _probe_wake() -> None:
-    await _try_sleeps(RUNNING.runner.reschedule)
+    trio.run(_try_sleeps)
 
 
 async def _probe_task() -> None:
@@ -299,7 +287,6 @@ async def _probe_task() -> None:
 _PROBES: Final[dict[Shortcut, Callable[[], object]]] = {
     "sleep": _probe_sleep,
     "task": partial(trio.run, _probe_task),
-    "wake": partial(trio.run, _probe_wake),
 }
 
 FAILED: Final[dict[str, str]] = {}
@@ -308,8 +295,6 @@ FAILED: Final[dict[str, str]] = {}
 for _name, _probe in _PROBES.items():
     if not is_on(_name):
         FAILED[_name] = "it is switched off"
-    elif _name == "wake" and FAILED:
-        FAILED[_name] = "it needs the other two"
     elif (_failure := failure_of(_probe)) is not None:
         FAILED[_name] = _failure
 

@@ -15,7 +15,7 @@ import trio
 from clusterkit import trio_internals
 
 PROGRAM = Path(__file__).with_name("on_changed_trio.py")
-SLEEP, TASK, WAKE = ["sleep", "wake"], ["task", "wake"], ["wake"]
+SLEEP, TASK = ["sleep"], ["task"]
 RESCHEDULE = r"(?m)^        assert task\._runner is self\n"
 BATCH = r"batch\.sort\(key=lambda t: t\._counter\)"
 ABORT = r"task\._abort_func = msg\.abort_func"
@@ -64,15 +64,6 @@ CHANGES = {
     "tasks must be native coroutines": (
         {r"coro = python_wrapper\(coro\)": "raise TypeError(coro)"},
         TASK,
-        True,
-    ),
-    "reschedule of the runner takes other arguments": (
-        {
-            r"def reschedule\(\s*self,": "def wake(self,",
-            r"\b(self|runner|_runner)\.reschedule\b": r"\1.wake",
-            r"(?m)^    def spawn_impl\(": r"    def reschedule(self, *tasks): pass\n\g<0>",
-        },
-        WAKE,
         True,
     ),
     "renamed run queue": ({r"\brunq\b": "ready"}, [], False),

@@ -110,4 +110,4 @@ def test_the_switch_reaches_a_child_process_and_the_shortcuts_through_trio(monke
     monkeypatch.setenv(shortcuts.VARIABLE, "all")
     code = "import clusterkit.trio_internals as t; print(*t.FAILED, t.park.__name__)"
     printed = subprocess.check_output([sys.executable, "-c", code], text=True)
-    assert printed.split() == ["sleep", "task", "wake", "_park_publicly"]
+    assert printed.split() == ["sleep", "task", "_park_publicly"]

@@ -67,5 +67,5 @@ def test_each_name_of_the_switch_turns_something_off():
     asked = set()
     for path in ROOT.rglob("*.py"):
         asked.update(re.findall(r'\bis_on\("(\w+)"\)', path.read_text()))
-    through_trio = {"sleep", "task", "wake"}  # asked for in a loop
+    through_trio = {"sleep", "task"}  # asked for in a loop
     assert asked | through_trio == set(shortcuts.NAMES)
