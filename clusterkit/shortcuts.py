@@ -14,6 +14,7 @@ VARIABLE: Final = "_CLUSTERKIT_SHORTCUTS_OFF"
 Shortcut = Literal[
     "cast",  # queues a cast without an envelope or a coroutine
     "burst",  # writes casts that are alike into one frame
+    "ref_burst",  # a reference adds to that frame by itself
     "call",  # opens a call without an envelope
     "deliver_casts",  # queues the leading casts of a frame at once
     "take_now",  # runs a plain handler in the task that brings its call

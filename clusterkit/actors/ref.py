@@ -11,7 +11,7 @@ from clusterkit.actors.stream_handlers import StreamHandler
 from clusterkit.names import OWNER, Duration, to_seconds
 
 if TYPE_CHECKING:
-    from collections.abc import Coroutine
+    from collections.abc import Callable, Coroutine
 
     from clusterkit.actors.server import GenServer
     from clusterkit.actors.stream import OpenStream
@@ -38,7 +38,7 @@ class ActorRef(Generic[S_co]):
         node: The name of its node; `*` for an entity, whose node may change.
     """
 
-    __slots__ = ("_runtime", "_timeout", "name", "node")
+    __slots__ = ("_burst", "_runtime", "_timeout", "name", "node")
 
     def __init__(
         self,
@@ -49,6 +49,7 @@ class ActorRef(Generic[S_co]):
     ) -> None:
         self._runtime = runtime
         self._timeout = timeout
+        self._burst: Callable[..., Coroutine[Any, Any, None] | None] | None = None
         self.name = name
         self.node = node
 
@@ -214,9 +215,18 @@ class ActorRef(Generic[S_co]):
             to wait, or at every 256th cast of a busy sender. A cast that raises
             `trio.Cancelled` was not sent.
         """
+        burst = self._burst
+        if burst is not None:  # a shortcut, which `quick_cast` has left here
+            if not kwargs and (done := burst(handler, args)) is not None:
+                return done
+            self._burst = None
         if not isinstance(handler, CastHandler):
             raise not_a_handler(handler, "cast")
         runtime = self._runtime
+        if runtime.quick_cast is not None:
+            return runtime.quick_cast(
+                self.node, self.name, handler.event, args, kwargs, self, handler
+            )
         here = runtime if runtime.thread.ours else runtime.foreign
         return here.cast(self.node, self.name, handler.event, args, kwargs)
 

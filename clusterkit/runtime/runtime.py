@@ -39,7 +39,7 @@ from clusterkit.runtime.send.call_cycles import Cycles
 from clusterkit.runtime.send.entity_router import Router
 from clusterkit.runtime.send.link_room import LinkRoom
 from clusterkit.runtime.send.outbound import Outbound, no_actor
-from clusterkit.runtime.send.pending_calls import Calls
+from clusterkit.runtime.send.pending_calls import Calls, Pending
 from clusterkit.runtime.send.streams import ClientEnd
 from clusterkit.runtime.start_gate import Ending
 from clusterkit.runtime.thread_guard import ForeignThread, ThreadGuard
@@ -94,6 +94,7 @@ class Runtime:
         tools: The peer that stands for the tools whose calls and casts this node makes.
         for_tools: Sends these; `outbound` sends those of actors and programs.
         call: That of `outbound`, or its shortcut; likewise `cast` and `cast_nowait`.
+        quick_cast: `cast`, if that is the shortcut. It also takes the reference.
         link_room: Says whether a link takes a message.
         registry: The actors, by name.
         router: Knows the owners of entities.
@@ -125,6 +126,7 @@ class Runtime:
     call: Callable[..., Coroutine[Any, Any, Any]]
     cast: Callable[..., Coroutine[Any, Any, None]]
     cast_nowait: Callable[..., None]
+    quick_cast: Callable[..., Coroutine[Any, Any, None]] | None
     _nursery: trio.Nursery  # from `run` on
 
     def __init__(
@@ -200,10 +202,11 @@ class Runtime:
     def _choose_senders(self) -> None:
         """Send by the shortcuts, unless something has to see every message."""
         general = self.outbound
-        quick = general if general.observers else QuickSender(self)
+        quick = general if general.observers else QuickSender(self, Pending)
         self.call = (quick if shortcuts.is_on("call") else general).call
         casts = quick if shortcuts.is_on("cast") else general
         self.cast, self.cast_nowait = casts.cast, casts.cast_nowait
+        self.quick_cast = None if casts is general else casts.cast
 
     async def run(
         self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
