@@ -123,6 +123,11 @@ def random_program(seed):
         at += rng.random() * rng.choice((0.02, 0.3))
         sender, target = rng.choice("ab"), rng.choice(targets)
         sends = tuple(send(sender, target) for _ in range(mostly(1, (2, 3), 0.5)))
+        if crowds := [each for each in sends if each.verb == "crowd"]:
+            # It would race other messages of this instant, and the casts of its handler.
+            crowd = crowds[0]
+            sends_more = "send" in {crowd.deed, *(crowd.odd or ())}
+            sends = (replace(crowd, verb="call") if sends_more else crowd,)
         if sender == "a" and rng.random() < 0.3:  # a burst, and one cast that ends it
             odd = rng.randrange(12), rng.choice(deeds)
             sends = (Send("cast", times=rng.choice((12, 40)), odd=odd),)

@@ -89,6 +89,7 @@ def here_and_there(body):
     return test
 
 
+@pytest.mark.shortcuts
 @here_and_there
 async def test_an_idle_actor_answers_at_once_in_its_own_context(ref, a, name):
     assert await ref.call(Plain.about) == (True, name, "actor")
@@ -145,6 +146,7 @@ async def test_a_returned_coroutine_is_a_crash_that_names_the_cause(ref, a, name
     assert a.statistics().actors[-1].restarts == 2
 
 
+@pytest.mark.shortcuts
 @here_and_there
 async def test_a_busy_caller_lets_others_run(ref, a, name):
     at_once = [(await ref.call(Plain.about))[0] for _ in range(300)]
