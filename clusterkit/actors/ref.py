@@ -216,15 +216,16 @@ class ActorRef(Generic[S_co]):
             `trio.Cancelled` was not sent.
         """
         burst = self._burst
-        if burst is not None:  # a shortcut, which `quick_cast` has left here
+        if burst is not None:  # a shortcut, which `quick_casts` has left here
             if not kwargs and (done := burst(handler, args)) is not None:
                 return done
             self._burst = None
         if not isinstance(handler, CastHandler):
             raise not_a_handler(handler, "cast")
         runtime = self._runtime
-        if runtime.quick_cast is not None:
-            return runtime.quick_cast(
+        quick = runtime.quick_casts
+        if quick is not None:
+            return quick.cast(
                 self.node, self.name, handler.event, args, kwargs, self, handler
             )
         here = runtime if runtime.thread.ours else runtime.foreign

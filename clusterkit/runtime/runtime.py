@@ -94,7 +94,7 @@ class Runtime:
         tools: The peer that stands for the tools whose calls and casts this node makes.
         for_tools: Sends these; `outbound` sends those of actors and programs.
         call: That of `outbound`, or its shortcut; likewise `cast` and `cast_nowait`.
-        quick_cast: `cast`, if that is the shortcut. It also takes the reference.
+        quick_casts: The shortcut for casts, if it is on; references use it directly.
         link_room: Says whether a link takes a message.
         registry: The actors, by name.
         router: Knows the owners of entities.
@@ -126,7 +126,7 @@ class Runtime:
     call: Callable[..., Coroutine[Any, Any, Any]]
     cast: Callable[..., Coroutine[Any, Any, None]]
     cast_nowait: Callable[..., None]
-    quick_cast: Callable[..., Coroutine[Any, Any, None]] | None
+    quick_casts: QuickSender | None
     _nursery: trio.Nursery  # from `run` on
 
     def __init__(
@@ -206,7 +206,7 @@ class Runtime:
         self.call = (quick if shortcuts.is_on("call") else general).call
         casts = quick if shortcuts.is_on("cast") else general
         self.cast, self.cast_nowait = casts.cast, casts.cast_nowait
-        self.quick_cast = None if casts is general else casts.cast
+        self.quick_casts = casts if isinstance(casts, QuickSender) else None
 
     async def run(
         self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED

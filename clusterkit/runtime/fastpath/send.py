@@ -153,7 +153,7 @@ class QuickSender:
             record = [CALL, actor, event, [*args], kwargs or None, number, budget]
             try:
                 data = self._encode(record, link.max_message)
-            except ClusterError:
+            except ClusterError:  # `Outbound` encodes it again, and raises
                 pass
             else:
                 now = self._now()
@@ -189,7 +189,7 @@ class QuickSender:
         pending.peer.dependents -= 1
         return pending.value
 
-    def cast(  # noqa: C901 - not split up, as every cast passes through
+    def cast(  # noqa: C901, PLR0911, PLR0912 - not split up, as every cast passes through
         self,
         node: str,
         actor: str,
@@ -199,7 +199,7 @@ class QuickSender:
         ref: ActorRef[Any] | None = None,
         handler: object = None,
         waits: bool = True,  # noqa: FBT001, FBT002 - quicker than a keyword
-    ) -> Any:
+    ) -> Coroutine[Any, Any, None]:
         """Queue a cast here and now, from any thread; return what has to be awaited.
 
         If it begins a burst, `ref` learns of that, for further casts to `handler`.
@@ -244,14 +244,16 @@ class QuickSender:
             data = unsent
         elif (known := self._known_node(node, actor)) is not None:
             return self.cast(known, actor, event, args, kwargs, waits=waits)
-        general = self._outbound.cast if waits else self._outbound.cast_nowait
-        return general(node, actor, event, args, kwargs, data)
+        if waits:
+            return self._outbound.cast(node, actor, event, args, kwargs, data)
+        self._outbound.cast_nowait(node, actor, event, args, kwargs, data)
+        return DONE
 
     def cast_nowait(
         self, node: str, actor: str, event: str, args: Any, kwargs: Any
     ) -> None:
         """Do as `cast`, but never let the sender wait."""
-        self.cast(node, actor, event, args, kwargs, waits=False)
+        _ = self.cast(node, actor, event, args, kwargs, waits=False)
 
     def _cast_there(
         self,

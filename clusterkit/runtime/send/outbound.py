@@ -97,7 +97,7 @@ class Outbound:
                 wait = self._to_mailbox(envelope)
             else:
                 wait = self._to_outbox(envelope)
-        except BaseException as error:
+        except BaseException as error:  # an entity may get another try
             if not self.may_repeat(envelope, error):
                 raise
         else:
@@ -118,7 +118,7 @@ class Outbound:
         while (wait := self.try_send(envelope)) is not None:
             try:
                 await wait()
-            except BaseException as error:
+            except BaseException as error:  # an entity may get another try
                 if not self.may_repeat(envelope, error):
                     raise
             if envelope.kind != m.CAST:
@@ -154,7 +154,7 @@ class Outbound:
                 await self.send(envelope)
             try:
                 value = await self._runtime.calls.wait(pending)
-            except BaseException as error:
+            except BaseException as error:  # an entity may get another try
                 if not self.may_repeat(envelope, error):
                     raise
             else:
