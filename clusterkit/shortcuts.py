@@ -13,10 +13,10 @@ VARIABLE: Final = "_CLUSTERKIT_SHORTCUTS_OFF"
 
 Shortcut = Literal[
     "cast",  # queues a cast without an envelope or a coroutine
-    "burst",  # writes casts that are alike into one frame
-    "ref_burst",  # a reference adds to that frame by itself
+    "burst",  # encodes only the arguments of casts in a row to one handler
+    "ref_burst",  # a reference adds to such a burst by itself
     "call",  # opens a call without an envelope
-    "deliver_casts",  # queues the leading casts of a frame at once
+    "deliver_casts",  # queues a frame of casts to one actor in one step
     "take_now",  # runs a plain handler in the task that brings its call
     "loop",  # the actor's loop runs usual handlers without `dispatch`
     "sleep",  # this and the next: see `trio_internals`

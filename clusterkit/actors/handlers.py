@@ -81,9 +81,8 @@ class Handler:
             nursery.
         cancellable: Whether it is cancelled when its caller gives up.
         time_limit: Seconds after which it is cancelled; None if none were given.
-        calls: Numbers of positional arguments with which the message loop runs it on
-            its fast path for calls: without keyword arguments or further checks. Empty
-            if it never does.
+        calls: Numbers of positional arguments with which a shortcut may run it for a
+            call, without further checks. Empty if none may.
         casts: The same for casts.
         checked: The same handler with a check of types, once `checked` has made it.
     """

@@ -73,7 +73,8 @@ class Caller:
     def reply(self, value: object) -> None:
         """Answer the call, once, from any task in the node's thread.
 
-        If the caller has given up, the answer is dropped and counted.
+        If the caller has given up, the answer is dropped and counted. A handler that has
+        replied must return None or `later()`: any other value crashes the actor.
 
         Args:
             value: The answer.

@@ -58,7 +58,7 @@ class CheckedHandler(Handler):
             raise BadArguments(misfit)
 
     def _checked(self) -> Any:
-        """Return a function for the fast path of the message loop.
+        """Return the function that shortcuts run in place of the handler's.
 
         It remembers the types that fit, so that most messages cost it one look-up.
         """
