@@ -18,6 +18,7 @@ Shortcut = Literal[
     "call",  # opens a call without an envelope
     "deliver_casts",  # queues a frame of casts to one actor in one step
     "take_now",  # runs a plain handler in the task that brings its call
+    "handle_burst",  # does the same for a frame of casts that are alike
     "loop",  # the actor's loop runs usual handlers without `dispatch`
     "sleep",  # this and the next: see `trio_internals`
     "task",

@@ -426,7 +426,7 @@ def cast(
 ) -> Any:
     """Mark a method as a handler for casts, which does not answer.
 
-    A handler that need not wait may be a plain `def`, which is a little faster.
+    A plain `def` is faster. As with `call`, it may run in the task that brings the cast.
 
     Args:
         function: The method. The name of the attribute is the event.

@@ -264,6 +264,29 @@ def are_casts_to(actor: str, records: list[Record]) -> bool:
     return True
 
 
+def is_burst(records: list[Record]) -> bool:
+    """Return whether all records are casts that differ only in their arguments' values.
+
+    A cast with keyword arguments or metadata does not count.
+
+    Args:
+        records: Well-formed, and beginning with a cast.
+    """
+    first = records[0]
+    actor, event, arity = first[ACTOR], first[EVENT], len(first[ARGS])
+    for record in records:
+        if (
+            record[0] is not CAST
+            or record[1] != actor
+            or record[2] != event
+            or len(record[3]) != arity
+            or record[4] is not None
+            or len(record) != 5
+        ):
+            return False
+    return True
+
+
 def budget_ms(timeout: Any) -> int:
     """Return the budget of a call that waits for `timeout` seconds, in ms.
 

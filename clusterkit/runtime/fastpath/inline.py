@@ -1,8 +1,10 @@
-"""Runs plain handlers in the task that brings their calls, without the mailbox."""
+"""Runs plain handlers in the task that brings their messages, without the mailbox."""
 
 from __future__ import annotations
 
+from itertools import compress, islice
 from math import inf
+from operator import length_hint
 from typing import TYPE_CHECKING, Any, Final
 
 from trio.lowlevel import Task
@@ -11,11 +13,13 @@ from clusterkit.net.peer import GATHER
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.middleware.sampler import NO_PASS
 from clusterkit.runtime.process.dispatch import complete
-from clusterkit.runtime.process.loop import FAILED, TURN_SECONDS, Loop
+from clusterkit.runtime.process.loop import FAILED, FAST, STRIDE, TURN_SECONDS, Loop
 from clusterkit.trio_internals import is_parked
-from clusterkit.wire.messages import CALL, EVENT
+from clusterkit.wire.messages import ARGS, CALL, EVENT, is_burst
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from clusterkit.actors.handlers import Handler
     from clusterkit.wire.messages import Record
 
@@ -105,6 +109,97 @@ def _run_calls(
     spent = now - began
     runtime.spent_at_once += spent if spent > AT_ONCE else AT_ONCE  # noqa: FURB136
     return taken
+
+
+def handle_burst(loop: Loop, records: list[Record], origin: Any, size: int) -> bool:
+    """Handle casts in the current task, if `take_now` would do so for calls.
+
+    If the time is up, or a handler changes what the actor has to do next, the rest goes to
+    the front of the mailbox.
+
+    Args:
+        loop: The actor.
+        records: A frame that fits into the mailbox, and begins with a cast to this actor.
+        origin: Its sender.
+        size: Bytes that each record counts in the mailbox.
+
+    Returns:
+        Whether the records were taken. They must be alike; see `is_burst`.
+    """
+    first, task = records[0], loop.mailbox.task
+    handler = loop.server._clusterkit_handlers.get(first[EVENT])  # noqa: SLF001
+    if (
+        handler is None
+        or not handler.is_plain
+        or len(first[ARGS]) not in handler.casts
+        or not loop.awaits_message
+        or type(task) is not Task
+        or not is_parked(task, loop.mailbox)
+        or loop.paused
+        or loop.draining
+        or not is_burst(records)
+    ):
+        return False
+    rest, run = iter(records), task.context.run
+    loop.current = first, origin, 0, inf  # the others have the same `caller`
+    try:
+        value = run(_run_casts, loop, task, handler, first, rest)
+    except BaseException as error:  # noqa: BLE001 - the crash barrier
+        taken = len(records) - _put_back(loop, rest, origin, size)
+        run(_fail, loop, handler, records[taken - 1], origin, error)
+    else:
+        taken = len(records) - _put_back(loop, rest, origin, size)
+        if value is not None:
+            run(complete, loop, handler, records[taken - 1], origin, value)
+    loop.current = loop.current_caller = None
+    loop.handled += taken
+    if loop.exit_reason is not None and not loop.has_concurrent_turns():
+        loop.end_run()
+    return True
+
+
+def _put_back(loop: Loop, casts: Iterator[Record], origin: Any, size: int) -> int:
+    """Queue casts before what their handler has sent; return how many they are."""
+    if items := [(cast, origin, size, inf) for cast in casts]:
+        loop.mailbox.put_back(items)
+    return len(items)
+
+
+def _run_casts(
+    loop: Loop, task: Task, handler: Handler, first: Record, rest: Iterator[Record]
+) -> Any:
+    """Run a handler for casts like `first`; leave those in `rest` that must wait.
+
+    Returns:
+        What the handler has returned for the last cast. A value ends the burst.
+    """
+    server, runtime, mailbox = loop.server, loop.runtime, loop.mailbox
+    run, event, is_unary = handler.function, first[EVENT], len(first[ARGS]) == 1
+    passes = runtime.middleware.passes_for(loop)
+    stride, looked = 1, runtime.now()
+    while length_hint(rest):
+        if runtime.spent_at_once >= TURN_SECONDS:
+            runtime.spent_at_once = 0.0
+            break
+        casts: Iterator[Record] = islice(rest, stride)
+        if passes is not None:
+            unseen = passes.get(event, NO_PASS)
+            if not length_hint(unseen):
+                break
+            casts = compress(islice(casts, length_hint(unseen)), unseen)
+        for cast in casts:
+            value = run(server, cast[3][0]) if is_unary else run(server, *cast[3])
+            if (
+                value is not None
+                or task.custom_sleep_data is not mailbox  # `is_parked`, inlined
+                or loop.paused
+                or server._clusterkit_handlers[event] is not handler  # noqa: SLF001
+            ):
+                return value
+        spent = (now := runtime.now()) - looked
+        runtime.spent_at_once += spent
+        stride, looked = min(4 * stride, STRIDE) if spent < FAST else 1, now
+    return None
 
 
 def _fail(

@@ -95,9 +95,10 @@ class Inbound:
         each = size // len(records)
         if runtime.middleware.sees_all:
             stamp(records, now)
-        shortcut = self._shortcuts.get(records[0][m.KIND])
-        if shortcut and (taken := shortcut(runtime, peer, records, each, now, room)):
-            records = records[taken:]
+        for shortcut in self._shortcuts.get(records[0][m.KIND], ()):
+            if taken := shortcut(runtime, peer, records, each, now, room):
+                records = records[taken:]
+                break
         for record in records:
             kind = record[m.KIND]
             if kind == m.REPLY:

@@ -1,4 +1,4 @@
-"""A frame of casts enters the mailbox in one step, with the same outcome as one by one."""
+"""The reader handles a frame of like casts itself, with the same outcome as the mailbox."""
 
 from __future__ import annotations
 
@@ -28,6 +28,7 @@ class Log(GenServer):
 
     def init(self):
         OWNER.set(self.name)
+        self.task = trio.lowlevel.current_task()
 
     @cast
     def do(self, deed, extra=None):
@@ -35,6 +36,7 @@ class Log(GenServer):
         self.outcome.log.append(
             (deed, extra, OWNER.get(), caller.node, caller.metadata)
         )
+        self.outcome.direct += trio.lowlevel.current_task() is not self.task
         return DEEDS[deed](self) if deed in DEEDS else None
 
     @cast(concurrent=True)
@@ -79,7 +81,7 @@ class Outcome:
     """What has happened to an actor after some reads, each a list of frames."""
 
     def __init__(self, *reads, **options):
-        self.log, self.statistics = [], None
+        self.log, self.direct, self.statistics = [], 0, None
         with suppress(SystemExit):
             virtual(self.play)(reads, options)
 
@@ -104,7 +106,7 @@ def compared(monkeypatch):
 
     def compare(*reads):
         outcome = Outcome(*reads)
-        monkeypatch.setenv(shortcuts.VARIABLE, "deliver_casts")
+        monkeypatch.setenv(shortcuts.VARIABLE, "handle_burst")
         usual = Outcome(*reads)
         assert (outcome.log, outcome.statistics) == (usual.log, usual.statistics)
         return outcome
@@ -112,18 +114,16 @@ def compared(monkeypatch):
     return compare
 
 
-def test_all_casts_of_several_frames_are_handled(compared):
+def test_all_casts_of_several_frames_are_handled_at_once(compared):
     binary = [[m.CAST, "x", "do", [n, -n], None] for n in range(10)]
-    log = compared([casts(*range(100)), binary]).log
-    assert [line[0] for line in log[:110]] == [*range(100), *range(10)]
+    assert compared([casts(*range(100)), binary]).direct == 110
 
 
 @pytest.mark.parametrize("deed", DEEDS)
 @pytest.mark.parametrize("before", [0, 4, 20])
 def test_a_cast_meets_the_actor_as_the_one_before_has_left_it(compared, deed, before):
     frame = casts(*range(before), deed, *range(before, 20))
-    log = compared([frame], [casts("next")]).log
-    assert [line[0] for line in log[: before + 1]] == [*range(before), deed]
+    assert compared([frame], [casts("next")]).direct == before + 1
 
 
 def test_a_read_of_casts_that_all_crash_takes_one_restart(compared):
@@ -132,19 +132,30 @@ def test_a_read_of_casts_that_all_crash_takes_one_restart(compared):
 
 
 def test_a_burst_stays_behind_what_is_queued(compared):
-    log = compared([casts("first"), casts(*range(10))]).log
-    assert [line[0] for line in log[:11]] == ["first", *range(10)]
+    assert compared([casts("first"), casts(*range(10))]).direct == 0
 
 
-def test_a_draining_actor_handles_casts(compared):
+def test_a_draining_actor_uses_its_mailbox(compared):
     beside = [m.CAST, "x", "do_beside", ["send"], None]
-    log = compared([[beside, *casts("exit")]], [casts(*range(10))]).log
-    assert [line[0] for line in log[:11]] == ["exit", *range(10)]
+    assert compared([[beside, *casts("exit")]], [casts(*range(10))]).direct == 0
+
+
+@pytest.mark.parametrize("deed", ["crash", "exit"])
+@virtual
+async def test_what_is_sent_after_the_read_is_for_the_next_run(deed):
+    outcome = SimpleNamespace(log=[], direct=0)
+    async with pair(actors={"x": partial(Log, outcome)}) as (_, b):
+        await trio.sleep(0.1)
+        b._runtime.local("x").server.restart = "permanent"
+        read(b, [casts(deed, *range(10)), casts("lost")])
+        b.ref(Log, "x").cast_nowait(Log.do, "next")
+        await trio.sleep(0.1)
+        assert [line[0] for line in outcome.log[::2]] == [deed, "next"]
 
 
 @virtual
 async def test_what_is_sent_after_a_concurrent_crash_is_for_the_next_run():
-    outcome = SimpleNamespace(log=[])
+    outcome = SimpleNamespace(log=[], direct=0)
     async with pair(actors={"x": partial(Log, outcome)}) as (_, b):
         for n in range(20):  # trio picks one of two orders
             await b.cast("x", "do_beside", "crash", begun := trio.Event())
@@ -159,18 +170,17 @@ async def test_a_crashed_actor_is_freed_without_the_garbage_collector(request, c
     caplog.set_level("CRITICAL", "clusterkit.actors")  # a record keeps the traceback
     request.addfinalizer(gc.enable)
     gc.disable()
-    outcome = SimpleNamespace(log=[])
+    outcome = SimpleNamespace(log=[], direct=0)
     async with pair(actors={"x": partial(Log, outcome)}) as (_, b):
         await trio.sleep(0.1)
         server = weakref.ref(b._runtime.local("x").server)
         read(b, [casts("crash") * 10])
         await trio.sleep(1)
-        assert server() is None
+        assert (outcome.direct, server()) == (1, None)
 
 
 def test_a_paused_actor_handles_nothing(compared):
-    statistics, _ = compared([casts("pause")], [casts(*range(10))]).statistics
-    assert (statistics.handled, statistics.mailbox) == (1, 10)
+    assert compared([casts("pause")], [casts(*range(10))]).direct == 0
 
 
 @pytest.mark.parametrize(
@@ -184,15 +194,14 @@ def test_a_paused_actor_handles_nothing(compared):
         [m.CANCEL, 1],
     ],
 )
-def test_a_frame_with_one_other_record_keeps_its_order(compared, odd):
-    log = compared([[*casts(*range(10)), odd]]).log
-    assert [line[0] for line in log[:10]] == [*range(10)]
+def test_a_frame_with_one_other_record_takes_the_mailbox(compared, odd):
+    assert compared([[*casts(*range(10)), odd]]).direct == 0
 
 
 @pytest.mark.parametrize("deed", ["crash", "exit"])
 @virtual
 async def test_an_entity_keeps_the_rest_for_its_next_run(deed):
-    outcome = SimpleNamespace(log=[])
+    outcome = SimpleNamespace(log=[], direct=0)
 
     class Keyed(Log, Entity):
         def __init__(self):
@@ -205,6 +214,7 @@ async def test_an_entity_keeps_the_rest_for_its_next_run(deed):
         read(b, [[[m.CAST, "log/k", "do", [each], None] for each in deeds]] * 2)
         await trio.sleep(1)
     assert [line[0] for line in outcome.log[1:] if type(line) is tuple] == deeds * 2
+    assert outcome.direct == 11
 
 
 @pytest.mark.parametrize("is_sampled", [False, True])
@@ -225,3 +235,4 @@ def test_middleware_learns_of_each_cast(is_sampled):
     )
     assert counting.count == 1010
     assert [line[0] for line in outcome.log[:1000]] == [*range(50)] * 20
+    assert bool(outcome.direct) is is_sampled
