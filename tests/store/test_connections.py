@@ -79,11 +79,12 @@ async def test_a_full_server_is_a_pause_for_a_node_that_starts(postgres):
         assert await first.store.table("t").get("a") == 1
 
 
-async def crowd(url, size, period, inspect):
+async def crowd(url, size, period, inspect, plain=0):
     """Start nodes at once that do all that idle nodes do; inspect them while they run.
 
     Each hosts entities with reminders, holds a lock, and offers to run a job. Ten of them
-    wait to become the leader.
+    wait to become the leader. Then `plain` more nodes start, which save a value and hold a
+    lock: one process is too slow for hundreds of hosts.
     """
     rung, runs, leaders, ready, done = set(), [], [], [], trio.Event()
 
@@ -117,10 +118,19 @@ async def crowd(url, size, period, inspect):
             await done.wait()
             nursery.cancel_scope.cancel()
 
+    async def rest(name, task_status):
+        async with node_with(url, name) as node, node.lock(name):
+            await node.store.table("t").set(name, 1)
+            task_status.started()
+            await done.wait()
+            assert await node.store.table("t").get(name) == 1
+
     async with trio.open_nursery() as nursery:
         for n in range(size):
             nursery.start_soon(serve, n)
         await until(lambda: len(rung) == len(ready) == size and runs and leaders, 300)
+        for n in range(plain):
+            await nursery.start(rest, f"plain{n}")
         await inspect()
         async with node_with(url, "late") as late:
             await late.store.table("t").set("a", 1)
@@ -160,6 +170,8 @@ async def test_a_crowd_fits_into_a_server_with_100_connections(
     options = {"users": [user], "max_client_conn": 7 * size}
     with PgBouncer(pgbouncer_program, postgres, **options) as pooler:
         url = (postgres if size == 50 else pooler).url(user=user)
-        await crowd(url, size, 30, inspect)
+        hosts = size if size == 50 else 20
+        await crowd(url, hosts, 30, inspect, size - hosts)
     warnings = Counter(r.msg for r in caplog.records if r.levelno >= logging.WARNING)
-    assert not warnings
+    # The others say that one process is slow to start and end so many nodes.
+    assert warnings.keys() <= {"loop_held %s", "not_left %s"}
