@@ -99,7 +99,7 @@ class Checkout:
 
 def ended(process: subprocess.Popen[str]) -> subprocess.CompletedProcess[str]:
     """Wait for the end of a process; return what came of it."""
-    out, err = process.communicate(timeout=100)
+    out, err = process.communicate(timeout=300)
     return subprocess.CompletedProcess(process.args, process.returncode, out, err)
 
 

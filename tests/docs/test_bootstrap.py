@@ -15,6 +15,8 @@ import pytest
 
 from .checkouts import BROKEN, FAKE, NAMES, fake_checkout, script, without_flock
 
+pytestmark = pytest.mark.timeout(400)  # whichever test comes first sets up a checkout
+
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path

@@ -20,6 +20,8 @@ from .checkouts import ROOT
 from .follower import Follower, commands
 from .pages import LINK, PAGES, blocks, name_of
 
+pytestmark = pytest.mark.timeout(400)  # whichever test comes first sets up a checkout
+
 if TYPE_CHECKING:
     from pathlib import Path
 

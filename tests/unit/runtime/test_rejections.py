@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from dataclasses import dataclass
 from types import ModuleType
+from uuid import uuid4
 
 import pytest
 
@@ -291,12 +292,15 @@ async def test_a_rejection_without_a_code_of_its_own_arrives_with_its_class(targ
 
 @virtual
 async def test_either_class_of_a_script_that_its_actors_import_is_caught(monkeypatch):
-    classes = []
+    classes, code = (
+        [],
+        f"closed_{uuid4().hex}",
+    )  # the classes of an earlier run may live on
     for name in ("__main__", "script"):
         module = ModuleType(name)
         module.__file__ = "/script.py"
         monkeypatch.setitem(sys.modules, name, module)
-        names = {"__module__": name, "__qualname__": "Closed", "code": "closed"}
+        names = {"__module__": name, "__qualname__": "Closed", "code": code}
         classes.append(type("Closed", (Rejected,), names))
     async with pair(actors={"x": Refusing}) as (a, _):
         for raised in classes:

@@ -94,7 +94,7 @@ def test_files_deleted_during_a_reload_leave_the_old_credentials_in_use(
             target.unlink()
         return content
 
-    monkeypatch.setattr("clusterkit.net.tls.pem.read_regular", read_once)
+    monkeypatch.setattr("clusterkit.net.disk.read_regular", read_once)
     assert now() is before
     assert str(target) in caplog.text
 
