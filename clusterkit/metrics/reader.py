@@ -52,7 +52,7 @@ class Reader:
             return self._final
         if self.has_ended:
             request.set_result(None)
-        elif self.thread.ours:
+        elif self.thread.is_here:
             self._read(request)
         else:
             with self._lock:

@@ -90,6 +90,7 @@ class Runtime:
         kernel: The node's links; see `attach`.
         thread: Guard for the thread that runs the node.
         foreign: Takes what references are asked for in other threads.
+        home: The `aio.home.Home` if an asyncio loop shares the thread, else None.
         here: The peer that stands for this node itself.
         tools: The peer that stands for the tools whose calls and casts this node makes.
         for_tools: Sends these; `outbound` sends those of actors and programs.
@@ -145,6 +146,7 @@ class Runtime:
         self.copies = copy_local
         self.thread = ThreadGuard.here()
         self.foreign = ForeignThread(self.thread)
+        self.home: Any = None
         self.here = LocalPeer(name)
         self.tools = LocalPeer(name)
         self.registry = Registry()

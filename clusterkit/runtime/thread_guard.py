@@ -13,6 +13,8 @@ import threading
 from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
 
+from trio.lowlevel import in_trio_task
+
 from clusterkit.errors import ClusterError
 from clusterkit.trio_internals import Run
 
@@ -24,8 +26,10 @@ class ThreadGuard(threading.local):
     """Remembers the thread that it was created in.
 
     Attributes:
-        ours: Whether the current thread is that one. Each thread sees its own value.
+        is_here: Whether the current thread is that one. Each thread sees its own value.
             In a forked child process it is False everywhere.
+        ours: Whether a message may take trio's way from here. It differs from `is_here`
+            only in a guard from `shared`.
         copied: Whether this process is a child that was forked since.
         run: The event loop of that thread, for a quicker check.
     """
@@ -33,7 +37,7 @@ class ThreadGuard(threading.local):
     # All threads have the same value for what is in `__slots__`.
     __slots__ = ("copied", "run")
 
-    ours = False
+    is_here = ours = False
     copied: bool
     run: Run
 
@@ -41,9 +45,16 @@ class ThreadGuard(threading.local):
     def here(cls) -> ThreadGuard:
         """Return a guard for the current thread."""
         made = cls()
-        made.ours = True
+        made.is_here = made.ours = True
         made.copied = False
         made.run = Run()
+        _guards.add(made)
+        return made
+
+    def shared(self) -> ThreadGuard:
+        """Return the guard for this thread once an asyncio loop runs in it, too."""
+        made = _SharedGuard()
+        made.is_here, made.copied, made.run = True, False, self.run
         _guards.add(made)
         return made
 
@@ -53,7 +64,7 @@ class ThreadGuard(threading.local):
         Raises:
             ClusterError: It is another thread, or a forked child process.
         """
-        if not self.ours:
+        if not self.is_here:
             raise self.error()
 
     def error(self) -> ClusterError:
@@ -68,6 +79,16 @@ class ThreadGuard(threading.local):
             "trio.from_thread.run(node.call, …) or trio.from_thread.run_sync(…); a "
             "thread that trio did not start also passes trio_token="
         )
+
+
+class _SharedGuard(ThreadGuard):
+    """A class of its own, so that nodes on trio alone read `ours` without a call."""
+
+    __slots__ = ()
+
+    @property
+    def ours(self) -> bool:  # type: ignore[override]
+        return in_trio_task() and self.is_here
 
 
 class ForeignThread:
@@ -103,7 +124,8 @@ _guards: WeakSet[ThreadGuard] = WeakSet()
 
 def _close_all() -> None:
     for guard in list(_guards):
-        guard.ours, guard.copied = False, True
+        vars(guard).clear()  # what this thread has set
+        guard.copied = True
         guard.run.runner = None
 
 

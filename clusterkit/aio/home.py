@@ -1,0 +1,92 @@
+"""`Home`: the asyncio loop that shares its thread with a node."""
+
+from __future__ import annotations
+
+from functools import cached_property
+from typing import TYPE_CHECKING, Any
+
+import trio
+
+from clusterkit.aio.bridge import Bridge, OnAsyncio
+from clusterkit.aio.client import AioClient
+from clusterkit.aio.node import AioNode
+from clusterkit.bridge.copies import Copier
+from clusterkit.bridge.thread import NodeThread
+from clusterkit.client.client import ClusterClient
+
+if TYPE_CHECKING:
+    import asyncio
+
+    from clusterkit.runtime.runtime import Runtime
+
+
+class Home:
+    """The loop of a node or client that runs in the same thread; `attach` makes it.
+
+    Attributes:
+        loop: The loop.
+        bridge: Leads from its tasks to the node.
+        acts_for: For each asyncio task that runs a handler, the trio task that waits
+            for it. What the first asks of the node counts as asked by the second.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, host: NodeThread) -> None:
+        self.loop = loop
+        self.acts_for: dict[asyncio.Task[Any], trio.lowlevel.Task] = {}
+        self.bridge = Bridge(host)
+
+    def __repr__(self) -> str:
+        return f"<Home {self.loop!r}>"
+
+    @cached_property
+    def front(self) -> Any:
+        """The `AioNode` or `AioClient`."""
+        is_client = isinstance(self.bridge.node, ClusterClient)
+        return (AioClient if is_client else AioNode)(self.bridge)
+
+
+def attach(
+    runtime: Runtime, loop: asyncio.AbstractEventLoop, host: NodeThread | trio.Nursery
+) -> Home:
+    """Make a loop of this thread the node's, so that references work in its tasks.
+
+    Call this in a trio task, at any time after the node object exists. While callbacks
+    of the loop run, trio must have no current task.
+
+    Args:
+        runtime: The node's or client's.
+        loop: The loop.
+        host: Takes the requests. Or a nursery for their tasks, which its owner cancels
+            after the node's end.
+    """
+    if isinstance(host, trio.Nursery):
+        host = _InNursery(runtime, host)
+    host.runtime, host.copier, host.loop = runtime, Copier(runtime), loop
+    if hasattr(runtime, "node"):
+        host.node = runtime.node
+    home = runtime.home = Home(loop, host)
+    runtime.thread = runtime.thread.shared()
+    runtime.foreign = OnAsyncio(home.bridge)
+    return home
+
+
+def home_of(runtime: Runtime) -> Home | None:
+    """Return the home of a node; None if no asyncio loop shares its thread."""
+    home: Home | None = runtime.home
+    return home
+
+
+class _InNursery(NodeThread):
+    """Takes the requests for a node that somebody else runs."""
+
+    def __init__(self, runtime: Runtime, nursery: trio.Nursery) -> None:
+        super().__init__(NotImplemented, runtime.config)
+        self._nursery = nursery
+        self._token = trio.lowlevel.current_trio_token()
+        nursery.start_soon(self._until_cancelled)
+
+    async def _until_cancelled(self) -> None:
+        try:
+            await trio.sleep_forever()
+        finally:
+            self._stop_taking()
