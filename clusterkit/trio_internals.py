@@ -21,7 +21,7 @@ from functools import partial
 from math import inf
 from threading import Thread
 from types import coroutine
-from typing import Any, Final, NoReturn
+from typing import Any, Final, NoReturn, TypeVar
 
 import trio
 from trio.lowlevel import (
@@ -36,13 +36,18 @@ from trio.lowlevel import (
 
 from clusterkit.shortcuts import Shortcut, is_on
 
+R = TypeVar("R")
+
 PROBE_SECONDS: Final = 10.0
 """Time after which a probe counts as hung. It needs a millisecond, but a machine may
 stall."""
 
 _PASSES: Final = 3  # of the event loop, in which a woken task has surely run
 
-RUNNING: Any = getattr(sys.modules.get("trio._core._run"), "GLOBAL_RUN_CONTEXT", None)
+_CONTEXT: Any = getattr(sys.modules.get("trio._core._run"), "GLOBAL_RUN_CONTEXT", None)
+_LIBRARY: Any = getattr(sys.modules.get("trio._core._run"), "sniffio_library", None)
+
+RUNNING: Any = _CONTEXT
 """trio's private record of the `task` and the `runner` of the current thread; None if it
 cannot be trusted. Code that reads it must take an `AttributeError` for "not known"."""
 
@@ -164,6 +169,33 @@ async def give_way() -> None:
 
 # The name in Python's warning, if the program does not await it.
 give_way.__qualname__ = "ActorRef.cast"
+
+
+def without_task(function: Callable[..., R], /, *args: Any) -> R:
+    """Call a function for asyncio in the step of a trio task; see `can_hide_task`.
+
+    Meanwhile trio has no current task, and sniffio does not name trio.
+    """
+    state = vars(_CONTEXT)
+    task, library = state.pop("task", None), _LIBRARY.name
+    _LIBRARY.name = "asyncio"
+    try:
+        return function(*args)
+    finally:
+        _LIBRARY.name = library
+        if task is not None:
+            state["task"] = task
+
+
+def can_hide_task() -> bool:
+    """Return whether `without_task` works with this trio."""
+
+    async def probe() -> None:
+        task = current_task()
+        expect("a task is hidden", holds=not without_task(trio.lowlevel.in_trio_task))
+        expect("it comes back", holds=current_task() is task)
+
+    return failure_of(partial(trio.run, probe)) is None
 
 
 def failure_of(probe: Callable[[], object]) -> str | None:

@@ -174,7 +174,7 @@ class Entity(GenServer):
         Cancellation:
             The value may be saved or not, so the entity ends as after `NotSaved`.
         """
-        await _keeper(self).save_with_reminders(self)
+        await self._clusterkit_runner.ask(self, _keeper(self).save_with_reminders, self)
 
     async def remind(
         self,
@@ -219,14 +219,19 @@ class Entity(GenServer):
         Cancellation:
             The reminder may be set or not.
         """
-        await _keeper(self).set_reminder(self, name, (at, after, every, zone))
+        times = at, after, every, zone
+        await self._clusterkit_runner.ask(
+            self, _keeper(self).set_reminder, self, name, times
+        )
 
     async def cancel_reminder(self, name: str) -> None:
         """Remove the reminder `name`, if there is one, even if it is due already.
 
         Errors and cancellation are as for `remind`.
         """
-        await _keeper(self).cancel_reminder(self, name)
+        await self._clusterkit_runner.ask(
+            self, _keeper(self).cancel_reminder, self, name
+        )
 
     async def list_reminders(self) -> tuple[Reminder, ...]:
         """Return the reminders of this entity, the earliest first.
@@ -239,7 +244,7 @@ class Entity(GenServer):
         Cancellation:
             Ends the wait.
         """
-        return await _keeper(self).list_reminders()
+        return await self._clusterkit_runner.ask(self, _keeper(self).list_reminders)
 
     async def handle_reminder(self, reminder: Reminder) -> None:
         """Handle a reminder that is due, in its turn among the messages.

@@ -73,7 +73,9 @@ def _handler_of_method(thing: object) -> Handler | None:
     cls = type(getattr(thing, "__self__", None))
     table: dict[str, Handler] = getattr(cls, "_clusterkit_handlers", {})
     function = getattr(thing, "__func__", None)
-    return next((h for h in table.values() if h.function is function), None)
+    marks = (getattr(cls, event) for event in table)
+    handlers = (mark.handler for mark in marks)
+    return next((h for h in handlers if h.function is function), None)
 
 
 def unknown_handler(server: GenServer, event: str, mark: str) -> NoSuchHandler:

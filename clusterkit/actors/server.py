@@ -24,6 +24,7 @@ from clusterkit.actors.class_options import check_settings
 from clusterkit.actors.handler_errors import unknown_handler
 from clusterkit.actors.handlers import Handler, Marked, event_name, own_handlers
 from clusterkit.actors.metadata import metadata_of
+from clusterkit.actors.runner import Runner
 from clusterkit.actors.timers import start_timer
 from clusterkit.wire import messages as m
 
@@ -153,6 +154,7 @@ class GenServer:
 
     # Long names, since applications have attributes of their own in the same object.
     _clusterkit_handlers: ClassVar[dict[str, Handler]] = {}
+    _clusterkit_runner: ClassVar[Runner] = Runner()
     _has_concurrent: ClassVar[bool] = False
     _clusterkit_checks: bool = False
     _lingers: ClassVar[bool] = True  # whether a stop waits for open calls
@@ -167,7 +169,7 @@ class GenServer:
             for name, member in vars(base).items():
                 if isinstance(member, Marked):
                     member.check_name(name)
-                    table[name] = member.handler
+                    table[name] = cls._clusterkit_runner.adapt(member.handler)
                 elif name in table:
                     del table[name]  # overridden by something unmarked
         cls._clusterkit_handlers = table
@@ -388,7 +390,7 @@ def _adding(server: GenServer, event: str, *, is_call: bool) -> Callable[[H], H]
 
     def add(function: H) -> H:
         handler = Handler(function, event, is_call=is_call, bound=True)
-        own_handlers(server)[event] = handler
+        own_handlers(server)[event] = server._clusterkit_runner.adapt(handler)  # noqa: SLF001
         if server._clusterkit_checks:  # noqa: SLF001
             from clusterkit.actors.typecheck.handlers import check_arguments  # noqa: PLC0415
 

@@ -111,4 +111,6 @@ class Supervisor(GenServer):
             Stops the child.
         """
         process = typed("SupervisedProcess", self._clusterkit_process)
-        return await process.start_child(name, server, args, kwargs)
+        return await self._clusterkit_runner.ask(
+            self, process.start_child, name, server, args, kwargs
+        )

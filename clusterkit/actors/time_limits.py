@@ -22,13 +22,23 @@ if TYPE_CHECKING:
 
 R = TypeVar("R")
 
-_RUNTIME: Final = frozenset({"clusterkit", "trio", "contextlib"})
+_RUNTIME: Final = frozenset({"clusterkit", "trio", "asyncio", "contextlib"})
 """Packages that run the application's code, and are not a part of it."""
+
+
+class Elsewhere:
+    """The spot at which a trio task sleeps while a coroutine runs for it on asyncio."""
+
+    __slots__ = ()
+
+    coroutine: Any
 
 
 def awaitables(task: Task) -> Iterator[Any]:
     """Yield the coroutine of a task, what that awaits, and so on."""
-    return chain(task.coro)
+    yield from chain(task.coro)
+    if isinstance(spot := task.custom_sleep_data, Elsewhere):
+        yield from chain(spot.coroutine)
 
 
 def chain(coroutine: Any) -> Iterator[Any]:
@@ -69,12 +79,16 @@ def with_descendants(task: Task, skipped: int = 0) -> list[Task]:
 
 def waiting_line(task: Task) -> str | None:
     """Return where a task waits in the application's code, as `file:line`."""
-    return coroutine_line(task.coro)
+    return _line_of(awaitables(task))
 
 
 def coroutine_line(coroutine: Any) -> str | None:
     """Return the same for a coroutine, which may be one of asyncio."""
-    frames = filter(None, map(frame_of, chain(coroutine)))
+    return _line_of(chain(coroutine))
+
+
+def _line_of(waiting: Iterable[Any]) -> str | None:
+    frames = filter(None, map(frame_of, waiting))
     return application_line((frame, frame.f_lineno) for frame in frames)
 
 

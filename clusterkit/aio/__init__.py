@@ -12,6 +12,11 @@ an asyncio library calls it with `aio.run`. A program without actors of its own 
 `aio.create_client`.
 """
 
+from clusterkit.aio.actors import (
+    Entity as Entity,
+    GenServer as GenServer,
+    Supervisor as Supervisor,
+)
 from clusterkit.aio.client import AioClient as AioClient
 from clusterkit.aio.creation import (
     create_client as create_client,

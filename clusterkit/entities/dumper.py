@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from clusterkit.actors.runner import call_method
 from clusterkit.errors import EncodeError
 from clusterkit.logs import LogThrottle, log
 from clusterkit.runtime.crash_barrier import is_crash
@@ -47,7 +48,7 @@ class Dumper:
             EncodeError: The value cannot be encoded, or `load` cannot take it.
             Exception: Whatever `dump` raised.
         """
-        value = process.entity.dump()
+        value = call_method(process.entity, process.entity.dump)
         if value is None:
             return None
         data, classes = process.host.store.encode_plain(value)
@@ -88,7 +89,7 @@ class Dumper:
         try:
             spare = process.kind.factory()
             object.__setattr__(spare, "_clusterkit_process", process)  # for its key
-            spare.load(process.decode(data))
+            call_method(spare, spare.load, process.decode(data))
         except Exception as error:
             raise EncodeError(
                 f"dump returns a {' and a '.join(classes)}, and load cannot take the "
@@ -96,7 +97,9 @@ class Dumper:
             ) from error
         restored = classes
         with suppress(Exception):  # `dump` may need `init`, which must not run here
-            _, restored = process.host.store.encode_plain(spare.dump())
+            _, restored = process.host.store.encode_plain(
+                call_method(spare, spare.dump)
+            )
         if plain := [name for name in classes if name not in restored]:
             # The value is kept all the same, so a corrected `load` finds all of it.
             error_text = (

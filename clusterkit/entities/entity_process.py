@@ -13,8 +13,8 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast as typed
 
-from clusterkit.actors.callables import result_of
 from clusterkit.actors.entity import Entity
+from clusterkit.actors.runner import call_method, run_method
 from clusterkit.actors.typecheck.handlers import check_arguments
 from clusterkit.entities.last_save import LastSave
 from clusterkit.entities.stored_value import StoredValue
@@ -137,8 +137,8 @@ class EntityProcess(Process):
             self.server = self._prepared(self.kind.factory(), self.runtime)
             is_loaded = self.kind.is_stored and await self._load_stored()
             if values and not is_loaded:
-                self.entity.load(self.decode(values[0]))
-            await result_of(self.server.init())
+                self._load(values[0])
+            await run_method(self.server, self.server.init)
             if self.stored is not None and self.stored.is_fenced:
                 raise NotSaved("init could not save")  # noqa: TRY301
         except BaseException as error:  # the crash barrier
@@ -173,7 +173,7 @@ class EntityProcess(Process):
             self.drop_last_save()
         self.stored = StoredValue(version)
         if data is not None:
-            self.entity.load(self.decode(data))
+            self._load(data)
         self.stored.remember(data)
         # So a key that is only read gets no row, and no new version.
         with suppress(Exception):  # `dump` may need `init`; a save reports other errors
@@ -184,8 +184,11 @@ class EntityProcess(Process):
         """Load the value of a last save, which this run makes; as `_load_stored`."""
         self.stored, self._inherited, self.last_save = save.row, save, None
         if save.data is not None:
-            self.entity.load(self.decode(save.data))
+            self._load(save.data)
         return save.data is not None
+
+    def _load(self, data: bytes) -> None:
+        call_method(self.entity, self.entity.load, self.decode(data))
 
     def _refuse_all(self, error: CallError) -> None:
         """Fail the calls that wait, and drop the casts."""
@@ -203,7 +206,7 @@ class EntityProcess(Process):
                 self.report_lost("the key had two values, and its class has no merge")
                 continue
             try:
-                self.entity.merge(self.decode(data))
+                call_method(self.entity, self.entity.merge, self.decode(data))
             except BaseException as error:  # a crash would lose both values
                 if not is_crash(error):
                     raise

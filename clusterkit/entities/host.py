@@ -90,6 +90,8 @@ class EntityHost:
             name: Kind(name, factory, has_store=store.is_configured)
             for name, factory in factories.items()
         }
+        for kind in self.kinds.values():
+            kind.cls._clusterkit_runner.check(kind.cls, runtime)  # noqa: SLF001
         self.discovery = HostDiscovery(runtime, directory, gossip)
         self.batches = Batches(runtime, directory)
         self.forwarding = Forwarding()

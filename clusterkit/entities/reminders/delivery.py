@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
-from clusterkit.actors.callables import result_of
+from clusterkit.actors.runner import run_method
 from clusterkit.entities.reminders.schedule import ended, followed, handled
 from clusterkit.errors import NotSaved, Rejected, StoreError
 
@@ -82,7 +82,7 @@ class Delivery:
         activation, entity = self._activation, self._entity
         expect_running(activation, entity)
         try:
-            await result_of(entity.handle_reminder(self.reminder))
+            await run_method(entity, entity.handle_reminder, self.reminder)
         except Exception:
             if self._is_cancelled:  # the hook has given up
                 with suppress(NotSaved, StoreError):  # then it comes again

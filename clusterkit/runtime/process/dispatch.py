@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 from clusterkit.actors.callables import not_awaited, result_of
 from clusterkit.actors.handler_errors import MAX_TEXT, unknown_handler
 from clusterkit.actors.handlers import LATER, LIFECYCLE
+from clusterkit.actors.runner import run_method
 from clusterkit.actors.server import concurrent_caller
 from clusterkit.errors import CallError, EncodeError, MessageTooLarge, NoSuchHandler
 from clusterkit.net.peer import GATHER
@@ -168,8 +169,10 @@ def _without_handler(loop: Loop, record: Record, origin: Any) -> Any:
             raise
         loop.drop_cast(record[EVENT], origin.name, error)
         return None
-    hook = loop.server.handle_cast if is_cast else loop.handle_call
-    return hook(record[EVENT], [*record[ARGS]], record[KWARGS] or {})
+    message = record[EVENT], [*record[ARGS]], record[KWARGS] or {}
+    if is_cast:
+        return run_method(loop.server, loop.server.handle_cast, *message)
+    return loop.handle_call(*message)
 
 
 def complete(

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import trio
 
-from clusterkit.actors.callables import result_of
 from clusterkit.actors.class_options import setting
+from clusterkit.actors.runner import run_method
 from clusterkit.actors.server import Caller, GenServer
 from clusterkit.actors.typecheck.arguments import misfit_behind
 from clusterkit.core.restart_intensity import RestartWindow
@@ -270,11 +270,11 @@ class Loop:
         elif record[0] == BETWEEN:
             record[1]()
         else:
-            await result_of(self.server.handle_info(record[1]))
+            await run_method(self.server, self.server.handle_info, record[1])
 
     def handle_call(self, event: str, args: list[Any], kwargs: dict[str, Any]) -> Any:
         """Pass a call without a handler to the actor; a hook for entities."""
-        return self.server.handle_call(event, args, kwargs)
+        return run_method(self.server, self.server.handle_call, event, args, kwargs)
 
     def promise(self, record: list[Any], origin: Any) -> None:
         """Note a call or stream that is answered after its turn; a hook for entities."""

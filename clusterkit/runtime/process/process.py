@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any
 
 import trio
 
-from clusterkit.actors.callables import result_of
 from clusterkit.actors.class_options import (
     check_settings,
     has_settings,
@@ -21,6 +20,7 @@ from clusterkit.actors.class_options import (
 )
 from clusterkit.actors.handler_errors import unknown_handler
 from clusterkit.actors.handlers import own_handlers
+from clusterkit.actors.runner import run_method
 from clusterkit.actors.server import GenServer, concurrent_caller
 from clusterkit.actors.statistics import ActorStatistics
 from clusterkit.actors.time_limits import waiting_line
@@ -304,9 +304,9 @@ class Process(Loop):
         try:
             if startup is not None:
                 with startup.scope:
-                    await result_of(server.init())
+                    await run_method(server, server.init)
             elif type(server).init is not GenServer.init:
-                await result_of(server.init())
+                await run_method(server, server.init)
         except BaseException as error:  # the crash barrier
             if not is_crash(error):
                 log_node_ended(self, "init", error)
@@ -386,7 +386,7 @@ class Process(Loop):
         self.current = self.current_caller = None
         self.end_run()
         try:
-            await result_of(self.server.terminate(reason))
+            await run_method(self.server, self.server.terminate, reason)
         except BaseException as error:  # the crash barrier
             if not is_crash(error):
                 log_node_ended(self, "terminate", error)
@@ -542,7 +542,7 @@ class Process(Loop):
 
         Raises:
             ConfigError: It is no `GenServer`, one of its class attributes is not valid,
-                or it is running already.
+                it is running already, or it needs another kind of node.
         """
         if not isinstance(server, GenServer):
             raise ConfigError(
@@ -551,6 +551,7 @@ class Process(Loop):
             )
         if not has_settings(server, _DEFAULTS):
             check_settings(server, type(server))
+        type(server)._clusterkit_runner.check(type(server), runtime)  # noqa: SLF001
         # Read and written without the attribute methods that its class may define, and
         # without `vars`, which would take more memory for as long as the actor lives.
         former = object.__getattribute__(server, "_clusterkit_process")

@@ -1,0 +1,57 @@
+"""`Runner`: how the node enters the code of an actor, and how that code gets back.
+
+This one does it on trio, where there is nothing to do. `aio.runner` has the other.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from clusterkit.actors.callables import result_of
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from clusterkit.actors.handlers import Handler
+    from clusterkit.actors.server import GenServer
+
+R = TypeVar("R")
+
+
+class Runner:
+    """Runs the methods of a class of actors; the class has it as `_clusterkit_runner`."""
+
+    def check(self, cls: type[GenServer], runtime: Any) -> None:
+        """Raise a `ConfigError` if the `Runtime` of a node cannot run the class."""
+
+    def adapt(self, handler: Handler) -> Handler:
+        """Return the handler that the message loop runs for a marked function."""
+        return handler
+
+    def run(
+        self, server: GenServer, method: Callable[..., Any], /, *args: Any
+    ) -> Awaitable[Any]:
+        """Run a method that may wait, such as `init`, for the current trio task."""
+        return result_of(method(*args))
+
+    def call(self, server: GenServer, method: Callable[..., R], /, *args: Any) -> R:
+        """Call a method that cannot wait, such as `dump`."""
+        return method(*args)
+
+    def ask(
+        self, server: GenServer, function: Callable[..., Awaitable[R]], /, *args: Any
+    ) -> Awaitable[R]:
+        """Run an async function of the node for a method of the actor, as `save` does."""
+        return function(*args)
+
+
+def run_method(
+    server: GenServer, method: Callable[..., Any], /, *args: Any
+) -> Awaitable[Any]:
+    """Run a bound method of an actor; see `Runner.run`."""
+    return server._clusterkit_runner.run(server, method, *args)  # noqa: SLF001
+
+
+def call_method(server: GenServer, method: Callable[..., R], /, *args: Any) -> R:
+    """Call a bound method of an actor; see `Runner.call`."""
+    return server._clusterkit_runner.call(server, method, *args)  # noqa: SLF001

@@ -1,0 +1,64 @@
+"""The base classes of actors whose methods run on asyncio."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, ClassVar
+
+from clusterkit.actors import entity, server, supervisor
+from clusterkit.aio.runner import AioRunner, home_for
+
+if TYPE_CHECKING:
+    from clusterkit.actors.runner import Runner
+    from clusterkit.aio.node import AioNode
+
+
+class GenServer(server.GenServer):
+    """An actor whose methods run on asyncio; otherwise as `clusterkit.GenServer`.
+
+        class Prices(aio.GenServer):
+            async def init(self) -> None:
+                self.pool = await asyncpg.create_pool(URL)
+
+            @call
+            async def price(self, item: str) -> int:
+                async with asyncio.timeout(2):
+                    return await self.pool.fetchval(PRICE, item)
+
+    Each run of an async handler or hook is an asyncio task of its own, in the loop that
+    the node shares its thread with. Plain methods may use that loop, too. Methods from
+    mixins and base classes run in the same way.
+
+    A task from `asyncio.create_task` goes on when its handler returns, and when the
+    actor ends. Cancel it in `terminate`, or do its work in a concurrent handler.
+
+    Cancellation:
+        Where a handler on trio is cancelled, this one gets `asyncio.CancelledError`,
+        once. The actor waits for its end, so a `finally` block may await. Only a node
+        that has no time left for its shutdown cancels it again. Any other
+        `CancelledError` that leaves a handler crashes the actor.
+    """
+
+    _clusterkit_runner: ClassVar[Runner] = AioRunner()
+
+    @property
+    def node(self) -> AioNode:  # type: ignore[override]
+        """The `AioNode` that this actor runs on."""
+        node: AioNode = home_for(self).front
+        return node
+
+
+server.reserve(GenServer, "node")
+
+
+class Entity(GenServer, entity.Entity):
+    """An entity whose methods run on asyncio.
+
+    See `clusterkit.Entity` for what it does, and `aio.GenServer` for how it runs.
+    """
+
+
+class Supervisor(GenServer, supervisor.Supervisor):
+    """A supervisor whose methods run on asyncio; its children may be of either kind.
+
+    See `clusterkit.Supervisor` for what it does, and `aio.GenServer` for how it runs.
+    """

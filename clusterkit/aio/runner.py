@@ -1,0 +1,169 @@
+"""`AioRunner`: runs the methods of an actor on asyncio.
+
+The classes keep their functions as they were written, so `self.other()`, `super()` and
+unit tests call them directly. Only the node enters them through here.
+"""
+
+from __future__ import annotations
+
+from copy import copy
+from functools import partial, wraps
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from clusterkit.actors.handlers import Handler
+from clusterkit.actors.runner import Runner
+from clusterkit.actors.stream import COLLECT_LIMIT, Stream
+from clusterkit.actors.time_limits import within
+from clusterkit.aio.home import home_of
+from clusterkit.aio.method_task import CAN_HIDE_TRIO, MethodTask, as_callback
+from clusterkit.bridge.requests import Task
+from clusterkit.errors import ConfigError
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from clusterkit.actors.server import GenServer
+    from clusterkit.aio.home import Home
+    from clusterkit.runtime.runtime import Runtime
+
+R = TypeVar("R")
+
+
+def home_for(server: GenServer) -> Home:
+    """Return the home of the node that runs an actor."""
+    home: Home = server._clusterkit_process.runtime.home  # noqa: SLF001
+    return home
+
+
+class AioRunner(Runner):
+    """Runs the methods of an actor in the asyncio loop of its node."""
+
+    def check(self, cls: type[GenServer], runtime: Runtime) -> None:
+        """Raise a `ConfigError` if the node has no asyncio loop in its thread."""
+        if home_of(runtime) is None:
+            raise ConfigError(
+                f"{cls.__name__} runs on asyncio, but this node has no asyncio loop in "
+                'its thread; create the node with aio.create_cluster(…, run_in="loop")'
+            )
+
+    def adapt(self, handler: Handler) -> Handler:
+        """Return a handler that runs the function on asyncio."""
+        return AioHandler(handler)
+
+    def run(
+        self, server: GenServer, method: Callable[..., Any], /, *args: Any
+    ) -> Awaitable[Any]:
+        """Run a method as an asyncio task, for which the current trio task waits."""
+        return _run(server, super().run, server, method, *args)
+
+    def call(self, server: GenServer, method: Callable[..., R], /, *args: Any) -> R:
+        """Call a method as if the loop did."""
+        return as_callback(home_for(server).loop, method, *args)
+
+    def ask(
+        self, server: GenServer, function: Callable[..., Awaitable[R]], /, *args: Any
+    ) -> Awaitable[R]:
+        """Run a function on trio; a cancellation goes there, and waits for its end."""
+        return _ask(home_for(server), partial(function, *args))
+
+
+def _run(
+    server: GenServer, function: Callable[..., Awaitable[Any]], /, *args: Any
+) -> Awaitable[Any]:
+    return MethodTask(server._clusterkit_process, function, args).outcome()  # noqa: SLF001
+
+
+async def _ask(
+    home: Home,
+    function: Callable[[], Awaitable[R]],
+    keep: Callable[[R], object] = lambda _: None,
+) -> R:
+    """Run a function on trio; `keep` gets a result that its caller has missed."""
+
+    async def undo(value: R) -> None:
+        keep(value)
+
+    result: R = await home.bridge.carry(Task(function), undo=undo)
+    return result
+
+
+class AioHandler(Handler):
+    """A handler whose function runs on asyncio.
+
+    Args:
+        handler: The handler as it would run on trio.
+    """
+
+    __slots__ = ("_direct",)
+
+    def __init__(self, handler: Handler) -> None:
+        for name in Handler.__slots__:
+            setattr(self, name, getattr(handler, name))
+        self.checked = None
+        self._direct = copy(handler)
+        self._direct.time_limit = None  # it is a matter of the trio task
+        self.is_plain &= CAN_HIDE_TRIO  # otherwise it gets a task
+        if self.calls or self.casts:
+            self.function = self._for_shortcuts()
+
+    async def run(
+        self, server: GenServer, args: list[Any], kwargs: dict[str, Any]
+    ) -> Any:
+        """Run the function for an actor."""
+        if self.is_plain:
+            given = args if self.bound else (server, *args)
+            method = partial(self._direct.function, *given, **kwargs)
+            return as_callback(home_for(server).loop, method)
+        if self.is_stream:
+            args = [HandlerStream(args[0], home_for(server)), *args[1:]]
+        work = _run(server, self._direct.run, server, args, kwargs)
+        if self.time_limit is None:
+            return await work
+        return await within(self.time_limit, f"handler {self.event!r}", work)
+
+    def _for_shortcuts(self) -> Callable[..., Any]:
+        """Return the function that shortcuts run in place of the handler's."""
+        function = self.function
+
+        def plain(server: GenServer, *args: Any) -> Any:
+            return as_callback(home_for(server).loop, function, server, *args)
+
+        def in_task(server: GenServer, *args: Any) -> Awaitable[Any]:
+            return _run(server, function, server, *args)
+
+        if self.is_plain != self._direct.is_plain:
+            self.calls = self.casts = ()
+            return function
+        return wraps(function)(plain if self.is_plain else in_task)
+
+
+class HandlerStream(Stream):
+    """The `Stream` of a handler on asyncio.
+
+    Args:
+        stream: The same end, for trio.
+        home: The node's.
+    """
+
+    __slots__ = ("_home", "_stream")
+
+    def __init__(self, stream: Stream, home: Home) -> None:
+        super().__init__(stream._end)  # noqa: SLF001
+        self._stream = stream
+        self._home = home
+
+    async def send(self, message: Any) -> None:
+        """Send bytes or a message; see `Stream.send`."""
+        await _ask(self._home, partial(self._stream.send, message))
+
+    async def __anext__(self) -> Any:
+        """Return the next piece or message; see `Stream`."""
+        end = self._end
+        chunk = await _ask(self._home, end.next)
+        if chunk is None:
+            raise StopAsyncIteration
+        return end.value_of(chunk)
+
+    async def collect(self, limit: int = COLLECT_LIMIT) -> Any:
+        """Receive everything; see `Stream.collect`."""
+        return await _ask(self._home, partial(self._stream.collect, limit))
