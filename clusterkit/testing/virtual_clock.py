@@ -61,7 +61,10 @@ class Waiter:
         """
         if self.task is not None:
             raise trio.BusyResourceError("another task is waiting here already")
-        self.task = _run.GLOBAL_RUN_CONTEXT.task
+        try:
+            self.task = _run.GLOBAL_RUN_CONTEXT.task
+        except AttributeError:  # an asyncio task awaits this: raise trio's own error
+            self.task = trio.lowlevel.current_task()
         cancellation = yield _traps.WaitTaskRescheduled(self._abort)
         if cancellation is not _WOKEN:
             cancellation.unwrap()  # raises it
@@ -328,6 +331,19 @@ def scheduled_by(scheduler: Scheduler) -> Iterator[None]:
         yield
     finally:
         _swap(before[0], deterministic=before[1])
+
+
+@contextmanager
+def trio_hidden() -> Iterator[None]:
+    """Let the block run as if between trio's tasks, as the host of a guest does."""
+    running, library = _run.GLOBAL_RUN_CONTEXT, vars(_run)["sniffio_library"]
+    before = running.task, library.name
+    del running.task
+    library.name = None
+    try:
+        yield
+    finally:
+        running.task, library.name = before
 
 
 def _swap(rng: Any, *, deterministic: bool) -> tuple[Any, bool]:
