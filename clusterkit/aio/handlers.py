@@ -6,11 +6,12 @@ import asyncio
 from contextlib import suppress
 from functools import partial
 from inspect import isawaitable
-from threading import Thread
+from threading import Thread, get_ident
 from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar
 
 import trio
 
+from clusterkit.bridge.simulation import simulated_loop
 from clusterkit.bridge.thread import current
 from clusterkit.errors import ClusterError
 
@@ -37,7 +38,8 @@ async def run(
 
     It runs in the asyncio loop that created the node. A node of `clusterkit.blocking`,
     or of a program on trio, gets a loop in a thread of its own, which runs as long as
-    the node. So a connection pool that was made in `init` works in all handlers.
+    the node. So a connection pool that was made in `init` works in all handlers. In a
+    simulation it runs in the node's loop in virtual time.
 
     Args:
         function: The function.
@@ -66,6 +68,8 @@ async def run(
 
 async def _loop() -> asyncio.AbstractEventLoop:
     """Return the loop for the handlers of this node."""
+    if (simulated := simulated_loop.get()) is not None:
+        return simulated()
     thread = current.get(None)
     if thread is not None and isinstance(thread.loop, asyncio.AbstractEventLoop):
         return thread.loop
@@ -121,6 +125,8 @@ class _Visit:
         self._waiting = trio.lowlevel.current_task()
         self._raise_cancel: Callable[[], NoReturn] | None = None
         self._task: asyncio.Task[Any] | None = None
+        self._thread = get_ident()
+        self._shares_thread = False  # known once the task has started
 
     async def outcome(self) -> Any:
         """Run the coroutine; return its result or raise its error."""
@@ -142,6 +148,9 @@ class _Visit:
 
     def _abort(self, raise_cancel: Callable[[], NoReturn]) -> trio.lowlevel.Abort:
         self._raise_cancel = raise_cancel
+        if self._shares_thread:
+            self._cancel()
+            return trio.lowlevel.Abort.FAILED
         try:
             self._loop.call_soon_threadsafe(self._cancel)
         except RuntimeError:  # the loop is closed, so nothing would wake this task
@@ -153,6 +162,7 @@ class _Visit:
     def _start(self) -> None:
         self._task = self._loop.create_task(self._run())
         self._task.add_done_callback(self._wake)
+        self._shares_thread = get_ident() == self._thread
 
     async def _run(self) -> Any:
         return await self._function()
@@ -162,6 +172,9 @@ class _Visit:
             self._task.cancel()
 
     def _wake(self, _: object) -> None:
+        if self._shares_thread:  # virtual time would not wait for `run_sync_soon`
+            trio.lowlevel.reschedule(self._waiting)
+            return
         with suppress(trio.RunFinishedError):  # the waiting task has ended with trio
             self._token.run_sync_soon(trio.lowlevel.reschedule, self._waiting)
 

@@ -72,6 +72,8 @@ def attach(
 
 def home_of(runtime: Runtime) -> Home | None:
     """Return the home of a node; None if no asyncio loop shares its thread."""
+    if runtime.home is None and runtime.make_home is not None:
+        runtime.make_home()
     home: Home | None = runtime.home
     return home
 

@@ -88,6 +88,8 @@ async def running_client(
         may_poll=platform.may_poll,
     )
     runtime.attach(kernel)
+    if platform.observe is not None:
+        platform.observe(runtime)
     for node in given:
         kernel.set_address(node)
     view = View(kernel, given, event_bus.publish, runtime.router)

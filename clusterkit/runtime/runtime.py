@@ -91,6 +91,7 @@ class Runtime:
         thread: Guard for the thread that runs the node.
         foreign: Takes what references are asked for in other threads.
         home: The `aio.home.Home` if an asyncio loop shares the thread, else None.
+        make_home: Makes `home` when it is first needed; a simulation sets this.
         here: The peer that stands for this node itself.
         tools: The peer that stands for the tools whose calls and casts this node makes.
         for_tools: Sends these; `outbound` sends those of actors and programs.
@@ -147,6 +148,7 @@ class Runtime:
         self.thread = ThreadGuard.here()
         self.foreign = ForeignThread(self.thread)
         self.home: Any = None
+        self.make_home: Callable[[], Any] | None = None
         self.here = LocalPeer(name)
         self.tools = LocalPeer(name)
         self.registry = Registry()
@@ -224,6 +226,11 @@ class Runtime:
             finally:
                 self._ended = True  # the nursery is about to take no more tasks
                 self.drop_counts.publish()
+
+    @property
+    def nursery(self) -> trio.Nursery | None:
+        """The nursery of the actors, while it takes tasks."""
+        return None if self._ended else getattr(self, "_nursery", None)
 
     def spawn(
         self,

@@ -6,7 +6,7 @@ threads or real time.
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - simulates it
 import gc
 import sys
 import threading
@@ -74,7 +74,9 @@ class VirtualLoop(asyncio.BaseEventLoop):
     """
 
     def __init__(self, name: str, on_exit: Callable[[BaseException], None]) -> None:
+        self._is_running = False
         super().__init__()
+        self._is_running = True
         self.name = name
         self.refusals: list[ConfigError] = []
         self.lost: list[BaseException] = []
@@ -103,14 +105,21 @@ class VirtualLoop(asyncio.BaseEventLoop):
 
     # What a simulation asks:
 
-    def cut(self) -> None:
-        """End all tasks, also future ones, before time moves on; as a crash does."""
+    def cut(self, *, is_crash: bool = True) -> None:
+        """End all tasks, also future ones, before time moves on.
+
+        Args:
+            is_crash: Whether the owners of failed tasks were interrupted. The errors of
+                those that somebody still holds are then logged, and not `lost`.
+        """
         if self._is_cut or self.is_closed():
             return
-        if any(map(_is_unretrieved, self._failed)):
+        if not is_crash:
+            self._report_failed()
+        elif any(map(_is_unretrieved, self._failed)):
             gc.collect()  # reports those that nobody can retrieve any more
         self._is_cut = True
-        self._report_failed()  # only in the log: their owners might have come to them
+        self._report_failed()
         self._idle.cancel()
 
     async def aclose(self) -> None:
@@ -161,6 +170,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
             self._report_failed()
             self._due.clear()
             self._timers.clear()
+            self._is_running = False
             self._over.set()
             self.close()
 
@@ -180,7 +190,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
             else:
                 return
             if self._now() >= self._ends_by:
-                self.cut()
+                self.cut(is_crash=False)
 
     async def _wait(self) -> None:
         """Wait for the next timer, or until there is a callback."""
@@ -306,10 +316,13 @@ class VirtualLoop(asyncio.BaseEventLoop):
 
     def is_running(self) -> bool:
         """Return True, also between two passes, until the loop has ended."""
-        return not self._over.is_set()
+        return self._is_running
 
     def call_soon(  # type: ignore[override]
-        self, callback: Callable[..., object], *args: Any, context: Context | None = None
+        self,
+        callback: Callable[..., object],
+        *args: Any,
+        context: Context | None = None,
     ) -> asyncio.Handle:
         """Schedule a callback for the next pass."""
         self._require_open()
@@ -319,7 +332,10 @@ class VirtualLoop(asyncio.BaseEventLoop):
         return handle
 
     def call_soon_threadsafe(  # type: ignore[override]
-        self, callback: Callable[..., object], *args: Any, context: Context | None = None
+        self,
+        callback: Callable[..., object],
+        *args: Any,
+        context: Context | None = None,
     ) -> asyncio.Handle:
         """Do as `call_soon` does, unless a thread is involved."""
         if threading.get_ident() != self._thread:

@@ -6,7 +6,7 @@ task of a `TaskGroup` is cancelled first, and which coroutine `as_completed` sta
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - simulates it
 import sys
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any

@@ -31,6 +31,7 @@ from clusterkit.node.creation import create_cluster
 from clusterkit.node.exception_groups import collapsed_groups
 from clusterkit.store.location import parse_location
 from clusterkit.testing.message_tap import MessageTap
+from clusterkit.testing.process_loops import ProcessLoops
 from clusterkit.testing.recording import Kind
 from clusterkit.testing.runner import LIMIT, Simulation, Trace, run
 from clusterkit.testing.store import MemoryEngine, MemoryStore
@@ -44,6 +45,7 @@ if TYPE_CHECKING:
     from clusterkit.names import NodeInfo
     from clusterkit.node.creation import ActorFactory
     from clusterkit.node.node import ClusterNode
+    from clusterkit.runtime.runtime import Runtime
     from clusterkit.store.location import StoreLocation
     from clusterkit.testing.recording import Recording
 
@@ -94,6 +96,7 @@ class ClusterSimulation(Simulation):
         self._clocks: dict[str, float] = {}
         self._stores: dict[str, MemoryStore] = {}
         self._closing = ExitStack()
+        self._loops = ProcessLoops(self.scheduler, self._end_with)
 
     @property
     def nodes(self) -> dict[str, ClusterNode]:
@@ -181,6 +184,7 @@ class ClusterSimulation(Simulation):
         self._tell(Kind.CRASH, process, f"{host} crashed")
         self.crash_host(host, silent=silent)
         process.ending.cut()
+        self._loops.cut(process.task)
         process.node = None
         process.scope.cancel()
         self._resume(process)
@@ -201,7 +205,7 @@ class ClusterSimulation(Simulation):
         process = self._process(host)
         if process.task is not None:
             self._tell(Kind.PAUSE, process, f"{host} paused")
-            self.scheduler.pause(process.task)
+            self._loops.pause(process.task)
 
     def resume(self, host: str) -> None:
         """Let a paused process continue. It notices only now how much time has passed.
@@ -317,14 +321,14 @@ class ClusterSimulation(Simulation):
             copy_local=True,
             watchdog=False,
             may_poll=False,
-            observe=self._tap.attach if self._tap is not None else None,
+            observe=self._observe,
         )
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
         """Run the nodes; those that still run at the end are cancelled."""
         with self._closing, collapsed_groups():
-            async with trio.open_nursery() as self._nursery:
+            async with self._loops.running(), trio.open_nursery() as self._nursery:
                 try:
                     yield
                 finally:
@@ -333,7 +337,21 @@ class ClusterSimulation(Simulation):
                     for process in self._processes.values():
                         process.ending.cut()
                         self._resume(process)
+                    self._loops.cut_all()
                     self._nursery.cancel_scope.cancel()
+
+    def _observe(self, runtime: Runtime) -> None:
+        self._loops.serve(runtime)
+        if self._tap is not None and runtime.kernel.me.role != "client":
+            self._tap.attach(runtime)
+
+    def _end_with(self, error: BaseException) -> None:
+        """End the simulation with an error from outside of trio's tasks."""
+
+        async def fail() -> None:
+            raise error
+
+        self._nursery.start_soon(fail)
 
     def _tell(self, kind: Kind, process: _Process, text: str) -> None:
         """Add a line about a node to the trace and the recording."""
@@ -378,7 +396,7 @@ class ClusterSimulation(Simulation):
 
     def _resume(self, process: _Process) -> None:
         if process.task is not None:
-            self.scheduler.resume(process.task)
+            self._loops.resume(process.task)
 
     async def _begin(self, host: str, process: _Process) -> ClusterNode:
         await trio.sleep(START)
@@ -391,6 +409,7 @@ class ClusterSimulation(Simulation):
     ) -> None:
         platform = replace(self.platform(host), ending=process.ending)
         process.task = trio.lowlevel.current_task()
+        self._loops.add_process(host)
         started = False
         try:
             with process.scope:
@@ -411,7 +430,10 @@ class ClusterSimulation(Simulation):
             self._tell(Kind.END, process, f"{host} ended: {error!r}")
         finally:
             process.node = None
-            process.over.set()
+            try:
+                await self._loops.end_process()
+            finally:
+                process.over.set()
 
 
 def simulate(
