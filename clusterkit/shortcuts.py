@@ -22,6 +22,7 @@ Shortcut = Literal[
     "loop",  # the actor's loop runs usual handlers without `dispatch`
     "sleep",  # this and the next: see `trio_internals`
     "task",
+    "guest",  # an asyncio loop waits for trio's sockets itself: see `aio.driver`
 ]
 NAMES: Final[tuple[Shortcut, ...]] = get_args(Shortcut)
 

@@ -37,11 +37,12 @@ def make_thread(
     Raises:
         ClusterError: gevent has replaced a module that the thread needs.
     """
-    _refuse_gevent()
+    refuse_gevent()
     return NodeThread(partial(create, *args, **options), options.get("config"))
 
 
-def _refuse_gevent() -> None:
+def refuse_gevent() -> None:
+    """Raise a `ClusterError` if gevent has replaced a module that trio needs."""
     monkey = sys.modules.get("gevent.monkey")
     # gevent's `select` has no epoll or kqueue, which trio waits with.
     for module in ("threading", "select"):

@@ -45,7 +45,7 @@ FORKED: Final = (
 current: trio.lowlevel.RunVar[NodeThread | None] = trio.lowlevel.RunVar(
     "the node's thread"
 )
-"""In a node's thread, its `NodeThread`."""
+"""In a node's thread, its `NodeThread`; any one of them, if guests share the thread."""
 
 
 class NodeThread:
@@ -82,15 +82,13 @@ class NodeThread:
         self._token: trio.lowlevel.TrioToken | None = None
         self._end = trio.Event()
         self._start_scope = trio.CancelScope()
-        self._thread = threading.Thread(
-            target=self._run, name="clusterkit", daemon=True
-        )
+        self._thread: threading.Thread | None = None
         self.cause: BaseException | None = None
         self.is_over = False
         self.loop: object = None
 
     def __repr__(self) -> str:
-        return f"<NodeThread {'over' if self.is_over else 'running'}>"
+        return f"<{type(self).__name__} {'over' if self.is_over else 'running'}>"
 
     @property
     def is_current(self) -> bool:
@@ -110,9 +108,18 @@ class NodeThread:
             ended: Ends when the thread takes no more requests, with the error that has
                 ended the node, if there is one.
         """
-        # A daemon, since Python would otherwise wait for it before `atexit` ends it.
-        atexit.register(self.close)
         self._started, self._ended = started, ended
+        self._launch()
+        atexit.register(self.close)
+        if self.is_over:  # its start has failed at once
+            atexit.unregister(self.close)
+
+    def _launch(self) -> None:
+        """Let `_live` run, and `_finish` after it."""
+        # A daemon, since Python would otherwise wait for it before `atexit` ends it.
+        self._thread = threading.Thread(
+            target=self._run, name="clusterkit", daemon=True
+        )
         self._thread.start()
 
     def post(self, request: Request) -> None:
@@ -174,9 +181,14 @@ class NodeThread:
         if self.is_copy or self.is_over:
             return
         self.leave()
-        self._thread.join(self.config.drain_timeout + GRACE)
-        if self._thread.is_alive():
+        if not self._join():
             self.log_held()
+
+    def _join(self) -> bool:
+        """Wait for the end, for `patience` at most; return whether it has come."""
+        if self._thread is not None:
+            self._thread.join(self.patience)
+        return self._thread is None or not self._thread.is_alive()
 
     @property
     def patience(self) -> float:
@@ -196,9 +208,12 @@ class NodeThread:
             trio.run(self._live)
         except BaseException as error:  # noqa: BLE001 - the program gets it
             self.cause = error
-        finally:
-            atexit.unregister(self.close)
-            self._stop_taking()
+        self._finish()
+
+    def _finish(self) -> None:
+        """Tell the program that the node has ended, and why."""
+        self._stop_taking()
+        atexit.unregister(self.close)
         if self._started.is_over and self.cause is not None:
             log(logger, logging.ERROR, "node_died", self.cause, error=self.cause)
         self._started.end(error=self.cause or self.down())

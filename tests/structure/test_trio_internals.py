@@ -11,7 +11,7 @@ import clusterkit
 
 ROOT = Path(clusterkit.__file__).parent
 TASK = {"RUNNING", "_runner", "_cancel_status", "effectively_cancelled"}
-ANYTHING = {"trio_internals.py", "testing/virtual_clock.py"}
+ANYTHING = {"trio_internals.py", "testing/virtual_clock.py", "aio/driver.py"}
 INLINED = {"runtime/fastpath/send.py": TASK}
 
 CLASSES = (

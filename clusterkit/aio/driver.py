@@ -1,0 +1,301 @@
+"""Drivers, which run trio as a guest of an asyncio loop.
+
+`Driver` is trio's own guest mode. It waits for sockets in a thread, so each wait costs two
+switches between threads. `EpollDriver` lets the loop watch trio's epoll descriptor instead,
+which needs private parts of trio. `best_driver` tries it once, in a loop of its own.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import socket
+import sys
+from contextlib import suppress
+from contextvars import Context
+from functools import cache
+from math import ceil, inf
+from time import monotonic
+from typing import TYPE_CHECKING, Any, Final
+
+import sniffio
+import trio
+
+from clusterkit.shortcuts import is_on
+from clusterkit.trio_internals import FAILED, expect, failure_of
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+PASSES: Final = 9
+TICK_SECONDS: Final = 0.001
+"""The loop gets its turn after so many passes of trio, or after so many seconds."""
+
+POLL_SECONDS: Final = 0.001
+"""Age up to which the last look at trio's sockets is good enough. After a longer delay,
+answers that have arrived must be read before their deadlines are."""
+
+_NO_EVENTS: Final = ()
+
+
+class Driver:
+    """Runs trio in an asyncio loop of this thread.
+
+    Args:
+        loop: The loop.
+        on_end: Called after trio's end, with the error that has ended it or None.
+
+    Attributes:
+        loop: The loop.
+    """
+
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        on_end: Callable[[BaseException | None], object],
+    ) -> None:
+        self.loop = loop
+        self._on_end = on_end
+        self._context = Context()  # that of the first block would outlive the block
+        self._step: Callable[[], object] | None = None
+        self._is_over = False
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} in {self.loop!r}>"
+
+    def start(self, main: Callable[[], Awaitable[object]]) -> None:
+        """Start trio. From now on the loop's callbacks may start and wake its tasks."""
+        on_interrupt = signal.getsignal(signal.SIGINT)
+        self._loop_hooks = sys.get_asyncgen_hooks()
+        self._context.run(
+            trio.lowlevel.start_guest_run,
+            main,
+            run_sync_soon_threadsafe=self._step_from_thread,
+            run_sync_soon_not_threadsafe=self._step_soon,
+            done_callback=self._on_done,
+            host_uses_signal_set_wakeup_fd=True,
+        )
+        self._hooks = sys.get_asyncgen_hooks()
+        # Signals are the program's. trio's handler would end the nodes, and not it.
+        if signal.getsignal(signal.SIGINT) is not on_interrupt:
+            signal.signal(signal.SIGINT, on_interrupt)
+
+    def move_to(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Go on in another loop of this thread, since the last one is closed."""
+        self.loop = loop
+        loop.call_soon(self._take_step, context=self._context)
+
+    def disown(self) -> None:
+        """Never run again, and free the thread for another trio: this is a forked child.
+
+        The parent waits with the same epoll descriptor, and would miss what is read here.
+        """
+        self._is_over = True
+        if sys.get_asyncgen_hooks() == self._hooks:
+            sys.set_asyncgen_hooks(*self._loop_hooks)
+        run = sys.modules.get("trio._core._run")
+        with suppress(AttributeError):  # then trio itself refuses another run
+            vars(run.GLOBAL_RUN_CONTEXT).clear()  # type: ignore[union-attr]
+
+    def _step_soon(self, step: Callable[[], object]) -> None:
+        self._step = step
+        self.loop.call_soon(self._take_step, context=self._context)
+
+    def _step_from_thread(self, step: Callable[[], object]) -> None:
+        self._step = step
+        with suppress(RuntimeError):  # the loop is closed; `move_to` takes the step
+            self.loop.call_soon_threadsafe(self._take_step, context=self._context)
+
+    def _take_step(self) -> None:
+        step = self._step
+        if step is not None and not self._is_over:
+            self._step = None
+            self._keep_hooks()
+            step()
+
+    def _keep_hooks(self) -> None:
+        """Let trio finalize its own generators; each run of the loop replaces its hooks."""
+        if sys.get_asyncgen_hooks() != self._hooks:
+            sys.set_asyncgen_hooks(*self._hooks)
+
+    def _on_done(self, outcome: Any) -> None:
+        self._end(getattr(outcome, "error", None))
+
+    def _end(self, error: BaseException | None) -> None:
+        self._is_over = True
+        if error is not None and isinstance(
+            error.__cause__, KeyboardInterrupt | SystemExit
+        ):
+            error = error.__cause__  # a signal's handler has raised it within trio
+        self._on_end(error)
+
+
+class EpollDriver(Driver):
+    """Runs trio's passes from a reader, a timer and `call_soon` of the loop."""
+
+    def start(self, main: Callable[[], Awaitable[object]]) -> None:
+        """Start trio's guest mode, and take the place of its first step."""
+        super().start(main)
+        step: Any = self._step
+        self._step = None
+        self._runner = runner = step.__self__.runner
+        self._send = step.__self__.unrolled_run_gen.send
+        self._poll = runner.io_manager.get_events
+        self._descriptor = runner.io_manager._epoll.fileno()  # noqa: SLF001
+        # trio calls this when the loop's code wakes a task or moves a deadline. The
+        # runner has slots, so only a subclass can replace a method.
+        members = {"__slots__": (), "force_guest_tick_asap": self._wake}
+        runner.__class__ = type("Runner", (type(runner),), members)
+        self._watch()
+
+    def move_to(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Go on in another loop of this thread, since the last one is closed."""
+        self.loop = loop
+        self._watch()
+
+    def _watch(self) -> None:
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_due = inf
+        self._polled = -inf
+        self._is_awake = self._is_queued = False
+        self._context.copy().run(self.loop.add_reader, self._descriptor, self._on_ready)
+        self._wake()
+
+    def _wake(self) -> None:
+        if not (self._is_awake or self._is_queued):
+            self._is_queued = True
+            try:
+                self.loop.call_soon(self._on_turn, context=self._context)
+            except RuntimeError:  # trio is in the middle of waking a task
+                if not self.loop.is_closed():
+                    raise
+
+    def _on_turn(self) -> None:
+        self._is_queued = False
+        self._tick()
+
+    def _on_ready(self) -> None:
+        self._polled = -inf
+        if not self._is_queued:
+            self._tick()
+
+    def _on_time(self) -> None:
+        self._timer, self._timer_due = None, inf
+        if not self._is_queued:
+            self._tick()
+
+    def _tick(self) -> None:
+        """Run trio until it has to wait, or has had its share of time."""
+        if self._is_over:
+            return
+        self._keep_hooks()
+        library = sniffio.thread_local
+        before, library.name = library.name, "trio"
+        self._is_awake = True
+        try:
+            timeout = self._run_passes()
+        except StopIteration:
+            self._on_done(self._runner.main_task_outcome)
+        except trio.TrioInternalError as error:
+            self._end(error)
+        except BaseException:  # Ctrl-C between two passes; the loop may run again
+            self._is_awake = False
+            self._wake()
+            raise
+        else:
+            self._is_awake = False
+            if timeout <= 0:
+                self._wake()
+            else:
+                self._wake_after(timeout)
+        finally:
+            library.name = before
+
+    def _run_passes(self) -> float:
+        """Return the seconds after which trio needs its next pass."""
+        now = monotonic()
+        until = now + TICK_SECONDS
+        for _ in range(PASSES):
+            if now - self._polled < POLL_SECONDS:
+                timeout: float = self._send(_NO_EVENTS)
+            else:
+                self._polled = now
+                timeout = self._send(self._poll(0))
+            if timeout > 0 or (now := monotonic()) >= until:
+                break
+        return timeout
+
+    def _wake_after(self, seconds: float) -> None:
+        """Set the timer. One that is early stays: most deadlines never pass."""
+        due = monotonic() + seconds
+        if due < self._timer_due:
+            if self._timer is not None:
+                self._timer.cancel()
+            self._timer_due = due
+            # uvloop rounds to milliseconds, and would spin until the deadline.
+            self._timer = self.loop.call_later(
+                ceil(seconds * 1000) / 1000, self._on_time, context=self._context
+            )
+
+    def _end(self, error: BaseException | None) -> None:
+        # trio has closed the descriptor. Both loops accept that, as long as nothing has
+        # been opened since.
+        self.loop.remove_reader(self._descriptor)
+        if self._timer is not None:
+            self._timer.cancel()
+        super()._end(error)
+
+
+async def _probe() -> None:
+    """Wake trio in each way that there is, always while it has nothing to do."""
+    loop = asyncio.get_running_loop()
+    steps: asyncio.Queue[object] = asyncio.Queue()
+    woken, scope = trio.Event(), trio.CancelScope()
+    near, far = socket.socketpair()
+
+    async def main() -> None:
+        steps.put_nowait(sniffio.current_async_library())
+        await woken.wait()
+        with scope:
+            steps.put_nowait("event")
+            await trio.sleep_forever()
+        steps.put_nowait("deadline")
+        await trio.lowlevel.wait_readable(near)
+        steps.put_nowait("socket")
+
+    async def reach(step: object) -> None:
+        found = await asyncio.wait_for(steps.get(), 5)
+        expect(f"the next step is {step!r}, not {found!r}", holds=found == step)
+        for _ in range(3):
+            await asyncio.sleep(0)
+
+    with near, far:
+        EpollDriver(loop, steps.put_nowait).start(main)
+        await reach("trio")
+        woken.set()
+        await reach("event")
+        scope.deadline = trio.current_time() + 0.001
+        await reach("deadline")
+        far.send(b".")
+        await reach("socket")
+        await reach(None)
+
+
+def _run_probe() -> None:
+    with asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner:
+        runner.run(_probe())
+
+
+@cache
+def _failure() -> str | None:
+    return failure_of(_run_probe)
+
+
+def best_driver() -> type[Driver]:
+    """Return `EpollDriver` if it works with this trio, and note in `FAILED` if not."""
+    if not is_on("guest"):
+        return Driver
+    if (failure := _failure()) is not None:
+        FAILED["guest"] = failure
+        return Driver
+    return EpollDriver

@@ -1,0 +1,187 @@
+"""`Guest`: a node or client that runs in the program's asyncio loop.
+
+trio allows one run in a thread, so all guests of a loop share one. It starts with the
+first guest, and the last one ends only after it: then the thread is free for `trio.run`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import threading
+from contextlib import closing, suppress
+from contextvars import copy_context
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.aio.driver import best_driver
+from clusterkit.bridge.thread import NodeThread
+from clusterkit.errors import ConfigError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from contextlib import AbstractAsyncContextManager
+
+    from clusterkit.config import Config
+    from clusterkit.node.messaging import Messaging
+
+OTHER_LOOP: Final = (
+    'another asyncio loop of this thread has a node or client with run_in="loop", and a '
+    "thread can have only one such loop: end that block first, or use one loop for both "
+    "(in pytest-asyncio, the same loop_scope)"
+)
+OTHER_TRIO: Final = (
+    'run_in="loop" needs a thread in which trio does not run yet: use '
+    'clusterkit.create_cluster or create_client here, or run_in="thread"'
+)
+
+
+class Guest(NodeThread):
+    """A node or client whose thread is that of the running loop.
+
+    Await `free_thread` before `start`.
+
+    Args:
+        create: Returns the context manager of the node.
+        config: The node's config, None for the default one.
+    """
+
+    loop: asyncio.AbstractEventLoop
+
+    def __init__(
+        self,
+        create: Callable[[], AbstractAsyncContextManager[Messaging]],
+        config: Config | None,
+    ) -> None:
+        super().__init__(create, config)
+        self.loop = asyncio.get_running_loop()
+        self._thread = threading.current_thread()
+        self._finished = threading.Event()
+
+    def _launch(self) -> None:
+        self._shared = _here.run or _SharedRun(self.loop)
+        self._shared.guests.append(self)
+        trio.lowlevel.spawn_system_task(self._visit, context=copy_context())
+
+    async def _visit(self) -> None:
+        try:
+            await self._live()
+        except GeneratorExit:  # Python ends, and trio has not
+            raise
+        except BaseException as error:  # noqa: BLE001 - the program gets it
+            self.cause = error
+        self._shared.release(self)
+
+    def finish(self, error: BaseException | None = None) -> None:
+        """Tell the program that the node has ended; `error` has ended trio."""
+        self.cause = error or self.cause
+        self._finish()
+        self._finished.set()
+
+    def _join(self) -> bool:
+        """Wait for the end when Python exits with the block still open."""
+        if not self.is_current:
+            return self.loop.is_running() and self._finished.wait(self.patience)
+        loop = self._shared.driver.loop
+        if loop.is_closed():
+            with closing(asyncio.new_event_loop()) as loop:
+                loop.run_until_complete(self._shared.end())
+        else:
+            loop.run_until_complete(self._shared.end())
+        return self.is_over
+
+
+class _SharedRun:
+    """The trio run of this thread's guests.
+
+    Args:
+        loop: The running loop.
+
+    Attributes:
+        driver: Runs it.
+        guests: Those that have not finished.
+        no_guests: Set when the last guest has ended; the run then takes no new one.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.guests: list[Guest] = []
+        self.no_guests = trio.Event()
+        self._waiters: list[asyncio.Future[None]] = []
+        self.driver = best_driver()(loop, self._on_end)
+        self.driver.start(self.no_guests.wait)
+        _here.run = self
+        _runs.add(self)
+
+    def release(self, guest: Guest) -> None:
+        """Finish a guest whose node has ended; the last one finishes after the run."""
+        if self.guests == [guest]:
+            self.no_guests.set()
+        else:
+            self.guests.remove(guest)
+            guest.finish()
+
+    def _on_end(self, error: BaseException | None) -> None:
+        _here.run = None
+        _runs.discard(self)
+        for guest in self.guests:
+            guest.finish(error)
+        for waiter in self._waiters:
+            if not (waiter.done() or waiter.get_loop().is_closed()):
+                waiter.set_result(None)
+
+    async def end(self) -> None:
+        """End all guests, and wait for the run's end as long as they may take."""
+        loop = asyncio.get_running_loop()
+        if self.driver.loop is not loop:
+            self.driver.move_to(loop)
+        for guest in self.guests:
+            guest.leave()
+        self._waiters.append(ended := loop.create_future())
+        with suppress(TimeoutError):  # the callers look at what has ended
+            await asyncio.wait_for(ended, max(guest.patience for guest in self.guests))
+
+
+class _Here(threading.local):
+    run: _SharedRun | None = None
+
+
+_here: Final = _Here()
+
+_runs: Final[set[_SharedRun]] = set()
+"""Those of all threads. A forked child keeps them: the garbage collector would run the
+`finally` blocks of their tasks, on sockets that the parent still uses."""
+
+
+async def free_thread() -> None:
+    """Wait until the running loop can take a guest.
+
+    Guests that a closed loop has left behind are ended first.
+
+    Raises:
+        ConfigError: trio runs in this thread, and not as a guest of this loop.
+    """
+    loop = asyncio.get_running_loop()
+    while (run := _here.run) is not None:
+        if run.driver.loop is not loop and not run.driver.loop.is_closed():
+            raise ConfigError(OTHER_LOOP)
+        if run.driver.loop is loop and not run.no_guests.is_set():
+            return
+        await run.end()
+    if trio.lowlevel.in_trio_run():
+        raise ConfigError(OTHER_TRIO)
+
+
+def has_guests() -> bool:
+    """Return whether trio runs in this thread as the guest of a loop."""
+    return _here.run is not None
+
+
+def _disown() -> None:
+    if _here.run is not None:
+        _here.run.driver.disown()
+        _here.run = None
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_disown)
