@@ -3,54 +3,170 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
 from contextlib import asynccontextmanager
-from functools import wraps
-from typing import TYPE_CHECKING, ParamSpec, TypeVar
+from functools import partial
+from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from clusterkit.aio.bridge import Bridge, OnAsyncio
 from clusterkit.aio.client import AioClient
+from clusterkit.aio.guest import Guest, free_thread
+from clusterkit.aio.home import home_of
 from clusterkit.aio.loops import Mail, Waiter
 from clusterkit.aio.node import AioNode
 from clusterkit.bridge.creation import make_thread
 from clusterkit.bridge.requests import Request
 from clusterkit.client import creation as client_creation
+from clusterkit.config import DEFAULT_PFACTOR, DEFAULT_WEIGHT
+from clusterkit.errors import ConfigError
 from clusterkit.node import creation
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable
+    import os
+    from collections.abc import AsyncIterator, Callable, Iterable, Sequence
     from contextlib import AbstractAsyncContextManager
 
+    from clusterkit.actors.middleware import Middleware
     from clusterkit.bridge.thread import NodeThread
+    from clusterkit.cluster.platform import Platform
+    from clusterkit.config import Config
+    from clusterkit.discovery.source import Source
+    from clusterkit.entities.kind import EntityFactory
+    from clusterkit.net.tls.config import Tls, TlsContexts
+    from clusterkit.node.creation import ActorFactory
     from clusterkit.node.messaging import Messaging
 
-P = ParamSpec("P")
 F = TypeVar("F")
 
 
-def _on_asyncio(
-    create: Callable[P, AbstractAsyncContextManager[Messaging]],
+def create_cluster(
+    name: str,
+    host: str | None = None,
+    port: int = 7022,
+    *,
+    cookie: str | bytes | os.PathLike[str] | Sequence[str | bytes] | None = None,
+    ring: str = "ring",
+    actors: Mapping[str, ActorFactory] | None = None,
+    entities: Mapping[str, EntityFactory] | None = None,
+    seeds: Iterable[str] = (),
+    discover: bool | Source | Iterable[Source] = False,
+    state: str | os.PathLike[str] | None = None,
+    store: str | os.PathLike[str] | None = None,
+    advertise: str | None = None,
+    on_exit: Literal["stay", "leave"] | None = None,
+    rfactor: int = DEFAULT_WEIGHT,
+    pfactor: int = DEFAULT_PFACTOR,
+    config: Config | None = None,
+    tls: Tls | TlsContexts | None = None,
+    middleware: Iterable[Middleware] = (),
+    platform: Platform | None = None,
+    run_in: Literal["loop", "thread"] | None = None,
+) -> AbstractAsyncContextManager[AioNode]:
+    """Run a node for the length of an `async with` block.
+
+    See `clusterkit.create_cluster` for the other arguments.
+
+    With `run_in="loop"` the node runs in this asyncio loop. Actors on asyncio need that,
+    and a call costs far less. Code that blocks the loop stops the node, too: after
+    `dead_after` the other members declare it down. With `run_in="thread"` the node has a
+    thread of its own, and stays alive meanwhile. The default is "loop" if `actors` or
+    `entities` has an `aio.GenServer`, and "thread" otherwise.
+
+    Raises:
+        ConfigError: `run_in` is "thread", and an actor needs the loop. Or it is "loop",
+            and trio runs in this thread already, other than for a node of this loop.
+    """
+    return _running(creation.create_cluster, AioNode, **locals())
+
+
+def create_client(
+    name: str,
+    *,
+    nodes: Iterable[str],
+    cookie: str | bytes | os.PathLike[str] | Sequence[str | bytes] | None = None,
+    config: Config | None = None,
+    tls: Tls | TlsContexts | None = None,
+    middleware: Iterable[Middleware] = (),
+    platform: Platform | None = None,
+    run_in: Literal["loop", "thread"] | None = None,
+) -> AbstractAsyncContextManager[AioClient]:
+    """Run a client for the length of an `async with` block.
+
+    See `clusterkit.create_client` for the other arguments.
+
+    With `run_in="loop"` the client runs in this asyncio loop, where a call costs far
+    less. By default it has a thread of its own, and goes on while the loop is blocked.
+
+    Raises:
+        ConfigError: `run_in` is "loop", and trio runs in this thread already, other than
+            for a node of this loop.
+    """
+    return _running(client_creation.create_client, AioClient, **locals())
+
+
+@asynccontextmanager
+async def _running(
+    create: Callable[..., AbstractAsyncContextManager[Messaging]],
     front: Callable[[Bridge], F],
-) -> Callable[P, AbstractAsyncContextManager[F]]:
-    """Return a context manager for asyncio with the signature of trio's.
+    /,
+    run_in: object,
+    **options: Any,
+) -> AsyncIterator[F]:
+    """Run a node or client during the block.
 
     Args:
-        create: That of trio.
-        front: Returns what the block gets.
+        create: The function of trio.
+        front: Returns what the block gets from a node in a thread.
+        run_in: Where it runs.
+        options: The arguments of `create`.
     """
+    thread: NodeThread
+    if _runs_in_loop(run_in, options):
+        await free_thread()
+        thread = Guest(create, options)
+    else:
+        thread = make_thread(create, **options)
+    block = _Block(thread)
+    await block.start()
+    try:
+        if (home := home_of(thread.runtime)) is not None:
+            yield home.front
+        else:
+            bridge = Bridge(thread)
+            thread.runtime.foreign = OnAsyncio(bridge)
+            yield front(bridge)
+    finally:
+        await block.end()
+    block.check()
 
-    @wraps(create)
-    @asynccontextmanager
-    async def created(*args: P.args, **options: P.kwargs) -> AsyncIterator[F]:
-        thread = make_thread(create, *args, **options)
-        block = _Block(thread)
-        await block.start()
-        try:
-            yield front(block.bridge)
-        finally:
-            await block.end()
-        block.check()
 
-    return created
+def _runs_in_loop(run_in: object, options: Mapping[str, Any]) -> bool:
+    """Return whether a node or client is a guest of the loop.
+
+    Raises:
+        ConfigError: `run_in` is invalid, or does not suit the actors.
+    """
+    if run_in not in ("loop", "thread", None):
+        raise ConfigError(f'run_in must be "loop" or "thread", not {run_in!r:.100}')
+    for option in ("actors", "entities"):
+        given = options.get(option)
+        for name, factory in given.items() if isinstance(given, Mapping) else ():
+            if not _needs_loop(factory):
+                continue
+            if run_in == "thread":
+                raise ConfigError(
+                    f"{option}[{name!r}] runs on asyncio, which a node with "
+                    'run_in="thread" cannot do: pass run_in="loop", or leave it out'
+                )
+            return True
+    return run_in == "loop"
+
+
+def _needs_loop(factory: object) -> bool:
+    """Return whether an actor is known to run on asyncio before it is made."""
+    while isinstance(factory, partial):
+        factory = factory.func
+    return type(getattr(factory, "_clusterkit_runner", None)).__name__ == "AioRunner"
 
 
 class _Block:
@@ -58,13 +174,9 @@ class _Block:
 
     Args:
         thread: The thread, not yet started.
-
-    Attributes:
-        bridge: Leads to the thread.
     """
 
     def __init__(self, thread: NodeThread) -> None:
-        self.bridge = Bridge(thread)
         self._thread = thread
         self._mail = mail = Mail(asyncio.get_running_loop())
         self._task = asyncio.current_task()
@@ -84,7 +196,6 @@ class _Block:
             await self.end()
             raise
         started.outcome()
-        self._thread.runtime.foreign = OnAsyncio(self.bridge)
         self._is_open = True
         if self._ended.is_told:  # it has died at once
             self.check()
@@ -115,16 +226,3 @@ class _Block:
         """Raise the error that has ended the node, if one has."""
         if self._thread.cause is not None:
             raise self._thread.cause
-
-
-create_cluster = _on_asyncio(creation.create_cluster, AioNode)
-create_cluster.__doc__ = """Run a node in its own thread, for the length of an `async with` block.
-
-    See `clusterkit.create_cluster` for the arguments.
-    """
-
-create_client = _on_asyncio(client_creation.create_client, AioClient)
-create_client.__doc__ = """Run a client in its own thread, for the length of an `async with` block.
-
-    See `clusterkit.create_client` for the arguments.
-    """

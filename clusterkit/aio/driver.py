@@ -8,6 +8,7 @@ which needs private parts of trio. `best_driver` tries it once, in a loop of its
 from __future__ import annotations
 
 import asyncio
+import os
 import signal
 import socket
 import sys
@@ -18,7 +19,6 @@ from math import ceil, inf
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
-import sniffio
 import trio
 
 from clusterkit.shortcuts import is_on
@@ -141,11 +141,13 @@ class EpollDriver(Driver):
         self._runner = runner = step.__self__.runner
         self._send = step.__self__.unrolled_run_gen.send
         self._poll = runner.io_manager.get_events
-        self._descriptor = runner.io_manager._epoll.fileno()  # noqa: SLF001
+        self._library = sys.modules["trio._core._run"].sniffio_library
         # trio calls this when the loop's code wakes a task or moves a deadline. The
         # runner has slots, so only a subclass can replace a method.
         members = {"__slots__": (), "force_guest_tick_asap": self._wake}
         runner.__class__ = type("Runner", (type(runner),), members)
+        # A copy, since trio closes its own before the reader can be removed.
+        self._descriptor = os.dup(runner.io_manager._epoll.fileno())  # noqa: SLF001
         self._watch()
 
     def move_to(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -189,7 +191,7 @@ class EpollDriver(Driver):
         if self._is_over:
             return
         self._keep_hooks()
-        library = sniffio.thread_local
+        library = self._library
         before, library.name = library.name, "trio"
         self._is_awake = True
         try:
@@ -238,9 +240,8 @@ class EpollDriver(Driver):
             )
 
     def _end(self, error: BaseException | None) -> None:
-        # trio has closed the descriptor. Both loops accept that, as long as nothing has
-        # been opened since.
         self.loop.remove_reader(self._descriptor)
+        os.close(self._descriptor)
         if self._timer is not None:
             self._timer.cancel()
         super()._end(error)
@@ -248,6 +249,8 @@ class EpollDriver(Driver):
 
 async def _probe() -> None:
     """Wake trio in each way that there is, always while it has nothing to do."""
+    import sniffio  # noqa: PLC0415 - it comes with trio, which may do without it one day
+
     loop = asyncio.get_running_loop()
     steps: asyncio.Queue[object] = asyncio.Queue()
     woken, scope = trio.Event(), trio.CancelScope()

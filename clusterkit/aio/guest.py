@@ -11,20 +11,26 @@ import os
 import threading
 from contextlib import closing, suppress
 from contextvars import copy_context
-from typing import TYPE_CHECKING, Final
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
 from clusterkit.aio.driver import best_driver
+from clusterkit.aio.home import attach, home_of
+from clusterkit.bridge.creation import refuse_gevent
 from clusterkit.bridge.thread import NodeThread
+from clusterkit.cluster.platform import Platform
 from clusterkit.errors import ConfigError
+from clusterkit.node.messaging import runtime_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from contextlib import AbstractAsyncContextManager
 
-    from clusterkit.config import Config
     from clusterkit.node.messaging import Messaging
+    from clusterkit.runtime.runtime import Runtime
 
 OTHER_LOOP: Final = (
     'another asyncio loop of this thread has a node or client with run_in="loop", and a '
@@ -43,21 +49,35 @@ class Guest(NodeThread):
     Await `free_thread` before `start`.
 
     Args:
-        create: Returns the context manager of the node.
-        config: The node's config, None for the default one.
+        create: `create_cluster` or `create_client`.
+        options: Its arguments, by name.
     """
 
     loop: asyncio.AbstractEventLoop
 
     def __init__(
         self,
-        create: Callable[[], AbstractAsyncContextManager[Messaging]],
-        config: Config | None,
+        create: Callable[..., AbstractAsyncContextManager[Messaging]],
+        options: dict[str, Any],
     ) -> None:
-        super().__init__(create, config)
+        refuse_gevent()
+        # Polling would keep the program's loop from ever sleeping.
+        platform = replace(
+            options["platform"] or Platform(), may_poll=False, on_built=self._settle
+        )
+        options = {**options, "platform": platform}
+        super().__init__(partial(create, **options), options["config"])
         self.loop = asyncio.get_running_loop()
         self._thread = threading.current_thread()
         self._finished = threading.Event()
+
+    def _settle(self, runtime: Runtime) -> None:
+        attach(runtime, self.loop, self)
+
+    def _adopt(self, node: Messaging) -> None:
+        self.node = node
+        if home_of(runtime := runtime_of(node)) is None:  # a client has no actors
+            self._settle(runtime)
 
     def _launch(self) -> None:
         self._shared = _here.run or _SharedRun(self.loop)

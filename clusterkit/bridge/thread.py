@@ -58,6 +58,7 @@ class NodeThread:
     Attributes:
         node: The `ClusterNode` or `ClusterClient`, from its start on.
         runtime: The node's runtime.
+        nursery: Has the tasks of requests, until the node's end.
         copier: Copies what goes from one thread to another.
         config: The node's config.
         cause: The error that has ended the node.
@@ -67,6 +68,7 @@ class NodeThread:
 
     node: Any
     runtime: Runtime
+    nursery: trio.Nursery
     copier: Copier
 
     def __init__(
@@ -149,7 +151,7 @@ class NodeThread:
             self._refuse_all()
             return
         while self._posted:
-            self._posted.popleft().take_turn(self._nursery)
+            self._posted.popleft().take_turn(self.nursery)
 
     def _refuse_all(self) -> None:
         while True:
@@ -227,13 +229,13 @@ class NodeThread:
         current.set(self)
         try:
             with collapsed_groups():
-                async with trio.open_nursery() as self._nursery:
+                async with trio.open_nursery() as self.nursery:
                     self._token = trio.lowlevel.current_trio_token()
                     self._take_all()
                     with self._start_scope:
                         await self._run_node()
                     # What still runs for other threads would wait in vain.
-                    self._nursery.cancel_scope.cancel()
+                    self.nursery.cancel_scope.cancel()
         except BaseException as error:
             self.cause = error  # known before the first request is refused for it
             raise
@@ -242,14 +244,17 @@ class NodeThread:
 
     async def _run_node(self) -> None:
         async with self._create() as node:
-            self.node, self.runtime = node, runtime_of(node)
-            self.copier = Copier(self.runtime)
+            self._adopt(node)
             self._started.end(node)
             await self._end.wait()
+
+    def _adopt(self, node: Messaging) -> None:
+        self.node, self.runtime = node, runtime_of(node)
+        self.copier = Copier(self.runtime)
 
     async def spawn(self, function: Callable[..., Any], *args: Any) -> Any:
         """Start a task that ends with the thread; return what it reports as started.
 
         Call this in the node's thread.
         """
-        return await self._nursery.start(function, *args)
+        return await self.nursery.start(function, *args)

@@ -54,6 +54,8 @@ class Platform:
         may_poll: Whether `Config.busy_poll` applies; in virtual time it gains nothing.
         observe: Called with the runtime of the node's actors before they send anything.
             A simulation records their messages.
+        on_built: Called with that runtime when it has its node, before any actor starts.
+            An asyncio loop of the same thread is attached then.
         ending: The `Shutdown` of the node. A simulation keeps it to stop the node
             abruptly, like a crash. By default the node creates its own.
     """
@@ -71,4 +73,5 @@ class Platform:
     watchdog: bool = True
     may_poll: bool = True
     observe: Callable[[Runtime], None] | None = None
+    on_built: Callable[[Runtime], None] | None = None
     ending: Shutdown | None = None
