@@ -58,7 +58,6 @@ class NodeThread:
     Attributes:
         node: The `ClusterNode` or `ClusterClient`, from its start on.
         runtime: The node's runtime.
-        nursery: Has the tasks of requests, until the node's end.
         copier: Copies what goes from one thread to another.
         config: The node's config.
         cause: The error that has ended the node.
@@ -68,7 +67,6 @@ class NodeThread:
 
     node: Any
     runtime: Runtime
-    nursery: trio.Nursery
     copier: Copier
 
     def __init__(
@@ -96,6 +94,11 @@ class NodeThread:
     def is_current(self) -> bool:
         """Whether the caller is in the node's thread."""
         return threading.current_thread() is self._thread
+
+    @property
+    def nursery(self) -> trio.Nursery:
+        """Has the tasks of requests, until the node's end."""
+        return self._nursery
 
     @property
     def is_copy(self) -> bool:
@@ -151,7 +154,7 @@ class NodeThread:
             self._refuse_all()
             return
         while self._posted:
-            self._posted.popleft().take_turn(self.nursery)
+            self._posted.popleft().take_turn(self._nursery)
 
     def _refuse_all(self) -> None:
         while True:
@@ -229,13 +232,13 @@ class NodeThread:
         current.set(self)
         try:
             with collapsed_groups():
-                async with trio.open_nursery() as self.nursery:
+                async with trio.open_nursery() as self._nursery:
                     self._token = trio.lowlevel.current_trio_token()
                     self._take_all()
                     with self._start_scope:
                         await self._run_node()
                     # What still runs for other threads would wait in vain.
-                    self.nursery.cancel_scope.cancel()
+                    self._nursery.cancel_scope.cancel()
         except BaseException as error:
             self.cause = error  # known before the first request is refused for it
             raise
@@ -257,4 +260,4 @@ class NodeThread:
 
         Call this in the node's thread.
         """
-        return await self.nursery.start(function, *args)
+        return await self._nursery.start(function, *args)
