@@ -33,7 +33,8 @@ from clusterkit.errors import (
 )
 from clusterkit.names import OWNER
 from clusterkit.runtime.crash_barrier import is_crash
-from clusterkit.runtime.faults import describe, text_of
+from clusterkit.runtime.faults import describe
+from clusterkit.runtime.process.crash_hints import hint_for, with_hint
 from clusterkit.runtime.process.crash_log import log_node_ended
 from clusterkit.runtime.process.loop import BETWEEN
 from clusterkit.runtime.process.mailbox import abandoned
@@ -147,7 +148,8 @@ class EntityProcess(Process):
                 raise
             # After an outage the next start can succeed, so the casts wait for it.
             refuse = self.refuse_calls if _is_outage(error) else self._refuse_all
-            refuse(RemoteFault(type(error).__name__, text_of(error)))
+            text = with_hint(error, hint_for(error, self.kind.cls))
+            refuse(RemoteFault(type(error).__name__, text))
             return self.report_crash(error, None)
         if self.exit_reason == "normal":  # each start for these messages would end so
             self._refuse_all(ActorDown("the entity has called exit() in init"))

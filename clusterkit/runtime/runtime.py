@@ -27,6 +27,7 @@ from clusterkit.runtime.local_peer import LocalPeer
 from clusterkit.runtime.middleware.chain import MiddlewareChain
 from clusterkit.runtime.monitors import Monitors
 from clusterkit.runtime.process.backpressure import Backpressure
+from clusterkit.runtime.process.crash_hints import note_hint
 from clusterkit.runtime.process.crash_history import CrashMemory
 from clusterkit.runtime.process.lifecycle import Startup, StopRequest, stop_in_turn
 from clusterkit.runtime.process.process import Process
@@ -282,7 +283,11 @@ class Runtime:
         factory = _factory(server, args, kwargs)
         if self.config.check_arguments and not reserved:
             factory = partial(_checked, factory)
-        first = factory()
+        try:
+            first = factory()
+        except Exception as error:
+            note_hint(error, server.func if isinstance(server, partial) else server)
+            raise
         if isinstance(first, Entity):
             raise ConfigError(
                 f"{type(first).__name__} is an Entity, which its first message starts; "

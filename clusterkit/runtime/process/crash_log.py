@@ -8,24 +8,14 @@ from typing import TYPE_CHECKING, Any
 from clusterkit.actors.entity import REMIND
 from clusterkit.actors.secrecy import as_logged
 from clusterkit.logs import log
-from clusterkit.runtime.faults import describe, text_of
+from clusterkit.runtime.faults import describe
+from clusterkit.runtime.process.crash_hints import hint_for
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
     from clusterkit.runtime.process.loop import Loop
 
 logger = logging.getLogger("clusterkit.actors")
-
-
-def hint_for(error: BaseException) -> str | None:
-    """Return what may have caused an error whose own text does not say it."""
-    if isinstance(error, RuntimeError) and error.args == ("no running event loop",):
-        return "this needs asyncio, but actors run on trio"
-    if isinstance(error, (TypeError, AttributeError)) and "'coroutine'" in text_of(
-        error
-    ):
-        return "an await is missing"
-    return None
 
 
 def handler_of(record: list[Any] | None) -> str:
@@ -50,14 +40,14 @@ def log_crash(
         loop: The actor.
         event: The event that it was handling; None outside of calls and casts.
         error: The exception.
-        hint: What may have caused it.
+        hint: What may have caused it; by default what `hint_for` finds.
         handler: The method that raised; None if that is the event.
     """
     fields = {
         "actor": loop.name,
         "event": event,
         "error": describe(error),
-        "hint": hint,
+        "hint": hint or hint_for(error, type(loop.server)),
     }
     raised = as_logged(error, type(loop.server), event)
     handler = handler or event

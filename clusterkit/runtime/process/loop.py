@@ -26,9 +26,10 @@ from clusterkit.errors import (
     RemoteFault,
 )
 from clusterkit.runtime.crash_barrier import is_crash
-from clusterkit.runtime.faults import text_of, traceback_of
+from clusterkit.runtime.faults import traceback_of
 from clusterkit.runtime.middleware.sampler import NO_PASS
 from clusterkit.runtime.process import crash_log
+from clusterkit.runtime.process.crash_hints import hint_for, with_hint
 from clusterkit.runtime.process.dispatch import complete, dispatch
 from clusterkit.runtime.process.mailbox import Item, Mailbox
 from clusterkit.runtime.start_gate import StartRefused
@@ -311,8 +312,8 @@ class Loop:
         if misfit and origin is not self.runtime.here:
             # Another node or a tool has caused it, so it is not the actor's fault.
             self.past_restarts().excused = error
-        hint = misfit or crash_log.hint_for(error)
-        text = f"{text_of(error)} ({hint})" if hint else text_of(error)
+        hint = misfit or hint_for(error, type(self.server))
+        text = with_hint(error, hint)
         event = record[m.EVENT] if record and len(record) > 2 else None
         self.log_crash(error, event, hint, crash_log.handler_of(record))
         if record is not None:

@@ -30,6 +30,7 @@ from clusterkit.logs import log
 from clusterkit.runtime.crash_barrier import is_crash, split_crash
 from clusterkit.runtime.faults import describe
 from clusterkit.runtime.process.concurrent_handlers import ConcurrentHandlers
+from clusterkit.runtime.process.crash_hints import note_hint
 from clusterkit.runtime.process.crash_log import handler_of, log_node_ended
 from clusterkit.runtime.process.dispatch import handler_for
 from clusterkit.runtime.process.lifecycle import StopRequest
@@ -312,6 +313,7 @@ class Process(Loop):
                 log_node_ended(self, "init", error)
                 raise
             if startup is not None:  # `start` raises it, so it is not logged
+                note_hint(error, type(server))
                 self.crash = error
                 return type(error).__name__
             if self.window is not None and self.window.pauses:

@@ -306,7 +306,7 @@ class Foreign(GenServer):
 
 @pytest.mark.parametrize(
     ("event", "hint"),
-    [("nap", "this needs asyncio, but actors run on trio"), ("count", "an await is")],
+    [("nap", "this needs asyncio, but Foreign runs on trio"), ("count", "an await is")],
 )
 @pytest.mark.filterwarnings("ignore:coroutine 'ClusterNode.call' was never awaited")
 @virtual

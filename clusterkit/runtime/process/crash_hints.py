@@ -1,0 +1,93 @@
+"""Hints for errors of actors whose own text names neither the cause nor the remedy."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Final
+
+from clusterkit.actors.entity import Entity
+from clusterkit.actors.runner import Runner
+from clusterkit.actors.server import GenServer
+from clusterkit.actors.supervisor import Supervisor
+from clusterkit.runtime.crash_barrier import leaves
+from clusterkit.runtime.faults import text_of
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+# What is raised depends on whether an asyncio loop runs in the thread. Without one the
+# first call fails. With one, asyncio misses its task, or trio gets a future to wait for.
+_NEEDS_ASYNCIO: Final = re.compile(
+    r"no running event loop"
+    r"|There is no current event loop"
+    r"|Timeout (context manager )?should be used inside a task"
+    r"|TaskGroup .* cannot determine the parent task"
+    r"|asyncio\.run\(\) cannot be called from a running event loop"
+    r"|trio\.run received unrecognized yield message"
+)
+_NEEDS_TRIO: Final = re.compile(
+    r"must be called from async context"
+    r"|Task got bad yield: .*(trio|WaitTaskRescheduled)"
+)
+
+
+def hint_for(error: BaseException, cls: type) -> str | None:
+    """Return what may have caused an error of an actor of a class, and the remedy."""
+    if not issubclass(cls, GenServer):
+        return None
+    base = next(b for b in (Entity, Supervisor, GenServer) if issubclass(cls, b))
+    name, twin = cls.__name__, f"aio.{base.__name__}"
+    if type(cls._clusterkit_runner) is Runner:
+        if needs_asyncio(error):
+            return (
+                f"this needs asyncio, but {name} runs on trio: derive it from {twin}, "
+                "or pass the function to aio.run"
+            )
+    elif needs_trio(error):
+        return (
+            f"this needs trio, but {name} is an {twin} and runs on asyncio: use what "
+            f"asyncio has for it, or derive {name} from clusterkit.{base.__name__}"
+        )
+    if isinstance(error, (TypeError, AttributeError)) and "'coroutine'" in text_of(
+        error
+    ):
+        return "an await is missing"
+    return None
+
+
+def with_hint(error: BaseException, hint: str | None) -> str:
+    """Return the text of an error for a caller."""
+    return f"{text_of(error)} ({hint})" if hint else text_of(error)
+
+
+def note_hint(error: BaseException, cls: object) -> None:
+    """Add the hint to an error that the program gets as it is, such as one of `init`."""
+    hint = hint_for(error, cls) if isinstance(cls, type) else None
+    notes = getattr(error, "__notes__", ())
+    # The error of a child passes through its supervisors, and has its hint by then.
+    if hint and not any(note.startswith(hint.partition(",")[0]) for note in notes):
+        error.add_note(hint)
+
+
+def needs_asyncio(error: BaseException) -> bool:
+    """Return whether an error comes from code for asyncio that ran in a trio task."""
+    return any(map(_NEEDS_ASYNCIO.match, _texts(error)))
+
+
+def needs_trio(error: BaseException) -> bool:
+    """Return whether an error comes from code for trio that ran outside of its tasks."""
+    return any(map(_NEEDS_TRIO.match, _texts(error)))
+
+
+def _texts(error: BaseException) -> Iterator[str]:
+    """Yield the texts that an event loop may have written, also if a library wraps them."""
+    todo, seen = [error], set[int]()
+    while todo:
+        for leaf in leaves(todo.pop()):
+            if id(leaf) in seen:
+                continue
+            seen.add(id(leaf))
+            if isinstance(leaf, (RuntimeError, TypeError)):
+                yield text_of(leaf)
+            if (cause := leaf.__cause__ or leaf.__context__) is not None:
+                todo.append(cause)
