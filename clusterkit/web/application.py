@@ -1,18 +1,25 @@
 """The ASGI application of a node: its routes for probes, operators and other nodes.
 
-`server` serves it, or another application that runs on trio mounts it.
+`server` serves it, or another application mounts it. Its routes always run on the node's
+trio; `relay` brings them the requests of a server that runs elsewhere.
 """
 
 from __future__ import annotations
 
 import logging
 from functools import partial
+from importlib import import_module
+from math import inf
 from typing import TYPE_CHECKING, Final
 
-from clusterkit.errors import StateError
+from clusterkit.bridge.forwarding import Part
+from clusterkit.client.client import ClusterClient
+from clusterkit.errors import ConfigError, StateError
 from clusterkit.httpcluster.cluster import HttpCluster
 from clusterkit.logs import log
+from clusterkit.node.node import ClusterNode
 from clusterkit.web.bearer_auth import BearerAuth, offers_secret
+from clusterkit.web.client_pages import client_routes
 from clusterkit.web.gossip import gossip_page
 from clusterkit.web.health import members_by_status, phase, why_not_ready
 from clusterkit.web.metrics import metrics_page
@@ -24,7 +31,10 @@ if TYPE_CHECKING:
     from starlette.applications import Starlette
     from starlette.requests import Request
     from starlette.responses import Response
+    from starlette.routing import Route
 
+    from clusterkit.aio import AioClient, AioNode
+    from clusterkit.blocking import BlockingClient, BlockingNode
     from clusterkit.web.health import Hosted
 
 logger = logging.getLogger("clusterkit.web")
@@ -32,12 +42,25 @@ logger = logging.getLogger("clusterkit.web")
 MAX_BODY: Final = 64 * 1024
 """Largest body of a control request, in bytes."""
 
+RELAYED_STREAM: Final = 5.0
+"""Seconds after which a page opens a new stream, under a server of the program. uvicorn
+waits for open responses before it ends its lifespan, and so the node."""
+
 _ALREADY_DONE: Final = ("drain", "ending")
 """A control request that is accepted in this phase, because it is already done."""
 
 
 def app(
-    node: Hosted, *, operator_secret: str | bytes | None = None, ui: bool = True
+    node: Hosted
+    | AioNode
+    | BlockingNode
+    | ClusterClient
+    | AioClient
+    | BlockingClient
+    | None = None,
+    *,
+    operator_secret: str | bytes | None = None,
+    ui: bool = True,
 ) -> Starlette:
     """Return an ASGI application with the HTTP pages of a node.
 
@@ -48,16 +71,23 @@ def app(
     - `GET /metrics`: for Prometheus, in its text format.
     - `POST /control`: takes the node offline or online, or shuts it down.
 
-    For an `HttpCluster` there is also `POST /gossip`, for the other nodes. For a
-    `ClusterNode` there is `GET /ui`, a dashboard of the whole cluster for browsers.
+    For an `HttpCluster` there is also `POST /gossip`, for the other nodes. For any
+    other node there is `GET /ui`, a dashboard of the whole cluster for browsers.
     `GET /` leads there, unless you add a route for it.
 
+    A client has only the three probes, and is ready while it is connected to a node.
+    Its other pages answer 501.
+
     The application can be served by `web.serve`. It can also be mounted, under any
-    path, in a Starlette or FastAPI application that runs on trio. It has no start-up
-    events.
+    path, in a Starlette or FastAPI application. For a node of `aio` or `blocking` that
+    may run on asyncio; otherwise it runs on the node's trio. It has no start-up events.
+
+        api.mount("/cluster", web.app())
 
     Args:
-        node: A `ClusterNode` or an `HttpCluster`.
+        node: A node or client of any kind, or an `HttpCluster`. By default it is
+            `scope["state"]["node"]` of each request: `aio.with_node` sets that, and so
+            does a lifespan that yields `{"node": node}`.
         operator_secret: The secret that operators send as `Authorization: Bearer …` or
             `Clusterkit-Operator-Secret: …`, of at least 16 bytes. Without it nobody can
             use `/control`, or see offline members in `/list`, or see errors and act in
@@ -69,13 +99,49 @@ def app(
         The application. Its `state.gate.refused` counts unauthorised requests by route.
 
     Raises:
-        ConfigError: The secret is too short, or Starlette is not installed.
+        ConfigError: `node` is something else, the secret is too short, or Starlette is
+            not installed.
     """
     require_web()
-    from starlette.applications import Starlette  # noqa: PLC0415 - an extra
-    from starlette.routing import Route  # noqa: PLC0415
+    gate = BearerAuth(operator_secret)
+    if node is not None and not isinstance(node, Part):
+        return _on_trio(node, gate, ui=ui)
+    from clusterkit.web.relay import Relay  # noqa: PLC0415 - an extra
 
-    pages = Pages(node, BearerAuth(operator_secret))
+    if ui:
+        import_module("clusterkit.web.dashboard.routes")  # not in the node's loop
+    application = _application([], gate)
+    build = partial(_on_trio, gate=gate, ui=ui, stream_seconds=RELAYED_STREAM)
+    # Not a route, so that those which the program adds run in the server's loop.
+    application.router.default = Relay(node, build)
+    return application
+
+
+def _application(routes: list[Route], gate: BearerAuth) -> Starlette:
+    from starlette.applications import Starlette  # noqa: PLC0415 - an extra
+
+    application = Starlette(routes=routes)
+    # A redirect from `/control/` would make clients send the secret again, to the host
+    # that the request named.
+    application.router.redirect_slashes = False
+    application.state.gate = gate
+    return application
+
+
+def _on_trio(
+    node: object, gate: BearerAuth, *, ui: bool, stream_seconds: float = inf
+) -> Starlette:
+    """Return the application of a node, for requests in the node's own event loop."""
+    from starlette.routing import Route  # noqa: PLC0415 - an extra
+
+    if isinstance(node, ClusterClient):
+        return _application(client_routes(node, ui=ui), gate)
+    if not isinstance(node, ClusterNode | HttpCluster):
+        raise ConfigError(
+            f"web.app needs a running node or client, not {node!r:.100}; "
+            "`async with create_cluster(…) as node` gives one"
+        )
+    pages = Pages(node, gate)
     routes = [
         Route("/livez", pages.live),
         Route("/readyz", pages.ready),
@@ -87,18 +153,14 @@ def app(
     ]
     if isinstance(node, HttpCluster):
         routes.append(Route("/gossip", gossip_page(node), methods=["POST"]))
-    application = Starlette(routes=routes)
-    # A redirect from `/control/` would make clients send the secret again, to the host
-    # that the request named.
-    application.router.redirect_slashes = False
+    application = _application(routes, gate)
     if ui and not isinstance(node, HttpCluster):
         from clusterkit.web.dashboard.routes import Dashboard, lead_to_ui  # noqa: PLC0415
 
-        application.state.dashboard = dashboard = Dashboard(node, pages.gate)
+        application.state.dashboard = dashboard = Dashboard(node, gate, stream_seconds)
         application.routes.extend(dashboard.routes())
         # Not a route, which would hide one that the program adds later.
         application.router.default = partial(lead_to_ui, application.router.default)
-    application.state.gate = pages.gate
     return application
 
 

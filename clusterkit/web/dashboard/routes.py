@@ -57,13 +57,16 @@ class Dashboard:
     Args:
         node: The node.
         gate: Authenticates operators.
+        stream_seconds: How long one stream of events lasts at most.
     """
 
-    def __init__(self, node: ClusterNode, gate: BearerAuth) -> None:
+    def __init__(
+        self, node: ClusterNode, gate: BearerAuth, stream_seconds: float
+    ) -> None:
         self._node = node
         self._gate = gate
         self._timeline = Timeline(node)
-        self.streams = Streams(self._timeline)
+        self.streams = Streams(self._timeline, stream_seconds)
         self.renderer = Renderer(node, has_operators=gate.is_there)
 
     def __repr__(self) -> str:

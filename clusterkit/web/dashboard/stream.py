@@ -38,11 +38,16 @@ _HEADERS: Final = (
 class Streams:
     """The ASGI application of `/ui/events`.
 
+    Args:
+        timeline: Has the snapshots.
+        seconds: How long one stream lasts at most. The page then opens the next.
+
     Attributes:
         open: Number of open streams.
     """
 
-    def __init__(self, timeline: Timeline) -> None:
+    def __init__(self, timeline: Timeline, seconds: float) -> None:
+        self._seconds = seconds
         self.open = 0
         self._timeline = timeline
 
@@ -70,10 +75,11 @@ class Streams:
     async def _announce(self, send: Send) -> None:
         with suppress(ClusterError, OSError):  # the node has ended, or the page is gone
             await _send(send, "picture", 0)  # at once: shows that no proxy buffers
-            snapshot = await self._timeline.snapshot()
-            for _ in range(MAX_EVENTS):
-                snapshot = await self._timeline.snapshot(snapshot)
-                await _send(send, "picture", snapshot.number)
+            with trio.move_on_after(self._seconds):
+                snapshot = await self._timeline.snapshot()
+                for _ in range(MAX_EVENTS):
+                    snapshot = await self._timeline.snapshot(snapshot)
+                    await _send(send, "picture", snapshot.number)
             await _send(send, "again", 0)
 
 
