@@ -90,8 +90,6 @@ class EntityHost:
             name: Kind(name, factory, has_store=store.is_configured)
             for name, factory in factories.items()
         }
-        for kind in self.kinds.values():
-            kind.cls._clusterkit_runner.check(kind.cls, runtime)  # noqa: SLF001
         self.discovery = HostDiscovery(runtime, directory, gossip)
         self.batches = Batches(runtime, directory)
         self.forwarding = Forwarding()
@@ -124,6 +122,8 @@ class EntityHost:
     async def start(self) -> None:
         """Announce the kinds, and accept messages. They wait for the discovery of hosts."""
         runtime = self.runtime
+        for kind in self.kinds.values():
+            kind.cls._clusterkit_runner.check(kind.cls, runtime)  # noqa: SLF001
         self.reminders.start()
         await runtime.start(ENTITIES, partial(Exchange, self), reserved=True)
         self.directory.announce_kinds(self.kinds, has_store=self.store.is_configured)

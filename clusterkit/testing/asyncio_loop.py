@@ -68,7 +68,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
     Attributes:
         name: The same.
         task: The trio task that runs the loop; a scheduler can pause it.
-        refusals: The errors that the loop has raised about what it cannot simulate.
+        refusals: The texts of its errors about what it cannot simulate.
         lost: The errors of tasks and callbacks that nobody has retrieved. The list is
             complete when the loop is closed.
     """
@@ -78,7 +78,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         super().__init__()
         self._is_running = True
         self.name = name
-        self.refusals: list[ConfigError] = []
+        self.refusals: list[str] = []
         self.lost: list[BaseException] = []
         self._on_exit = on_exit
         self._now = trio.lowlevel.current_clock().current_time
@@ -140,12 +140,12 @@ class VirtualLoop(asyncio.BaseEventLoop):
             raise
 
     def refuse(self, what: str) -> NoReturn:
-        """Raise the error for something that cannot be simulated, and keep it."""
+        """Raise the error for something that cannot be simulated, and keep its text."""
         error = ConfigError(
             f"asyncio code of {self.name} uses {what}, which cannot be simulated: "
             f"{_REMEDY}"
         )
-        self.refusals.append(error)
+        self.refusals.append(str(error))
         raise error
 
     @contextmanager

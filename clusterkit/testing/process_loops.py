@@ -6,24 +6,48 @@ seed gives the same run as without this module. Nor does it import asyncio.
 
 from __future__ import annotations
 
-from contextlib import asynccontextmanager
+import sys
+import warnings
+from contextlib import asynccontextmanager, nullcontext
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakKeyDictionary
 
 import trio
 
 from clusterkit.bridge.simulation import simulated_loop
 from clusterkit.runtime.faults import describe
+from clusterkit.runtime.crash_barrier import leaves
+from clusterkit.runtime.process.crash_hints import needs_asyncio, needs_trio
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
+    from contextlib import AbstractContextManager
 
     from trio.lowlevel import Task
 
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.testing.asyncio_loop import VirtualLoop
     from clusterkit.testing.virtual_clock import Scheduler
+
+
+_BODY_ON_TRIO: Final = (
+    "the body of a simulated test runs on trio: use trio.sleep and trio.open_nursery, "
+    "and sim.start for nodes; run a function for asyncio with `await aio.run(function)`"
+)
+_IN_AIO_RUN: Final = (
+    "a function that aio.run runs is on asyncio: it can await references, but trio and "
+    "the methods of `sim` belong in the body of the test"
+)
+
+
+def without_outer_loop() -> AbstractContextManager[None]:
+    """Hide the real loop of a test on asyncio, which does not run during a simulation."""
+    if "asyncio" not in sys.modules:
+        return nullcontext()
+    from clusterkit.testing.asyncio_loop import running_loop  # noqa: PLC0415
+
+    return running_loop(None)
 
 
 def _raise(error: BaseException) -> None:
@@ -60,7 +84,8 @@ class ProcessLoops:
     async def running(self) -> AsyncIterator[None]:
         """Let `aio.run` use the loops; close them after the block, and tell their errors.
 
-        An error of the block gets them as notes, since they may be its cause.
+        An error of the block gets them as notes, since they may be its cause. If the block
+        succeeds although a loop has refused something, that is a `RuntimeWarning`.
 
         Raises:
             BaseException: One that nobody has retrieved from an asyncio task.
@@ -75,23 +100,36 @@ class ProcessLoops:
                     with trio.CancelScope(shield=True):
                         await loop.aclose()
         except BaseException as error:
-            for text in self.notes():
-                error.add_note(text)
+            for text in self._notes(error):
+                # On the error itself, which a group of one is reduced to.
+                only, *others = leaves(error)
+                (error if others else only).add_note(text)
             raise
+        for text in self._refusals():
+            warnings.warn(text, RuntimeWarning, stacklevel=1)
         lost = [error for loop in self._made.values() for error in loop.lost]
         if lost:
             raise BaseExceptionGroup("nobody has retrieved these errors", lost)
 
-    def notes(self) -> list[str]:
-        """Return a line for each refusal and each lost error so far, without repeats."""
-        texts: list[str] = []
-        for loop in self._made.values():
-            texts += map(str, loop.refusals)
-            texts += (
-                f"nobody has retrieved this from asyncio on {loop.name}: {describe(lost)}"
-                for lost in loop.lost
-            )
+    def _refusals(self) -> list[str]:
+        texts = (text for loop in self._made.values() for text in loop.refusals)
         return list(dict.fromkeys(texts))
+
+    def _notes(self, error: BaseException) -> list[str]:
+        """Return what asyncio may have to do with the error that has ended a test."""
+        told = describe(error)
+        notes = [text for text in self._refusals() if text not in told]
+        notes += dict.fromkeys(
+            f"nobody has retrieved this from asyncio on {loop.name}: {describe(lost)}"
+            for loop in self._made.values()
+            for lost in loop.lost
+        )
+        if not any(hasattr(leaf, "__notes__") for leaf in leaves(error)):  # an actor's
+            if needs_asyncio(error):
+                notes.append(_BODY_ON_TRIO)
+            elif needs_trio(error):
+                notes.append(_IN_AIO_RUN)
+        return notes
 
     def add_process(self, name: str) -> None:
         """Make the current task a process with a loop of its own."""
