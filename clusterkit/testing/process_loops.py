@@ -16,8 +16,8 @@ from weakref import WeakKeyDictionary
 import trio
 
 from clusterkit.bridge.simulation import simulated_loop
-from clusterkit.runtime.faults import describe
 from clusterkit.runtime.crash_barrier import leaves
+from clusterkit.runtime.faults import describe
 from clusterkit.runtime.process.crash_hints import needs_asyncio, needs_trio
 
 if TYPE_CHECKING:
@@ -82,29 +82,21 @@ class ProcessLoops:
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
-        """Let `aio.run` use the loops; close them after the block, and tell their errors.
+        """Let `aio.run` use the loops, and close them after the block.
 
-        An error of the block gets them as notes, since they may be its cause. If the block
-        succeeds although a loop has refused something, that is a `RuntimeWarning`.
+        If the block succeeds although a loop has refused something, this warns.
 
         Raises:
-            BaseException: One that nobody has retrieved from an asyncio task.
+            BaseExceptionGroup: The errors that nobody has retrieved from asyncio.
         """
         simulated_loop.set(self.current)
         try:
-            try:
-                yield
-            finally:
-                self.cut_all()
-                for loop in list(self._made.values()):
-                    with trio.CancelScope(shield=True):
-                        await loop.aclose()
-        except BaseException as error:
-            for text in self._notes(error):
-                # On the error itself, which a group of one is reduced to.
-                only, *others = leaves(error)
-                (error if others else only).add_note(text)
-            raise
+            yield
+        finally:
+            self.cut_all()
+            for loop in list(self._made.values()):
+                with trio.CancelScope(shield=True):
+                    await loop.aclose()
         for text in self._refusals():
             warnings.warn(text, RuntimeWarning, stacklevel=1)
         lost = [error for loop in self._made.values() for error in loop.lost]
@@ -115,7 +107,7 @@ class ProcessLoops:
         texts = (text for loop in self._made.values() for text in loop.refusals)
         return list(dict.fromkeys(texts))
 
-    def _notes(self, error: BaseException) -> list[str]:
+    def notes(self, error: BaseException) -> list[str]:
         """Return what asyncio may have to do with the error that has ended a test."""
         told = describe(error)
         notes = [text for text in self._refusals() if text not in told]
@@ -123,6 +115,7 @@ class ProcessLoops:
             f"nobody has retrieved this from asyncio on {loop.name}: {describe(lost)}"
             for loop in self._made.values()
             for lost in loop.lost
+            if not any(lost is leaf for leaf in leaves(error))
         )
         if not any(hasattr(leaf, "__notes__") for leaf in leaves(error)):  # an actor's
             if needs_asyncio(error):

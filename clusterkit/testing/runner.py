@@ -19,6 +19,7 @@ from clusterkit.frozen import frozen
 from clusterkit.names import Duration, to_seconds
 from clusterkit.testing.disk import MemoryDisk
 from clusterkit.testing.network import MemoryNetwork
+from clusterkit.testing.process_loops import without_outer_loop
 from clusterkit.testing.recording import Kind
 from clusterkit.testing.virtual_clock import (
     Scheduler,
@@ -190,6 +191,10 @@ class Simulation:
         """Run around the simulated function; subclasses open their nursery here."""
         yield
 
+    def _causes_of(self, error: BaseException) -> list[str]:
+        """Return notes on what may have caused the error that has ended the run."""
+        return []
+
 
 S = TypeVar("S", bound=Simulation)
 
@@ -238,12 +243,14 @@ def run(
         with (
             scheduled_by(simulation.scheduler),
             slept_by(clock),
+            without_outer_loop(),
             _seldom_collected(),
             _python_random(f"{simulation.seed}/global"),
         ):
             seconds = trio.run(play, clock=clock)
     except BaseException as error:
-        error.add_note(_note(simulation))
+        for note in (*simulation._causes_of(error), _note(simulation)):  # noqa: SLF001
+            error.add_note(note)
         raise
     lines = simulation.lines
     # A program may trace any text, also one that is no valid Unicode.

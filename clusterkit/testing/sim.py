@@ -170,6 +170,8 @@ class ClusterSimulation(Simulation):
     async def crash(self, host: str, *, silent: bool = False) -> None:
         """Kill a node. It sends nothing more, and loses data that was not synced.
 
+        Its asyncio tasks are cancelled until they have ended, at once.
+
         Args:
             host: The node's host.
             silent: Whether the whole machine fails, so that its peers get no resets.
@@ -339,6 +341,9 @@ class ClusterSimulation(Simulation):
                         self._resume(process)
                     self._loops.cut_all()
                     self._nursery.cancel_scope.cancel()
+
+    def _causes_of(self, error: BaseException) -> list[str]:
+        return self._loops.notes(error)
 
     def _observe(self, runtime: Runtime) -> None:
         self._loops.serve(runtime)
