@@ -6,8 +6,10 @@ import asyncio
 from collections.abc import Mapping
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Any, Literal, TypeVar
+from inspect import isroutine, unwrap
+from typing import TYPE_CHECKING, Any, Literal, Self, TypeVar
 
+from clusterkit.aio.actors import GenServer
 from clusterkit.aio.bridge import Bridge, OnAsyncio
 from clusterkit.aio.client import AioClient
 from clusterkit.aio.guest import Guest, free_thread
@@ -19,6 +21,7 @@ from clusterkit.bridge.requests import Request
 from clusterkit.client import creation as client_creation
 from clusterkit.config import DEFAULT_PFACTOR, DEFAULT_WEIGHT
 from clusterkit.errors import ConfigError
+from clusterkit.introspection import signature_of
 from clusterkit.node import creation
 
 if TYPE_CHECKING:
@@ -70,7 +73,8 @@ def create_cluster(
     and a call costs far less. Code that blocks the loop stops the node, too: after
     `dead_after` the other members declare it down. With `run_in="thread"` the node has a
     thread of its own, and stays alive meanwhile. The default is "loop" if `actors` or
-    `entities` has an `aio.GenServer`, and "thread" otherwise.
+    `entities` has an `aio.GenServer`, and "thread" otherwise. That may be a class, an
+    instance, a `partial`, or a function whose return annotation names the class.
 
     Raises:
         ConfigError: `run_in` is "thread", and an actor needs the loop. Or it is "loop",
@@ -95,7 +99,8 @@ def create_client(
     See `clusterkit.create_client` for the other arguments.
 
     With `run_in="loop"` the client runs in this asyncio loop, where a call costs far
-    less. By default it has a thread of its own, and goes on while the loop is blocked.
+    less. Nodes keep its connections while that loop is blocked for up to 30 seconds. By
+    default it has a thread of its own.
 
     Raises:
         ConfigError: `run_in` is "loop", and trio runs in this thread already, other than
@@ -163,10 +168,33 @@ def _runs_in_loop(run_in: object, options: Mapping[str, Any]) -> bool:
 
 
 def _needs_loop(factory: object) -> bool:
-    """Return whether an actor is known to run on asyncio before it is made."""
+    """Return whether an actor is known to run on asyncio before it is made.
+
+    A function is known by its return annotation.
+    """
     while isinstance(factory, partial):
         factory = factory.func
-    return type(getattr(factory, "_clusterkit_runner", None)).__name__ == "AioRunner"
+    if isroutine(factory):
+        factory = _result_of(factory)
+    return issubclass(
+        factory if isinstance(factory, type) else type(factory), GenServer
+    )
+
+
+def _result_of(function: Callable[..., object]) -> object:
+    """Return the class that a function's annotation names, if that can be found."""
+    try:
+        result = signature_of(function).return_annotation
+    except ValueError:  # it is built in
+        return None
+    if result in (Self, "Self"):
+        return getattr(function, "__self__", None)
+    if isinstance(result, str):
+        first, *rest = result.split(".")
+        result = getattr(unwrap(function), "__globals__", {}).get(first)
+        for name in rest:
+            result = getattr(result, name, None)
+    return result
 
 
 class _Block:

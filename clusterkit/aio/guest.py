@@ -12,18 +12,17 @@ import threading
 from contextlib import closing, suppress
 from contextvars import copy_context
 from dataclasses import replace
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
 from clusterkit.aio.driver import best_driver
-from clusterkit.aio.home import attach, home_of
+from clusterkit.aio.home import attach
 from clusterkit.bridge.creation import refuse_gevent
 from clusterkit.bridge.thread import NodeThread
 from clusterkit.cluster.platform import Platform
 from clusterkit.errors import ConfigError
-from clusterkit.node.messaging import runtime_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -31,6 +30,10 @@ if TYPE_CHECKING:
 
     from clusterkit.node.messaging import Messaging
     from clusterkit.runtime.runtime import Runtime
+
+PAUSE: Final = 30
+"""Seconds for which the loop of a client may be blocked before nodes close its sessions.
+A member asks for none: the others must take over its work."""
 
 OTHER_LOOP: Final = (
     'another asyncio loop of this thread has a node or client with run_in="loop", and a '
@@ -61,9 +64,10 @@ class Guest(NodeThread):
         options: dict[str, Any],
     ) -> None:
         refuse_gevent()
+        self._given: Platform = options["platform"] or Platform()
         # Polling would keep the program's loop from ever sleeping.
         platform = replace(
-            options["platform"] or Platform(), may_poll=False, on_built=self._settle
+            self._given, may_poll=False, observe=self._settle, pause=PAUSE
         )
         options = {**options, "platform": platform}
         super().__init__(partial(create, **options), options["config"])
@@ -71,13 +75,18 @@ class Guest(NodeThread):
         self._thread = threading.current_thread()
         self._finished = threading.Event()
 
+    @cached_property
+    def node(self) -> Any:
+        """The node, which its actors use before it has started."""
+        return self.runtime.node
+
     def _settle(self, runtime: Runtime) -> None:
         attach(runtime, self.loop, self)
+        if self._given.observe is not None:
+            self._given.observe(runtime)
 
     def _adopt(self, node: Messaging) -> None:
         self.node = node
-        if home_of(runtime := runtime_of(node)) is None:  # a client has no actors
-            self._settle(runtime)
 
     def _launch(self) -> None:
         self._shared = _here.run or _SharedRun(self.loop)
@@ -192,9 +201,14 @@ async def free_thread() -> None:
         raise ConfigError(OTHER_TRIO)
 
 
-def has_guests() -> bool:
-    """Return whether trio runs in this thread as the guest of a loop."""
-    return _here.run is not None
+def refuse_guests() -> None:
+    """Raise a `ConfigError` if a guest keeps `trio.run` from starting in this thread."""
+    if _here.run is not None:
+        raise ConfigError(
+            'a node or client with run_in="loop" is open in this thread, so trio cannot '
+            "start here: end its block first; in pytest, give its fixture a scope that "
+            "ends before this test"
+        )
 
 
 def _disown() -> None:

@@ -8,6 +8,8 @@ from math import inf
 from threading import TIMEOUT_MAX, Lock
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
+from trio.lowlevel import in_trio_task
+
 from clusterkit.bridge.bridge import BaseBridge
 from clusterkit.bridge.requests import Request, Task
 from clusterkit.bridge.thread import GRACE, NodeThread
@@ -54,10 +56,16 @@ class Bridge(BaseBridge[Literal[False]]):
 
     def _check_caller(self, thread: NodeThread) -> None:
         """Raise if this thread must not wait for the node's thread."""
-        if thread.is_current:
+        if thread.is_current and in_trio_task():
             raise ClusterError(
                 "a handler must not block the node's own thread: write "
                 "`await self.node.call(…)` instead, or await a reference"
+            )
+        if thread.is_current:
+            raise ClusterError(
+                "a blocking call would wait for ever, since the node runs in the asyncio "
+                "loop of this thread: await the node of clusterkit.aio instead, or make "
+                "the call in another thread"
             )
         if thread.loop is not None and _running_loop() is thread.loop:
             raise ClusterError(

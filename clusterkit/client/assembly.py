@@ -60,6 +60,7 @@ async def running_client(
         name=check_name(f"{filled}.{random_digits(rng)}", "client name"),
         incarnation=rng.getrandbits(63),
         role="client",
+        pause=platform.pause,
     )
     for secret in secrets.cookies:  # slow, and cached: see `Assembly.running`
         await platform.run_blocking(stretch, secret)

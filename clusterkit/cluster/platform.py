@@ -52,10 +52,10 @@ class Platform:
         watchdog: Whether to measure, in real time, how long handlers block the event
             loop.
         may_poll: Whether `Config.busy_poll` applies; in virtual time it gains nothing.
+        pause: Whole seconds for which other code may hold the thread of a client. It asks
+            nodes to keep its sessions through that much silence.
         observe: Called with the runtime of the node's actors before they send anything.
             A simulation records their messages.
-        on_built: Called with that runtime when it has its node, before any actor starts.
-            An asyncio loop of the same thread is attached then.
         ending: The `Shutdown` of the node. A simulation keeps it to stop the node
             abruptly, like a crash. By default the node creates its own.
     """
@@ -73,5 +73,5 @@ class Platform:
     watchdog: bool = True
     may_poll: bool = True
     observe: Callable[[Runtime], None] | None = None
-    on_built: Callable[[Runtime], None] | None = None
     ending: Shutdown | None = None
+    pause: int = 0

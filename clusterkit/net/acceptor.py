@@ -229,7 +229,7 @@ class Acceptor:
         )
         await send_all(stream, self._welcome(listener, resume))
         client.set_message_limit(proved.proof.max_message)
-        client.attach(stream, self._session(listener, client))
+        client.attach(stream, self._session(listener, client, proved.proof.pause))
         return True
 
     async def _admit_member(
@@ -306,11 +306,17 @@ class Acceptor:
         link.attach(stream, session, link.session_number, dialled_by_us=False)
         return True
 
-    def _session(self, listener: Listener, peer: Peer) -> Session:
+    def _session(self, listener: Listener, peer: Peer, pause: int = 0) -> Session:
         kernel = self._kernel
         now = trio.current_time()
         return open_session(
-            listener, peer.conversations, kernel.codec, kernel.config, now, dialer=False
+            listener,
+            peer.conversations,
+            kernel.codec,
+            kernel.config,
+            now,
+            dialer=False,
+            pause=pause,
         )
 
     async def _name_in_use(self, proved: Proved) -> Objection | None:

@@ -25,6 +25,10 @@ if TYPE_CHECKING:
 
 E = TypeVar("E")
 
+MAX_PAUSE: Final = 60
+"""Longest silence that a client can ask for, in seconds. For so long a client whose machine
+is lost keeps its calls, streams and subscriptions open."""
+
 PING_JITTER: Final = 0.05
 """Largest share by which a link shortens the time between its Pings."""
 
@@ -120,6 +124,7 @@ def open_session(
     now: float,
     *,
     dialer: bool,
+    pause: int = 0,
 ) -> Session:
     """Return the session for a finished handshake.
 
@@ -130,6 +135,7 @@ def open_session(
         config: Has the limits and timeouts.
         now: The current time, by trio's clock.
         dialer: Whether this end has dialled.
+        pause: Seconds of silence that the peer, a client, has asked for.
     """
     to_listener, to_dialer = handshake.keys()
     if dialer:
@@ -147,7 +153,7 @@ def open_session(
             ack_delay=config.ack_delay,
             ack_bytes=config.ack_bytes,
             ping_after=ping_after,
-            dead_after=config.dead_after,
+            dead_after=max(config.dead_after, min(pause, MAX_PAUSE)),
             frame_timeout=config.frame_timeout,
         ),
         now,

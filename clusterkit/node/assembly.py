@@ -147,8 +147,6 @@ class Assembly:
             self._make_node(kernel, saved)
             self._make_overview()
             self.node.host, self.node.port = bound
-            if plan.platform.on_built is not None:
-                plan.platform.on_built(self._runtime)
             for middleware in plan.middleware:
                 middleware.attach(self.node)
             with collapsed_groups():

@@ -48,11 +48,12 @@ VERSIONS: Final = (PROTOCOL, PROTOCOL)
 
 @frozen(kw_only=True)
 class Identity:
-    """The identity that this process presents to every peer."""
+    """The identity that this process presents to every peer; for `pause` see `Proof`."""
 
     name: str
     incarnation: int
     role: Role = "member"
+    pause: int = 0
 
 
 @frozen(kw_only=True)
@@ -271,6 +272,7 @@ class Dialer(Handshake):
             yours=resume.other,
             received=resume.received,
             known=known,
+            pause=self.me.pause,
         )
         return self._emit(proof, b"dialer")
 

@@ -101,6 +101,7 @@ class Proof(Greeting):
     dialer starts a new one with the id `fresh`. `yours` is the listener's conversation
     that the dialer holds, 0 for none, and `received` the number of its last record.
     `known` is a later incarnation of the listener than its own, 0 for none.
+    `pause` is the seconds of silence after which a client may still be alive.
     """
 
     kind: ClassVar[str] = "proof"
@@ -114,6 +115,7 @@ class Proof(Greeting):
     yours: int
     received: int
     known: int = 0
+    pause: int = 0
 
 
 @frozen(kw_only=True)
@@ -304,6 +306,7 @@ _CHECKS: dict[str, Callable[[Any], object]] = {
     "held": _id,
     "received": _u64,
     "known": _counter,
+    "pause": _counter,
     "reason": _text,
     "detail": _text,
 }

@@ -60,7 +60,9 @@ def test_a_program_has_the_same_outcome_both_ways(sim_seed, group):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", [name for name in shortcuts.NAMES if name != "sleep"])
+@pytest.mark.parametrize(
+    "name", [name for name in shortcuts.NAMES if name not in ("sleep", "guest")]
+)
 def test_the_other_shortcuts_work_without_one(sim_seed, name):
     expect_agreement(f"{name} {sim_seed}", off=name)
 

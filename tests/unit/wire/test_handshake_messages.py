@@ -81,6 +81,7 @@ LARGEST = {
     "held": U64,
     "received": U64,
     "known": COUNTER,
+    "pause": COUNTER,
     "reason": "é" * (MAX_TEXT // 2),
     "detail": "é" * (MAX_TEXT // 2),
 }
@@ -103,6 +104,7 @@ BAD = {
     "yours": NOT_U64,
     "held": [*NOT_U64, 0],
     "received": NOT_U64,
+    "pause": [*NOT_U64, COUNTER_LIMIT, U64],
     "known": [*NOT_U64, COUNTER_LIMIT, U64],
     "reason": ["x" * (MAX_TEXT + 1), "é" * MAX_TEXT, None, 1, b"tie"],
     "detail": ["x" * (MAX_TEXT + 1), "é" * MAX_TEXT, None, 1, b"tie"],
@@ -173,7 +175,7 @@ class TestField:
     def test_a_missing_field_is_refused(self, greeting, name):
         values = values_of(greeting)
         del values[name]
-        if name == "known":  # it is optional, and older releases do not send it
+        if name in ("known", "pause"):  # optional: older releases do not send them
             assert read_greeting(frame_of(values, mac_of(greeting)))[0] == greeting
             return
         with pytest.raises(ProtocolError, match=f"KeyError\\('{name}'\\)"):
