@@ -117,7 +117,8 @@ class Bridge(BaseBridge[Literal[True]]):
         return self._cast(message)
 
     async def _cast(self, message: tuple[Any, ...]) -> None:
-        await BaseBridge.cast(self, *message)
+        if (carried := BaseBridge.cast(self, *message)) is not None:
+            await carried
 
 
 class OnAsyncio(ForeignThread):

@@ -169,8 +169,7 @@ class AioMessaging(MessagingFacade[Bridge, M]):
 
         See `ClusterNode.multi_call`.
         """
-        there = partial(multi_call, self._bridge.thread.copier, self._itself)
-        answers: list[Answer[Any]] = await self._bridge.run(
-            there, nodes, name, handler, *args, timeout=timeout, **kwargs
+        answers: list[Answer[Any]] = await multi_call(
+            self._bridge, nodes, name, handler, args, kwargs, timeout
         )
         return answers

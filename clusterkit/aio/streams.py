@@ -42,7 +42,7 @@ class AioStream(Generic[R]):
 
     async def send(self, message: Any) -> None:
         """Send bytes or a message; see `Stream.send`."""
-        await self._bridge.run(self._there.send, message)
+        await self._bridge.carry(Task(self._there.sending(message)))
 
     def end(self) -> None:
         """Send no more; receiving is still possible."""

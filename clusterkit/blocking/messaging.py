@@ -179,8 +179,7 @@ class BlockingMessaging(MessagingFacade[Bridge, M]):
         See `ClusterNode.multi_call`.
         """
         bridge, left = self._bridge.within(timeout)
-        there = partial(multi_call, bridge.thread.copier, bridge.node)
-        answers: list[Answer[Any]] = bridge.run(
-            there, nodes, name, handler, *args, timeout=left, **kwargs
+        answers: list[Answer[Any]] = multi_call(
+            bridge, nodes, name, handler, args, kwargs, left
         )
         return answers

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextvars import copy_context
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar
 
@@ -12,7 +11,7 @@ from clusterkit.actors.handlers import CallHandler, CastHandler
 from clusterkit.actors.proxy import Proxies
 from clusterkit.actors.stream_handlers import StreamHandler
 from clusterkit.blocking.streams import BlockingStream
-from clusterkit.bridge.requests import Ask
+from clusterkit.bridge.requests import CastNowait
 from clusterkit.names import OWNER, Duration, check_actor_name, check_timeout
 
 if TYPE_CHECKING:
@@ -99,11 +98,7 @@ class BlockingRef(Generic[S_co]):
         if not isinstance(handler, CastHandler):
             raise not_a_handler(handler, "cast")
         bridge, _ = self._bridge.within(None, "busy_wait")
-        copies, named = bridge.thread.copier.arguments(handler.event, args, kwargs)
-        node, name = self._target(bridge)
-        send = bridge.thread.runtime.cast_nowait
-        run = copy_context().run  # the caller's, for middleware
-        bridge.carry(Ask(partial(run, send, node, name, handler.event, copies, named)))
+        bridge.cast(self._target(bridge), handler.event, args, kwargs, CastNowait)
 
     def stream(
         self, handler: StreamHandler[S_co, P, R], /, *args: P.args, **kwargs: P.kwargs

@@ -7,6 +7,7 @@ from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
+from clusterkit.bridge.credit import Credit
 from clusterkit.bridge.requests import Ask, Call, Cast, Request, Task
 from clusterkit.errors import CallTimeout
 from clusterkit.names import check_timeout
@@ -24,7 +25,7 @@ IsAsync = TypeVar("IsAsync", bound=bool)
 class BaseBridge(ABC, Generic[IsAsync]):
     """Takes requests from other threads to a node's thread.
 
-    `ask`, `run`, `call` and `cast` return what `carry` does.
+    `ask`, `run` and `call` return what `carry` does.
 
     Args:
         thread: The node's thread.
@@ -37,6 +38,7 @@ class BaseBridge(ABC, Generic[IsAsync]):
 
     def __init__(self, thread: NodeThread) -> None:
         self._thread = thread
+        self._credit = Credit(thread)
 
     def __repr__(self) -> str:
         return f"<Bridge to {self._thread!r}>"
@@ -68,6 +70,9 @@ class BaseBridge(ABC, Generic[IsAsync]):
                 or interrupted when there is one. Without it such a caller does not wait
                 for the node's thread.
         """
+
+    def _check_caller(self, thread: NodeThread) -> None:
+        """Raise if this thread must not wait for the node's thread."""
 
     def _withdraw(self, request: Request) -> None:
         request.is_withdrawn = True
@@ -112,8 +117,8 @@ class BaseBridge(ABC, Generic[IsAsync]):
         else:
             timeout = check_timeout(timeout)
         copier = thread.copier
-        args, kwargs = copier.arguments(event, args, kwargs)
-        call = Call(thread.runtime, target, event, args, kwargs, timeout, copier)
+        sent = copier.message(event, args, kwargs)
+        call = Call(thread.runtime, target, event, *sent, timeout, copier)
         return self.carry(call, timeout)
 
     def cast(
@@ -122,8 +127,12 @@ class BaseBridge(ABC, Generic[IsAsync]):
         event: str,
         args: Sequence[Any],
         kwargs: Mapping[str, Any],
+        kind: type[Cast] = Cast,
     ) -> Any:
-        """Cast to an actor."""
+        """Cast to an actor; return what `carry` does, or None if it went on credit."""
         thread = self.thread
-        args, kwargs = thread.copier.arguments(event, args, kwargs)
-        return self.carry(Cast(thread.runtime, target, event, args, kwargs))
+        self._check_caller(thread)
+        sent = thread.copier.message(event, args, kwargs)
+        if self._credit.cast(target, event, *sent):
+            return None
+        return self.carry(kind(thread.runtime, target, event, *sent))

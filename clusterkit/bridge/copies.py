@@ -1,7 +1,8 @@
 """Copies of values that go from one thread to another.
 
 An actor may change a value that it has returned while another thread reads it. So
-arguments and results are copied, as if they had come from another node.
+arguments and results are copied, as if they had come from another node. The copy of a
+message is its encoding: a link sends these bytes, and only this node decodes them again.
 """
 
 from __future__ import annotations
@@ -12,15 +13,42 @@ from clusterkit.actors.ref import take_ref
 from clusterkit.errors import ClusterError, DecodeError
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
+from clusterkit.wire.encoded import EncodedArguments, EncodedValue
 from clusterkit.wire.frame import array_header
+from clusterkit.wire.stream_values import encode_value
 from clusterkit.wire.validation import holds_undecodable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
     from clusterkit.runtime.runtime import Runtime
+    from clusterkit.runtime.send.envelope import Arguments
 
 _IMMUTABLE: Final = frozenset({type(None), bool, int, float, str, bytes})
+_BYTES: Final = (bytes, bytearray, memoryview)
+
+
+class _Coder:
+    """A codec, which serves one thread at a time.
+
+    Attributes:
+        is_final: Set to False by a client's reference to its connected node. Only the
+            client's thread knows which that is when the message leaves.
+    """
+
+    def __init__(self, runtime: Runtime) -> None:
+        self.is_final = True
+        self.codec = Codec(
+            runtime.config.max_message,
+            take_ref=self._take_ref,
+            make_ref=lambda parts: runtime.ref(*parts),
+        )
+
+    def _take_ref(self, value: object) -> list[Any] | None:
+        parts = take_ref(value)
+        if parts is not None and not parts[1]:
+            self.is_final = False
+        return parts
 
 
 class Copier:
@@ -32,22 +60,43 @@ class Copier:
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
-        # A codec serves one thread at a time. There are as many as threads that have
-        # copied something at the same time.
-        self._spare: list[Codec] = []
+        # There are as many as threads that have copied something at the same time.
+        self._spare: list[_Coder] = []
 
     def __repr__(self) -> str:
         return f"<Copier codecs={len(self._spare)}>"
 
-    def _codec(self) -> Codec:
+    def _coder(self) -> _Coder:
         try:
-            return self._spare.pop()
+            coder = self._spare.pop()
         except IndexError:
-            return Codec(
-                self._runtime.config.max_message,
-                take_ref=take_ref,
-                make_ref=lambda parts: self._runtime.ref(*parts),
-            )
+            return _Coder(self._runtime)
+        coder.is_final = True
+        return coder
+
+    def message(
+        self, event: str, args: Sequence[Any], kwargs: Mapping[str, Any]
+    ) -> tuple[Arguments, Mapping[str, Any]]:
+        """Return the arguments for an `Envelope`: encoded, unless none can change.
+
+        Raises:
+            EncodeError, MessageTooLarge: They could not be sent to another node.
+        """
+        if _are_immutable(args) and _are_immutable(kwargs.values()):
+            return args, kwargs
+        return self.encoded(event, args, kwargs), {}
+
+    def encoded(
+        self, event: str, args: Sequence[Any], kwargs: Mapping[str, Any]
+    ) -> EncodedArguments:
+        """Encode the arguments of a call or cast; it raises as `message` does."""
+        coder = self._coder()
+        try:
+            encoded = EncodedArguments(coder.codec, event, args, kwargs, self._decode)
+            encoded.is_final = coder.is_final
+        finally:
+            self._spare.append(coder)
+        return encoded
 
     def arguments(
         self, event: str, args: Sequence[Any], kwargs: Mapping[str, Any]
@@ -63,10 +112,8 @@ class Copier:
             EncodeError, MessageTooLarge: They could not be sent to another node.
             DecodeError: The class of an argument refuses its own values.
         """
-        if _are_immutable(args) and _are_immutable(kwargs.values()):
-            return args, kwargs
-        record = self._copy([m.CALL, "", event, list(args), dict(kwargs), 0, 0])
-        return record[m.ARGS], record[m.KWARGS]
+        sent, kwargs = self.message(event, args, kwargs)
+        return sent.decode() if isinstance(sent, EncodedArguments) else (sent, kwargs)
 
     def value(self, value: Any) -> Any:
         """Return a copy of a value.
@@ -77,7 +124,26 @@ class Copier:
         """
         if type(value) in _IMMUTABLE:
             return value
-        return self._copy([m.REPLY, 0, value])[m.VALUE]
+        coder = self._coder()
+        try:
+            data = coder.codec.encode([m.REPLY, 0, value])
+        finally:
+            self._spare.append(coder)
+        return self._decode(data)[m.VALUE]
+
+    def for_link(self, message: Any) -> Any:
+        """Return a message for a stream to another node, encoded if that is possible."""
+        if type(message) in _IMMUTABLE or isinstance(message, _BYTES):
+            return self.if_possible(message)
+        coder = self._coder()
+        try:
+            data = encode_value(coder.codec, message)
+            is_final = coder.is_final
+        except ClusterError:  # the stream raises it
+            return message
+        finally:
+            self._spare.append(coder)
+        return EncodedValue(data) if is_final else self.if_possible(message)
 
     def for_method(
         self, args: tuple[Any, ...], kwargs: dict[str, Any]
@@ -87,22 +153,23 @@ class Copier:
         Functions and names of nodes cannot be copied, and need not be. A value that the
         method cannot use either gets its error there.
         """
-        copies = {key: self._if_possible(value) for key, value in kwargs.items()}
-        return [self._if_possible(value) for value in args], copies
+        copies = {key: self.if_possible(value) for key, value in kwargs.items()}
+        return [self.if_possible(value) for value in args], copies
 
-    def _if_possible(self, value: Any) -> Any:
+    def if_possible(self, value: Any) -> Any:
+        """Return a copy of a value, or the value itself if it has none."""
         try:
             return self.value(value)
         except ClusterError:
             return value
 
-    def _copy(self, record: list[Any]) -> list[Any]:
-        codec = self._codec()
+    def _decode(self, data: bytes) -> list[Any]:
+        coder = self._coder()
         try:
-            copy: list[Any] = codec.decode(array_header(1) + codec.encode(record))[0]
-            codec.take_undecodable()  # it only says whether there is one
+            copy: list[Any] = coder.codec.decode(array_header(1) + data)[0]
+            coder.codec.take_undecodable()  # it only says whether there is one
         finally:
-            self._spare.append(codec)
+            self._spare.append(coder)
         bad = holds_undecodable(copy)
         if bad is not None:
             raise DecodeError(f"a value cannot be copied: {bad.reason}")

@@ -1,27 +1,41 @@
-"""`multi_call` for other threads: the answers of this node's actors are copied."""
+"""`multi_call` for other threads: its arguments are encoded once for all nodes."""
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from clusterkit.errors import ClusterError
-from clusterkit.node.multi_call import Answer
 
 if TYPE_CHECKING:
-    from clusterkit.bridge.copies import Copier
-    from clusterkit.node.messaging import Messaging
+    from collections.abc import Iterable, Mapping
+
+    from clusterkit.bridge.bridge import BaseBridge
+    from clusterkit.names import Duration
+    from clusterkit.runtime.send.envelope import Arguments
 
 
-async def multi_call(
-    copier: Copier, node: Messaging, /, *args: Any, **kwargs: Any
-) -> list[Answer[Any]]:
-    """Run `ClusterNode.multi_call`, and copy the values in its answers."""
-    answers = await node.multi_call(*args, **kwargs)
-    return [_copied(copier, answer) for answer in answers]
-
-
-def _copied(copier: Copier, answer: Answer[Any]) -> Answer[Any]:
+def multi_call(
+    bridge: BaseBridge[Any],
+    nodes: Iterable[str] | None,
+    name: str,
+    handler: object,
+    args: tuple[Any, ...],
+    kwargs: dict[str, Any],
+    timeout: Duration | None,
+) -> Any:
+    """Run `ClusterNode.multi_call` in the node's thread; return what `carry` does."""
+    runtime, copier = bridge.thread.runtime, bridge.thread.copier
+    event: Any = getattr(handler, "event", handler)
+    sent: tuple[Arguments, Mapping[str, Any]]
     try:
-        return Answer(answer.node, copier.value(answer.value), answer.error)
-    except ClusterError as error:
-        return Answer(answer.node, error=error)
+        sent = copier.message(event, args, kwargs)
+    except ClusterError:  # the answer of each other node has the error
+        sent = copier.for_method(args, kwargs)
+
+    async def call(node: str, seconds: float | None) -> Any:
+        value = await runtime.outbound.call(node, name, event, *sent, seconds)
+        return copier.value(value) if node == runtime.name else value
+
+    there = partial(bridge.node._multi_call, call)  # noqa: SLF001
+    return bridge.run(there, nodes, name, event, timeout)

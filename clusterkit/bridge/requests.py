@@ -14,12 +14,12 @@ from clusterkit.runtime.send.pending_calls import Pending
 from clusterkit.wire.messages import CALL, CAST
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Mapping, Sequence
+    from collections.abc import Awaitable, Callable, Mapping
     from typing import TypeAlias
 
     from clusterkit.bridge.copies import Copier
     from clusterkit.runtime.runtime import Runtime
-    from clusterkit.runtime.send.envelope import Envelope
+    from clusterkit.runtime.send.envelope import Arguments, Envelope
 
     Target: TypeAlias = "tuple[str, str] | str"
     """Names of the node and the actor, or a text as for `ClusterNode.call`."""
@@ -171,7 +171,7 @@ class _Message(Task):
         runtime: Runtime,
         target: Target,
         event: str,
-        args: Sequence[Any],
+        args: Arguments,
         kwargs: Mapping[str, Any],
     ) -> None:
         Request.__init__(self)
@@ -216,8 +216,8 @@ class Call(_Message):
         runtime: The node's.
         target: The actor.
         event: The event.
-        args: Copies of the arguments.
-        kwargs: Copies of the keyword arguments.
+        args: The arguments, as `Copier.message` returns them.
+        kwargs: The keyword arguments, likewise.
         timeout: Seconds until the call times out.
         copier: Copies an answer that an actor of this node may still change.
     """
@@ -229,7 +229,7 @@ class Call(_Message):
         runtime: Runtime,
         target: Target,
         event: str,
-        args: Sequence[Any],
+        args: Arguments,
         kwargs: Mapping[str, Any],
         timeout: float,
         copier: Copier,
@@ -299,4 +299,17 @@ class Cast(_Message):
 
     async def _work(self) -> None:
         await self._runtime.outbound.send(self._envelope)
+        self.end()
+
+
+class CastNowait(Cast):
+    """Casts to an actor, or fails if there is no room."""
+
+    __slots__ = ()
+
+    def begin(self, nursery: trio.Nursery) -> None:
+        """Send the cast."""
+        envelope = self._address(CAST)
+        envelope.may_wait = False
+        self._runtime.outbound.try_send(envelope)
         self.end()

@@ -6,19 +6,21 @@ from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from clusterkit.runtime.streams.transport import RemoteTransport
+
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
 
     from clusterkit.actors.stream import OpenStream
     from clusterkit.bridge.copies import Copier
 
 
 class StreamHandle:
-    """Opens and uses a stream; all methods run in the node's thread.
+    """Opens and uses a stream; its async methods run in the node's thread.
 
     Args:
         make: Returns the stream, not yet open.
-        copier: Copies what is received, since an actor of this node may still have it.
+        copier: Copies what an actor of this node receives, or may still have.
     """
 
     def __init__(self, make: Callable[[], OpenStream[Any]], copier: Copier) -> None:
@@ -26,6 +28,7 @@ class StreamHandle:
         self._copier = copier
         self._kept: deque[Any] = deque()
         self._stream: OpenStream[Any] | None = None
+        self._is_remote = False
 
     def __repr__(self) -> str:
         return f"<StreamHandle {self._stream!r}>"
@@ -45,22 +48,28 @@ class StreamHandle:
         """Open the stream."""
         stream = self._make()
         await stream.__aenter__()
-        self._stream = stream
+        transport = stream._end.transport  # noqa: SLF001
+        self._stream, self._is_remote = stream, isinstance(transport, RemoteTransport)
 
     async def leave(self, _: object = None) -> None:
         """Close the stream; cancel its handler if that has not returned."""
         if self._stream is not None:
             await self._stream.__aexit__(None, None, None)
 
-    async def send(self, message: Any) -> None:
-        """Send a message; see `Stream.send`."""
-        await self.stream.send(message)
+    def sending(self, message: Any) -> Callable[[], Awaitable[None]]:
+        """Return what sends a message as it is now; see `Stream.send`."""
+        copier = self._copier
+        own = copier.for_link if self._is_remote else copier.if_possible
+        return partial(self.stream.send, own(message))
+
+    def _received(self, value: Any) -> Any:
+        return value if self._is_remote else self._copier.value(value)
 
     async def next(self) -> Any:
         """Receive a message; see `Stream.__anext__`."""
         if self._kept:
             return self._kept.popleft()
-        return self._copier.value(await anext(self.stream))
+        return self._received(await anext(self.stream))
 
     async def keep(self, message: Any) -> None:
         """Keep a message for the next `next`, since its receiver was cancelled."""
@@ -69,7 +78,7 @@ class StreamHandle:
     async def collect(self, limit: int) -> Any:
         """Receive everything; see `Stream.collect`."""
         first = [self._kept.popleft() for _ in range(len(self._kept))]
-        rest = self._copier.value(await self.stream.collect(limit))
+        rest = self._received(await self.stream.collect(limit))
         if not first:
             return rest
         parts = [*first, *(rest if isinstance(rest, list) else [rest])]
@@ -78,7 +87,7 @@ class StreamHandle:
 
     async def result(self) -> Any:
         """Wait for the handler's value; see `OpenStream.result`."""
-        return self._copier.value(await self.stream.result())
+        return self._received(await self.stream.result())
 
     # Their callers do not wait. So what is wrong is checked in the caller's thread.
 

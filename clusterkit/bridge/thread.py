@@ -101,6 +101,11 @@ class NodeThread:
         return self._nursery
 
     @property
+    def backlog(self) -> int:
+        """Requests that are posted and not yet taken."""
+        return len(self._posted)
+
+    @property
     def is_copy(self) -> bool:
         """Whether this process was forked since; then nothing runs this node here."""
         return os.getpid() != self._pid

@@ -20,7 +20,7 @@ from clusterkit.names import Duration, check_actor_name, to_seconds
 from clusterkit.node.multi_call import Answer, gather
 
 if TYPE_CHECKING:
-    from collections.abc import Coroutine
+    from collections.abc import Awaitable, Callable, Coroutine
 
     from clusterkit.actors.handlers import CallHandler
     from clusterkit.actors.stream import OpenStream
@@ -310,13 +310,27 @@ class Messaging(ABC):
             Cancels each call that has no reply yet, as for `ActorRef.call`.
         """
         event: Any = getattr(handler, "event", handler)
+
+        def call(node: str, seconds: float | None) -> Awaitable[Any]:
+            return self._runtime.call(node, name, event, args, kwargs, seconds)
+
+        return await self._multi_call(call, nodes, name, event, timeout)
+
+    async def _multi_call(
+        self,
+        call: Callable[[str, float | None], Awaitable[Any]],
+        nodes: Iterable[str] | None,
+        name: str,
+        event: str,
+        timeout: Duration | None,
+    ) -> list[Answer[Any]]:
+        """Check the arguments of `multi_call`, and run `call` for each node."""
         check_event(event)
         check_actor_name(name)
         seconds = to_seconds(timeout)
 
         async def ask(node: str) -> Any:
-            at = self._node_name(node)
-            return await self._runtime.call(at, name, event, args, kwargs, seconds)
+            return await call(self._node_name(node), seconds)
 
         return await gather(self._members(nodes), ask)
 

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from clusterkit.names import OWNER
 from clusterkit.runtime.send.pending_calls import Pending
+from clusterkit.wire.encoded import EncodedArguments
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -15,6 +16,9 @@ if TYPE_CHECKING:
 
     from clusterkit.net.link import Link
     from clusterkit.runtime.process.process import Process
+
+    Arguments: TypeAlias = "Sequence[Any] | EncodedArguments"
+    """Positional arguments, or all arguments as another thread has encoded them."""
 
     Wait: TypeAlias = "Callable[[], Awaitable[object]]"
     """Returns when another try to send is worthwhile, or raises why none is."""
@@ -49,6 +53,7 @@ class Envelope:
         kind: `CALL`, `CAST` or `OPEN`.
         node: The actor's node. It may be `OWNER`, or a client's `CONNECTED`, until the
             resolver has replaced that.
+        encoded: Stands for `args` and `kwargs` until `decode`, if another thread sends.
         timeout: Seconds that a call has left, or for which a cast waits.
         began: When the message began to wait.
         metadata: What middleware has added.
@@ -61,13 +66,14 @@ class Envelope:
         on_end: What observers want to have called when this try ends.
         link: The link to `node`, once it was looked up.
         data: The encoded record of a cast, once there is one.
-        is_admitted: Whether a cast may be queued although its actor is choked.
+        is_admitted: Whether a cast may be queued although its actor has no room.
         pending: The entry of a call that is queued.
         failure: Why the last try to call an entity has not run.
         redirects: Such tries since the last pause.
         pause: Seconds of that pause.
     """
 
+    encoded: EncodedArguments | None = None
     metadata: dict[str, str] | None = None
     may_wait = True
     context: Context | None = None
@@ -88,7 +94,7 @@ class Envelope:
         node: str,
         actor: str,
         event: str,
-        args: Sequence[Any],
+        args: Arguments,
         kwargs: Mapping[str, Any],
         timeout: float,
         now: float,
@@ -97,7 +103,9 @@ class Envelope:
         self.node = node
         self.actor = actor
         self.event = event
-        self.args = args
+        if isinstance(args, EncodedArguments):
+            self.encoded, args = args, ()
+        self.args: Sequence[Any] = args
         self.kwargs = kwargs
         self.timeout = self._patience = timeout
         self.began = now
@@ -111,8 +119,20 @@ class Envelope:
         """When the sender stops waiting."""
         return self.began + self._patience
 
+    def decode(self) -> None:
+        """Put the values into `args` and `kwargs`, if they are still encoded.
+
+        Raises:
+            DecodeError: The class of an argument refuses its own values.
+        """
+        if self.encoded is not None:
+            self.args, self.kwargs = self.encoded.decode()
+            self.encoded = None
+
     def record(self, *of_a_call: int) -> list[Any]:
         """Return the record of a cast; with a number and a budget, that of a call."""
+        if self.encoded is not None:
+            self.decode()
         args, kwargs = [*self.args], self.kwargs or None
         record = [self.kind, self.actor, self.event, args, kwargs, *of_a_call]
         if self.metadata:

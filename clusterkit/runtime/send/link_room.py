@@ -56,9 +56,7 @@ class LinkRoom:
         limit: SendLimit | None = None
         if not self._make_room(envelope, link):
             limit = SendLimit.OUTBOX
-        elif envelope.kind == m.CALL and (
-            _looks_large(envelope.args) or _looks_large(envelope.kwargs.values())
-        ):
+        elif envelope.kind == m.CALL and _is_large(envelope):
             limit = link.reached_limit(actor, large=True)
         return None if limit is None else partial(self._wait, envelope, link, limit)
 
@@ -162,7 +160,13 @@ class LinkRoom:
         raise OutboxFull(text)
 
 
-def _looks_large(values: Iterable[Any]) -> bool:
+def _is_large(envelope: Envelope) -> bool:
+    if envelope.encoded is not None:
+        return envelope.encoded.size > MAX_WHOLE
+    return looks_large(envelope.args) or looks_large(envelope.kwargs.values())
+
+
+def looks_large(values: Iterable[Any]) -> bool:
     """Return quickly whether arguments are likely to make a large message.
 
     Only the arguments themselves are looked at, not the values inside. A large message

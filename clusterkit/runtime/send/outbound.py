@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from clusterkit.net.link import Link
     from clusterkit.runtime.process.process import Process
     from clusterkit.runtime.runtime import Runtime
-    from clusterkit.runtime.send.envelope import Wait
+    from clusterkit.runtime.send.envelope import Arguments, Wait
     from clusterkit.runtime.send.pending_calls import Pending
 
 YIELD_EVERY: Final = 256
@@ -70,7 +70,7 @@ class Outbound:
         node: str,
         actor: str,
         event: str,
-        args: Sequence[Any],
+        args: Arguments,
         kwargs: Mapping[str, Any],
         timeout: float | None = None,
     ) -> Envelope:
@@ -92,6 +92,7 @@ class Outbound:
                 if envelope.kind == m.CAST:  # it may wait as long again for room
                     envelope.began = runtime.now()
                 for observe in self.observers:
+                    envelope.decode()  # it may read or change the arguments
                     observe(envelope)
             if envelope.node == runtime.name:
                 wait = self._to_mailbox(envelope)
@@ -134,7 +135,7 @@ class Outbound:
         node: str,
         actor: str,
         event: str,
-        args: Sequence[Any],
+        args: Arguments,
         kwargs: Mapping[str, Any],
         timeout: float | None,
         sent: tuple[Pending, float] | None = None,
@@ -236,7 +237,7 @@ class Outbound:
 
     def _cast_there(self, envelope: Envelope, link: Link) -> Wait | None:
         runtime, actor = self._runtime, envelope.actor
-        data = envelope.data or runtime.encode(envelope.record(), link.max_message)
+        data = envelope.data or self._encode(envelope, link)
         envelope.data = data
         if (wait := runtime.link_room.admit_cast(envelope, link)) is not None:
             return wait
@@ -252,12 +253,19 @@ class Outbound:
         calls.last_id = number = calls.last_id + 1
         # All of the timeout, however long the call waits in the outbox: to send what is
         # left then, it would have to be encoded twice.
-        record = envelope.record(number, m.budget_ms(timeout))
-        data = runtime.encode(record, link.max_message)
+        data = self._encode(envelope, link, number, m.budget_ms(timeout))
         envelope.pending = pending = calls.open(
             number, link, actor, envelope.event, timeout, runtime.now(), envelope.make
         )
         pending.ticket = link.post_call(data, number, actor)
+
+    def _encode(self, envelope: Envelope, link: Link, *of_a_call: int) -> bytes:
+        """Return the bytes of a message; see `Envelope.record`."""
+        if envelope.encoded is not None:
+            data = envelope.encoded.record(envelope.kind, envelope.actor, *of_a_call)
+            if data is not None and len(data) <= link.max_message:
+                return data
+        return self._runtime.encode(envelope.record(*of_a_call), link.max_message)
 
     def _to_mailbox(self, envelope: Envelope) -> Wait | None:
         """Queue a message for an actor of this node."""
@@ -289,7 +297,7 @@ class Outbound:
             process = runtime.activate_for_cast(actor)
         elif not envelope.may_wait:
             backpressure.require_room(process, event)
-        elif not backpressure.make_room(process):
+        elif not backpressure.make_room(process) and not envelope.is_admitted:
             return partial(backpressure.wait_for_room, process, event)
         record = envelope.record()
         if process is None:

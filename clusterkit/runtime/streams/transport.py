@@ -9,6 +9,7 @@ from clusterkit.net.peer import UNSENT_BULK, SendLimit
 from clusterkit.runtime.faults import fault_forms, from_fault
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import too_large
+from clusterkit.wire.encoded import EncodedValue
 from clusterkit.wire.stream_flow_control import (
     CHUNK_BYTES,
     CHUNK_COST,
@@ -83,7 +84,8 @@ class RemoteTransport:
         if isinstance(message, _BYTES):
             yield from _pieces(message, min(CHUNK_BYTES, most))
             return
-        data = encode_value(self._codec, message)
+        is_encoded = type(message) is EncodedValue
+        data = message.data if is_encoded else encode_value(self._codec, message)
         if len(data) > most:
             raise too_large(len(data), most)
         yield Chunk(PACKED, data, len(data))

@@ -1,0 +1,251 @@
+"""Credit: when a cast need not wait for the node's thread.
+
+The caller's thread looks at the mailbox or outbox itself, and changes nothing there. If
+the cast fits behind all requests that are still on their way, it is posted *on credit*,
+and its caller goes on. Any other cast waits for the node's thread, which raises all
+errors. No credit is stored, so none is out of date for longer than a cast is on its way.
+
+The node's thread takes all requests in order. It queues a cast on credit even if other
+senders have used the room meanwhile, as it does with casts that were sent before a
+Choke. If the actor, the link or the node has ended meanwhile, it counts the cast.
+"""
+
+from __future__ import annotations
+
+import logging
+from itertools import cycle
+from threading import Lock
+from typing import TYPE_CHECKING, Any, Final
+
+from clusterkit.bridge.requests import Request
+from clusterkit.errors import ClusterError, MailboxFull, NodeDown, NoSuchActor
+from clusterkit.logs import log
+from clusterkit.names import OWNER, NodeInfo, split_target
+from clusterkit.runtime.send.link_room import looks_large
+from clusterkit.wire.bulk import MAX_WHOLE
+from clusterkit.wire.encoded import EncodedArguments
+from clusterkit.wire.messages import CAST
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    import trio
+
+    from clusterkit.bridge.requests import Target
+    from clusterkit.bridge.thread import NodeThread
+    from clusterkit.runtime.runtime import Runtime
+    from clusterkit.runtime.send.envelope import Arguments
+
+logger = logging.getLogger("clusterkit.actors")
+
+MAX_AHEAD: Final = 128
+"""Requests on their way from which on a cast waits. One in so many casts waits in any
+case, so that a loop of casts lets other tasks run, and can be cancelled."""
+
+_NAME_HEADER: Final = 4  # bytes that a name may take beyond its text and an empty one
+
+
+class Credit:
+    """Posts the casts that surely find room, in any thread.
+
+    Args:
+        thread: The node's thread.
+
+    Attributes:
+        taken_bytes: Bytes of all casts on credit that are no longer on their way.
+    """
+
+    def __init__(self, thread: NodeThread) -> None:
+        self._thread = thread
+        # Keeps two callers from counting on the same room. Nobody waits for it, since a
+        # signal handler or a forked child may find it held for ever.
+        self._looking = Lock()
+        self._may_go_on = cycle([True] * (MAX_AHEAD - 1) + [False])
+        self._posted_bytes = self.taken_bytes = 0  # each has one writer at a time
+
+    def __repr__(self) -> str:
+        return f"<Credit bytes={self._posted_bytes - self.taken_bytes}>"
+
+    def cast(
+        self, target: Target, event: str, args: Arguments, kwargs: Mapping[str, Any]
+    ) -> bool:
+        """Post a cast if it has credit; return whether it has.
+
+        Args:
+            target: The actor.
+            event: The event.
+            args: As `Copier.message` returns them, like `kwargs`.
+            kwargs: The keyword arguments.
+
+        Raises:
+            ConfigError: The target is not valid.
+            DecodeError: The class of an argument refuses its own values.
+            ClusterError: This process was forked since the node was created.
+        """
+        thread, runtime = self._thread, self._thread.runtime
+        if (
+            runtime.outbound.observers  # middleware may refuse the cast
+            or runtime.home is not None  # its loop's messages could overtake this one
+            or runtime.ending is not None
+            or runtime.kernel.ended
+            or thread.is_over
+            or (names := _names(runtime, target)) is None
+            or not self._looking.acquire(blocking=False)
+        ):
+            return False
+        try:
+            if not next(self._may_go_on):
+                return False
+            cast = self._if_it_fits(*names, event, args, kwargs)
+            if cast is not None:
+                self._posted_bytes += cast.size
+                thread.post(cast)
+        finally:
+            self._looking.release()
+        return cast is not None
+
+    def _if_it_fits(
+        self,
+        node: str,
+        actor: str,
+        event: str,
+        args: Arguments,
+        kwargs: Mapping[str, Any],
+    ) -> _CastOnCredit | None:
+        thread, runtime, size = self._thread, self._thread.runtime, 0
+        # These first: what moves on meanwhile then counts twice, rather than not at all.
+        ahead, ahead_bytes = thread.backlog, self._posted_bytes - self.taken_bytes
+        if ahead >= MAX_AHEAD or (seen := _node_of(runtime, node, actor)) is None:
+            return None
+        messages = ahead + 2  # with this one, and one that the node is just taking
+        if seen == runtime.name:
+            if not _mailbox_takes(runtime, actor, messages):
+                return None
+            if isinstance(args, EncodedArguments):
+                args, kwargs = args.decode()
+        else:
+            if (encoded := self._encoded(event, args, kwargs)) is None:
+                return None
+            args, kwargs = encoded, {}
+            size = encoded.size + len(actor.encode(errors="replace")) + _NAME_HEADER
+            if not _outbox_takes(runtime, seen, size, messages, ahead_bytes):
+                return None
+        return _CastOnCredit(
+            self, runtime, node, seen, actor, event, args, kwargs, size
+        )
+
+    def _encoded(
+        self, event: str, args: Arguments, kwargs: Mapping[str, Any]
+    ) -> EncodedArguments | None:
+        """Return the arguments as they are sent; None if only the node can tell."""
+        if not isinstance(args, EncodedArguments):
+            if looks_large(args) or looks_large(kwargs.values()):
+                return None
+            try:
+                args = self._thread.copier.encoded(event, args, kwargs)
+            except ClusterError:  # the node's thread raises it
+                return None
+        return args if args.is_final else None
+
+
+def _names(runtime: Runtime, target: Target) -> tuple[str, str] | None:
+    """Return the names of node and actor; None if the node has to check them."""
+    if isinstance(target, tuple):
+        node, actor = target
+    else:
+        actor, at = split_target(target)
+        node = runtime.kernel.home if at is None else at
+        if "@" in node:
+            info, kernel = NodeInfo.parse(node), runtime.kernel
+            node = info.id
+            known = kernel.address if node == runtime.name else kernel.address_of(node)
+            if known != info.address:
+                return None
+    is_plain = actor.isascii() or actor.isprintable()  # else UTF-8 may not encode it
+    return (node, actor) if is_plain else None
+
+
+def _node_of(runtime: Runtime, node: str, actor: str) -> str | None:
+    """Return the node that a message would go to now, if that is known."""
+    if node != OWNER:
+        return node or runtime.resolver.known_node(node, actor)
+    kind, _, key = actor.partition("/")
+    owner = runtime.router.placement.owner(kind, key)  # only the node uses its cache
+    return None if owner is None else owner.id
+
+
+def _mailbox_takes(runtime: Runtime, actor: str, messages: int) -> bool:
+    """Return whether messages fit into half of the room; the rest is for others."""
+    process = runtime.registry.get(actor)
+    if process is None or (mailbox := process.mailbox).full:
+        return False
+    return 2 * messages <= mailbox.mark - len(mailbox.queue)
+
+
+def _outbox_takes(
+    runtime: Runtime, node: str, size: int, messages: int, ahead_bytes: int
+) -> bool:
+    """Return whether a link stays on its fast path with a cast and those before it."""
+    link = runtime.kernel.peers.get(node)
+    if link is None or link.connection is None or not link.has_fast_path:
+        return False
+    outbox, burst = link.outbox, link.outbox.burst  # once, as the node may end it
+    messages += len(outbox.queue if burst is None else burst)
+    ahead_bytes += outbox.bytes if burst is None else burst.size
+    return (
+        size <= min(link.max_message, MAX_WHOLE)
+        and messages <= link.fast_path_messages
+        and ahead_bytes + size <= link.fast_path_bytes
+    )
+
+
+class _CastOnCredit(Request):
+    """A cast whose caller has gone on. It is queued or counted, and never waits."""
+
+    __slots__ = ("_credit", "_message", "_node", "_runtime", "_seen", "size")
+
+    def __init__(
+        self,
+        credit: Credit,
+        runtime: Runtime,
+        node: str,
+        seen: str,
+        actor: str,
+        event: str,
+        args: Arguments,
+        kwargs: Mapping[str, Any],
+        size: int,
+    ) -> None:
+        super().__init__()
+        self._credit, self._runtime = credit, runtime
+        self._node, self._seen = node, seen
+        self._message = actor, event, args, kwargs
+        self.size = size
+
+    def begin(self, nursery: trio.Nursery) -> None:
+        """Queue the cast for the node that is meant now, or else was meant before."""
+        runtime, outbound = self._runtime, self._runtime.outbound
+        known = runtime.resolver.known_node(self._node, self._message[0])
+        node = self._seen = known or self._seen
+        link = runtime.kernel.peers.get(node)
+        if runtime.kernel.ended or (link is not None and link.given_up is not None):
+            raise NodeDown(f"{node} is down", "not sent")
+        envelope = outbound.envelope(CAST, node, *self._message)
+        envelope.is_resolved = envelope.is_admitted = True
+        outbound.try_send(envelope)
+        self.end()
+
+    def end(self, value: Any = None, error: BaseException | None = None) -> None:
+        """Give the credit back, and count the cast if it was not queued."""
+        self.is_over = True
+        self._credit.taken_bytes += self.size
+        if error is None or isinstance(error, NoSuchActor):  # that one is counted
+            return
+        runtime, node, actor = self._runtime, self._seen, self._message[0]
+        if not self._begun:  # refused: no trio task runs this, and nobody gets events
+            runtime.inbound.undelivered[node] += 1
+            log(logger, logging.WARNING, "undelivered", peer=node, actor=actor, n=1)
+        elif isinstance(error, MailboxFull):  # an entity has ended, and cannot start
+            runtime.drop_counts.drop("mailbox_full", peer=node, actor=actor)
+        else:
+            runtime.inbound.report_undelivered(node, actor, 1)

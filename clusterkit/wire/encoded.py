@@ -1,0 +1,87 @@
+"""Values that one thread has encoded, for a record that another thread completes.
+
+The result has the same bytes as if the whole record had been encoded at once.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+import msgpack
+
+from clusterkit.wire.frame import array_header
+from clusterkit.wire.messages import ARGS, CAST, KWARGS
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+    from clusterkit.wire.codec import Codec
+
+_BEFORE_EVENT: Final = 3  # bytes: the length of the array, the kind, an empty name
+
+
+class EncodedValue(NamedTuple):
+    """A message of a stream, as `stream_values.encode_value` returns it."""
+
+    data: bytes
+
+
+class EncodedArguments:
+    """The event and the arguments of a call or cast.
+
+    Args:
+        codec: Encodes them.
+        event: The event.
+        args: The arguments.
+        kwargs: The keyword arguments.
+        decode: Returns the record that some bytes stand for.
+
+    Attributes:
+        is_final: Whether the bytes may be sent. If not, they are only a copy.
+
+    Raises:
+        EncodeError, MessageTooLarge: They could not be sent to any actor.
+    """
+
+    __slots__ = ("_data", "_decode", "is_final")
+
+    def __init__(
+        self,
+        codec: Codec,
+        event: str,
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        decode: Callable[[bytes], list[Any]],
+    ) -> None:
+        self._data = codec.encode([CAST, "", event, [*args], dict(kwargs) or None])
+        self._decode = decode
+        self.is_final = True
+
+    def __repr__(self) -> str:
+        return f"<EncodedArguments bytes={self.size}>"
+
+    @property
+    def size(self) -> int:
+        """Bytes of a cast with these arguments, without the actor's name."""
+        return len(self._data)
+
+    def decode(self) -> tuple[Sequence[Any], Mapping[str, Any]]:
+        """Return new copies of the arguments and the keyword arguments."""
+        record = self._decode(self._data)
+        return record[ARGS], record[KWARGS] or {}
+
+    def record(self, kind: int, actor: str, *of_a_call: int) -> bytes | None:
+        """Return the bytes of a cast; with a number and a budget, those of a call.
+
+        Returns:
+            None if that is left to `Codec.encode`, which also explains any error.
+        """
+        if not self.is_final:
+            return None
+        try:
+            head = msgpack.packb((kind, actor))[1:]
+        except ValueError:
+            return None
+        tail = msgpack.packb(of_a_call)[1:] if of_a_call else b""
+        length = array_header(KWARGS + 1 + len(of_a_call))
+        return b"".join((length, head, memoryview(self._data)[_BEFORE_EVENT:], tail))
