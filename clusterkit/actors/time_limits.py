@@ -33,6 +33,16 @@ class Elsewhere:
 
     coroutine: Any
 
+    def tasks(self) -> list[Any]:
+        """Return the asyncio task of the coroutine, and those that it waits for."""
+        raise NotImplementedError
+
+
+def asyncio_tasks(task: Task) -> list[Any]:
+    """Return the asyncio tasks that a trio task waits for; the method's own is first."""
+    spot = task.custom_sleep_data
+    return spot.tasks() if isinstance(spot, Elsewhere) else []
+
 
 def awaitables(task: Task) -> Iterator[Any]:
     """Yield the coroutine of a task, what that awaits, and so on."""

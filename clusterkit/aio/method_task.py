@@ -15,6 +15,8 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import trio
 
 from clusterkit.actors.time_limits import Elsewhere
+from clusterkit.aio.awaited_tasks import with_awaited
+from clusterkit.bridge.requests import Task
 from clusterkit.trio_internals import can_hide_task, park, unpark, without_task
 
 if TYPE_CHECKING:
@@ -22,7 +24,7 @@ if TYPE_CHECKING:
     from contextvars import Context
 
     from clusterkit.aio.home import Home
-    from clusterkit.runtime.process.process import Process
+    from clusterkit.runtime.runtime import Runtime
 
 R = TypeVar("R")
 
@@ -51,11 +53,33 @@ def as_callback(
         asyncio._set_running_loop(running)  # noqa: SLF001
 
 
+async def on_trio(
+    home: Home, function: Callable[..., Awaitable[R]], /, *args: Any
+) -> R:
+    """Run a function of the node for an asyncio task, and copy nothing.
+
+    Cancellation:
+        Cancels the function, and waits for its end.
+    """
+    result: R = await home.bridge.carry(Task(partial(function, *args)), undo=_ignore)
+    return result
+
+
+async def _ignore(_: object) -> None:
+    pass
+
+
+def _running_task() -> object:
+    loop = asyncio._get_running_loop()  # noqa: SLF001
+    return loop and asyncio.current_task(loop)
+
+
 class MethodTask(Elsewhere):
     """Runs an async function in an asyncio task, for the current trio task.
 
     Args:
-        process: The actor.
+        runtime: That of a node with a home.
+        name: The name of the asyncio task.
         function: The function.
         args: Its arguments.
     """
@@ -67,7 +91,8 @@ class MethodTask(Elsewhere):
         "_home",
         "_is_cancelled",
         "_is_over",
-        "_process",
+        "_name",
+        "_runtime",
         "_task",
         "_value",
         "_waiting",
@@ -78,12 +103,14 @@ class MethodTask(Elsewhere):
 
     def __init__(
         self,
-        process: Process,
+        runtime: Runtime,
+        name: str,
         function: Callable[..., Awaitable[Any]],
         args: tuple[Any, ...],
     ) -> None:
-        self._process = process
-        self._home: Home = process.runtime.home
+        self._runtime = runtime
+        self._name = name
+        self._home: Home = runtime.home
         self._waiting = trio.lowlevel.current_task()
         self._has_begun = self._is_cancelled = self._is_over = False
         self._context: Context | None = None
@@ -92,7 +119,11 @@ class MethodTask(Elsewhere):
         self.coroutine: Coroutine[Any, Any, None] = self._run(function, args)
 
     def __repr__(self) -> str:
-        return f"<MethodTask of {self._process.name}>"
+        return f"<MethodTask of {self._name}>"
+
+    def tasks(self) -> list[asyncio.Task[Any]]:
+        """Return the asyncio task, and those that it waits for."""
+        return with_awaited(self._task)
 
     # On trio:
 
@@ -137,9 +168,7 @@ class MethodTask(Elsewhere):
             is_running = asyncio._get_running_loop() is loop  # noqa: SLF001
             if CAN_HIDE_TRIO and is_running and loop.get_task_factory() is None:
                 create = partial(asyncio.Task, loop=loop, eager_start=True)
-        return as_callback(
-            loop, partial(create, self.coroutine, name=self._process.name)
-        )
+        return as_callback(loop, partial(create, self.coroutine, name=self._name))
 
     async def _cancel(self) -> None:
         """Cancel the asyncio task and wait for its end.
@@ -153,7 +182,7 @@ class MethodTask(Elsewhere):
         while not self._is_over:
             with trio.move_on_after(CANCEL_AGAIN, shield=True):
                 await park(self._waiting, self)
-            if not self._is_over and self._process.runtime._ended:  # noqa: SLF001
+            if not self._is_over and self._runtime._ended:  # noqa: SLF001
                 self._task.cancel()
 
     # On asyncio:
@@ -171,7 +200,7 @@ class MethodTask(Elsewhere):
         try:
             self._value = await function(*args)
         except BaseException as error:  # the crash barrier of the actor gets it
-            if isinstance(error, GeneratorExit) and not home.loop.is_running():
+            if _running_task() is not task:
                 raise  # Python closes what is left of a loop
             self._error = error
         finally:

@@ -12,11 +12,10 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from clusterkit.actors.handlers import Handler
 from clusterkit.actors.runner import Runner
-from clusterkit.actors.stream import COLLECT_LIMIT, Stream
 from clusterkit.actors.time_limits import within
+from clusterkit.aio.handler_stream import HandlerStream
 from clusterkit.aio.home import home_of
-from clusterkit.aio.method_task import CAN_HIDE_TRIO, MethodTask, as_callback
-from clusterkit.bridge.requests import Task
+from clusterkit.aio.method_task import CAN_HIDE_TRIO, MethodTask, as_callback, on_trio
 from clusterkit.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -64,27 +63,14 @@ class AioRunner(Runner):
         self, server: GenServer, function: Callable[..., Awaitable[R]], /, *args: Any
     ) -> Awaitable[R]:
         """Run a function on trio; a cancellation goes there, and waits for its end."""
-        return _ask(home_for(server), partial(function, *args))
+        return on_trio(home_for(server), function, *args)
 
 
 def _run(
     server: GenServer, function: Callable[..., Awaitable[Any]], /, *args: Any
 ) -> Awaitable[Any]:
-    return MethodTask(server._clusterkit_process, function, args).outcome()  # noqa: SLF001
-
-
-async def _ask(
-    home: Home,
-    function: Callable[[], Awaitable[R]],
-    keep: Callable[[R], object] = lambda _: None,
-) -> R:
-    """Run a function on trio; `keep` gets a result that its caller has missed."""
-
-    async def undo(value: R) -> None:
-        keep(value)
-
-    result: R = await home.bridge.carry(Task(function), undo=undo)
-    return result
+    process = server._clusterkit_process  # noqa: SLF001
+    return MethodTask(process.runtime, process.name, function, args).outcome()
 
 
 class AioHandler(Handler):
@@ -102,8 +88,9 @@ class AioHandler(Handler):
         self.checked = None
         self._direct = copy(handler)
         self._direct.time_limit = None  # it is a matter of the trio task
-        self.is_plain &= CAN_HIDE_TRIO  # otherwise it gets a task
-        if self.calls or self.casts:
+        if self.is_plain and not CAN_HIDE_TRIO:  # then it gets a task
+            self.is_plain, self.calls, self.casts = False, (), ()
+        elif not (self.bound or self.is_stream):
             self.function = self._for_shortcuts()
 
     async def run(
@@ -131,39 +118,4 @@ class AioHandler(Handler):
         def in_task(server: GenServer, *args: Any) -> Awaitable[Any]:
             return _run(server, function, server, *args)
 
-        if self.is_plain != self._direct.is_plain:
-            self.calls = self.casts = ()
-            return function
         return wraps(function)(plain if self.is_plain else in_task)
-
-
-class HandlerStream(Stream):
-    """The `Stream` of a handler on asyncio.
-
-    Args:
-        stream: The same end, for trio.
-        home: The node's.
-    """
-
-    __slots__ = ("_home", "_stream")
-
-    def __init__(self, stream: Stream, home: Home) -> None:
-        super().__init__(stream._end)  # noqa: SLF001
-        self._stream = stream
-        self._home = home
-
-    async def send(self, message: Any) -> None:
-        """Send bytes or a message; see `Stream.send`."""
-        await _ask(self._home, partial(self._stream.send, message))
-
-    async def __anext__(self) -> Any:
-        """Return the next piece or message; see `Stream`."""
-        end = self._end
-        chunk = await _ask(self._home, end.next)
-        if chunk is None:
-            raise StopAsyncIteration
-        return end.value_of(chunk)
-
-    async def collect(self, limit: int = COLLECT_LIMIT) -> Any:
-        """Receive everything; see `Stream.collect`."""
-        return await _ask(self._home, partial(self._stream.collect, limit))

@@ -16,7 +16,9 @@ import trio
 
 from clusterkit.actors.time_limits import (
     application_coroutine,
+    asyncio_tasks,
     awaitables,
+    chain,
     frame_of,
     is_application,
     waiting_line,
@@ -163,9 +165,10 @@ def _name_of(record: list[Any] | None, coroutine: Any) -> str:
 def _waits_of(task: Task) -> set[Any]:
     """Return objects that stay the same for as long as a handler makes no progress."""
     chains = [list(awaitables(each)) for each in with_descendants(task)]
-    if any(_is_pause(each) for chain in chains for each in chain):
+    chains += [list(chain(each.get_coro())) for each in asyncio_tasks(task)[1:]]
+    if any(_is_pause(each) for waiting in chains for each in waiting):
         return {object()}
-    return {chain[-1] for chain in chains}
+    return {waiting[-1] for waiting in chains}
 
 
 def _is_pause(awaitable: object) -> bool:
@@ -173,7 +176,9 @@ def _is_pause(awaitable: object) -> bool:
     frame = frame_of(awaitable)
     if frame is None or is_application(frame):
         return False
-    if frame.f_code.co_name in ("sleep", "sleep_until"):  # trio's or the simulator's
+    if frame.f_code.co_name in ("sleep", "sleep_until"):  # of either loop
         given = frame.f_locals
-        return bool(given.get("seconds", given.get("deadline")) != inf)
-    return frame.f_code.co_name == "__anext__"
+        return all(given.get(name) != inf for name in ("seconds", "deadline", "delay"))
+    return (
+        frame.f_code.co_name == "__anext__" or frame.f_code.co_qualname == "Queue.get"
+    )

@@ -181,7 +181,7 @@ class StreamEnd:
             await self._turn.acquire()
         try:
             for chunk in self.transport.split(message):
-                await self._wait_to_send()
+                await self.wait_to_send()
                 self.transport.send_chunk(chunk)
                 self.outflow.spend(chunk.size)
         finally:
@@ -208,6 +208,14 @@ class StreamEnd:
         """Wait for the next chunk and return it; return None at the end."""
         await trio.lowlevel.checkpoint_if_cancelled()
         self.thread.require()
+        if not self.inflow.chunks and not await self.wait_for_chunk():
+            return None
+        chunk = self.take()
+        await self._yield_at_times()
+        return chunk
+
+    async def wait_for_chunk(self) -> bool:
+        """Wait until there is a chunk to take; return False at the end."""
         inflow = self.inflow
         while not inflow.chunks:
             # An error that the sender has given comes before what ended the stream
@@ -216,8 +224,13 @@ class StreamEnd:
             if failure is not None:
                 raise failure.with_traceback(None)
             if inflow.ended:
-                return None
+                return False
             await self.wait_for_change()
+        return True
+
+    def take(self) -> Chunk:
+        """Return the next chunk, which has arrived, and grant credit for it."""
+        inflow = self.inflow
         chunk = inflow.pop()
         now = trio.current_time()
         credit = inflow.due(
@@ -226,7 +239,6 @@ class StreamEnd:
         if credit and not self.over:
             self._granted = now
             self.transport.send_credit(credit)
-        await self._yield_at_times()
         return chunk
 
     def value_of(self, chunk: Chunk) -> Any:
@@ -261,7 +273,8 @@ class StreamEnd:
             text = f"nothing moved for {self.idle_timeout:g} s"
             raise self.cut_off(StreamTimeout(text, **self.where))
 
-    async def _wait_to_send(self) -> None:
+    async def wait_to_send(self) -> None:
+        """Wait until there is credit for a chunk, and room on the link."""
         while True:
             self.check_sending()
             if self.outflow.credit <= 0:
