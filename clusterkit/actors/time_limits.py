@@ -33,15 +33,12 @@ class Elsewhere:
 
     coroutine: Any
 
-    def tasks(self) -> list[Any]:
-        """Return the asyncio task of the coroutine, and those that it waits for."""
+    def all_awaited(self) -> dict[Task, list[Any]]:
+        """Return the coroutines of all asyncio tasks that each such trio task waits for.
+
+        That looks at every task of the node's loop.
+        """
         raise NotImplementedError
-
-
-def asyncio_tasks(task: Task) -> list[Any]:
-    """Return the asyncio tasks that a trio task waits for; the method's own is first."""
-    spot = task.custom_sleep_data
-    return spot.tasks() if isinstance(spot, Elsewhere) else []
 
 
 def awaitables(task: Task) -> Iterator[Any]:

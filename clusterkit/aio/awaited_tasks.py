@@ -1,49 +1,62 @@
-"""Finds the asyncio tasks that a task waits for.
+"""Finds out which handler waits for an asyncio task.
 
 asyncio knows no parents, and a context variable would not tell a task that is awaited from
-one that was only started. So this reads what the task waits for now. The names are private;
-without one of them fewer tasks are found, and a deadlock ends in a timeout.
+one that was only started. So this follows whom the end of the task would wake. The names
+are private; without one of them no handler is found, and a deadlock ends in a timeout.
 """
 
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any
-
-from clusterkit.actors.time_limits import chain, frame_of
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Mapping
+
+T = TypeVar("T")
 
 
-def with_awaited(task: asyncio.Task[Any]) -> list[asyncio.Task[Any]]:
-    """Return a task, the tasks that it awaits, those that these await, and so on.
+def waiter_of(task: object, waiters: Mapping[Any, T]) -> T | None:
+    """Return the value of the nearest key that is this task or waits for it.
 
-    That covers `await task`, `gather`, `wait_for`, `wait` for all, and open task groups.
+    That covers `await task`, task groups, `gather`, `shield`, `wait_for`, and a `wait`
+    for all tasks without a timeout.
     """
-    futures: list[Any] = [task]
-    seen = {task}
+    futures = [task]
     for future in futures:  # the list grows meanwhile
-        for each in _awaited_by(future):
-            if asyncio.isfuture(each) and each not in seen and not each.done():
-                seen.add(each)  # type: ignore[arg-type]
-                futures.append(each)
-    return [each for each in futures if isinstance(each, asyncio.Task)]
+        if future in waiters:
+            return waiters[future]
+        for callback, _ in getattr(future, "_callbacks", None) or ():
+            woken = _woken_by(callback)
+            if isinstance(woken, asyncio.Future) and woken not in futures:
+                futures.append(woken)
+    return None
 
 
-def _awaited_by(future: object) -> Iterator[object]:
-    if not isinstance(future, asyncio.Task):
-        yield from getattr(future, "_children", ())  # of `gather`
-        return
-    yield getattr(future, "_fut_waiter", None)
-    for frame in filter(None, map(frame_of, chain(future.get_coro()))):
-        names = frame.f_locals
-        if frame.f_globals.get("__name__") == "asyncio.tasks":
-            if frame.f_code.co_name == "wait_for":
-                yield names.get("fut")
-            elif names.get("return_when") == asyncio.ALL_COMPLETED:
-                yield from names.get("fs", ()) if names.get("timeout") is None else ()
-        for value in names.values():
-            is_group = issubclass(type(value), asyncio.TaskGroup)
-            if is_group and getattr(value, "_parent_task", None) is future:
-                yield from getattr(value, "_tasks", ())
+def _woken_by(callback: Any) -> object:
+    """Return the task or future that a done callback of asyncio itself lets go on."""
+    owner = getattr(callback, "__self__", None)
+    if isinstance(owner, asyncio.TaskGroup):
+        return getattr(owner, "_parent_task", None)
+    if isinstance(owner, asyncio.Task):
+        return owner
+    function = callback.func if isinstance(callback, partial) else callback
+    if getattr(function, "__module__", None) != "asyncio.tasks":
+        return None
+    if function is not callback:  # of `wait_for`
+        return next(iter(callback.args), None)
+    names = _closure_of(function)
+    waits_for_all = names.get("return_when") == asyncio.ALL_COMPLETED
+    if waits_for_all and names.get("timeout_handle") is None:
+        return names.get("waiter")
+    return names.get("outer")  # of `gather` and `shield`
+
+
+def _closure_of(function: Any) -> dict[str, object]:
+    names = {}
+    for index, cell in enumerate(getattr(function, "__closure__", None) or ()):
+        with suppress(ValueError):  # it is empty
+            names[function.__code__.co_freevars[index]] = cell.cell_contents
+    return names

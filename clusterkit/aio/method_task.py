@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import trio
 
 from clusterkit.actors.time_limits import Elsewhere
-from clusterkit.aio.awaited_tasks import with_awaited
+from clusterkit.aio.awaited_tasks import waiter_of
 from clusterkit.bridge.requests import Task
 from clusterkit.trio_internals import can_hide_task, park, unpark, without_task
 
@@ -121,9 +121,13 @@ class MethodTask(Elsewhere):
     def __repr__(self) -> str:
         return f"<MethodTask of {self._name}>"
 
-    def tasks(self) -> list[asyncio.Task[Any]]:
-        """Return the asyncio task, and those that it waits for."""
-        return with_awaited(self._task)
+    def all_awaited(self) -> dict[trio.lowlevel.Task, list[Any]]:
+        """Return the coroutines that each trio task waits for; see `Elsewhere`."""
+        awaited: dict[trio.lowlevel.Task, list[Any]] = {}
+        for task in asyncio.all_tasks(self._home.loop):
+            if (waiting := waiter_of(task, self._home.acts_for)) is not None:
+                awaited.setdefault(waiting, []).append(task.get_coro())
+        return awaited
 
     # On trio:
 

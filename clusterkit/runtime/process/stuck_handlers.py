@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.actors.time_limits import (
+    Elsewhere,
     application_coroutine,
-    asyncio_tasks,
     awaitables,
     chain,
     frame_of,
@@ -84,6 +84,7 @@ class StuckHandlers:
         self._interval = max(stuck_after / SWEEPS, MIN_INTERVAL)
         self._seen: dict[Any, _Sighting] = {}  # by the handler's coroutine
         self._found = 0
+        self._awaited: dict[Task, list[Any]] = {}  # during a sweep
 
     def __repr__(self) -> str:
         return f"<StuckHandlers {len(self.processes())}>"
@@ -117,15 +118,24 @@ class StuckHandlers:
                     seen[coroutine] = self._look_at(process, task, record, coroutine)
             if index % YIELD_EVERY == 0:
                 await trio.lowlevel.checkpoint()
-        self._seen = seen
+        self._seen, self._awaited = seen, {}
         if self._found > MAX_LINES:
             log(logger, logging.WARNING, "handlers_stuck", more=self._found - MAX_LINES)
+
+    def _on_asyncio(self, task: Task) -> list[Any]:
+        """Return the coroutines of the asyncio tasks that a handler waits for."""
+        spot = task.custom_sleep_data
+        if isinstance(spot, Elsewhere) and task not in self._awaited:
+            self._awaited = spot.all_awaited()
+        return self._awaited.get(task, [])
 
     def _look_at(
         self, process: Process, task: Task, record: list[Any] | None, coroutine: Any
     ) -> _Sighting:
         """Compare a handler with the sweep before; log it if it is stuck from now on."""
-        waits = set() if task is process.task else _waits_of(task)
+        waits = (
+            set() if task is process.task else _waits_of(task, self._on_asyncio(task))
+        )
         seen = self._seen.get(coroutine)
         if seen is None or seen.waits != waits:
             return _Sighting(process, waits)
@@ -162,10 +172,10 @@ def _name_of(record: list[Any] | None, coroutine: Any) -> str:
     return str(coroutine.__name__)
 
 
-def _waits_of(task: Task) -> set[Any]:
+def _waits_of(task: Task, on_asyncio: list[Any]) -> set[Any]:
     """Return objects that stay the same for as long as a handler makes no progress."""
     chains = [list(awaitables(each)) for each in with_descendants(task)]
-    chains += [list(chain(each.get_coro())) for each in asyncio_tasks(task)[1:]]
+    chains += [list(chain(each)) for each in on_asyncio]
     if any(_is_pause(each) for waiting in chains for each in waiting):
         return {object()}
     return {waiting[-1] for waiting in chains}
