@@ -15,6 +15,7 @@ from clusterkit.actors.runner import Runner
 from clusterkit.actors.time_limits import within
 from clusterkit.aio.handler_stream import HandlerStream
 from clusterkit.aio.home import home_of
+from clusterkit.aio.inner_loop import start_loop
 from clusterkit.aio.method_task import CAN_HIDE_TRIO, MethodTask, as_callback, on_trio
 from clusterkit.errors import ConfigError
 
@@ -38,8 +39,8 @@ class AioRunner(Runner):
     """Runs the methods of an actor in the asyncio loop of its node."""
 
     def check(self, cls: type[GenServer], runtime: Runtime) -> None:
-        """Raise a `ConfigError` if the node has no asyncio loop in its thread."""
-        if home_of(runtime) is None:
+        """Raise a `ConfigError` if the node has no asyncio loop, and may start none."""
+        if home_of(runtime) is None and not start_loop(runtime):
             raise ConfigError(
                 f"{cls.__name__} runs on asyncio, but this node has no asyncio loop in "
                 'its thread; create the node with aio.create_cluster(…, run_in="loop")'

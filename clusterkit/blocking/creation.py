@@ -11,6 +11,7 @@ from clusterkit.blocking.bridge import Bridge, OnThreads
 from clusterkit.blocking.client import BlockingClient
 from clusterkit.blocking.node import BlockingNode
 from clusterkit.bridge.creation import make_thread
+from clusterkit.bridge.hosting import with_loop_on_demand
 from clusterkit.bridge.requests import Request
 from clusterkit.client import creation as client_creation
 from clusterkit.node import creation
@@ -45,7 +46,8 @@ def start(thread: NodeThread) -> Callable[[], None]:
             thread.close()
             raise
         started.outcome()
-        thread.runtime.foreign = OnThreads(thread.runtime.thread)
+        if thread.runtime.home is None:
+            thread.runtime.foreign = OnThreads(thread.runtime.thread)
 
     return wait
 
@@ -64,7 +66,7 @@ def _blocking(
     @wraps(create)
     @contextmanager
     def created(*args: P.args, **options: P.kwargs) -> Iterator[F]:
-        thread = make_thread(create, *args, **options)
+        thread = make_thread(create, *args, **with_loop_on_demand(options))
         wait = start(thread)
         wait()
         try:
@@ -80,7 +82,8 @@ def _blocking(
 create_cluster = _blocking(creation.create_cluster, BlockingNode)
 create_cluster.__doc__ = """Run a node in its own thread, for the length of a `with` block.
 
-    See `clusterkit.create_cluster` for the arguments.
+    See `clusterkit.create_cluster` for the arguments. When the first `aio.GenServer`
+    starts, the node adds an asyncio loop to its thread.
     """
 
 create_client = _blocking(client_creation.create_client, BlockingClient)

@@ -13,6 +13,7 @@ from clusterkit.blocking.locks import BlockingJob
 from clusterkit.blocking.node import BlockingNode
 from clusterkit.blocking.setups import reusable
 from clusterkit.bridge.creation import make_thread
+from clusterkit.bridge.hosting import with_loop_on_demand
 from clusterkit.client.assembly import running_client
 from clusterkit.client.creation import create_client
 from clusterkit.cluster.ring.seeds import checked_seeds
@@ -150,7 +151,7 @@ def _once_a_process(
             if _replaces(arguments, theirs):
                 _latest.pop(former, None)
                 former.close()
-        bridge = LazyBridge(partial(make_thread, run, **arguments))
+        bridge = LazyBridge(partial(make_thread, run, **with_loop_on_demand(arguments)))
         _latest[bridge] = arguments
         return front(bridge)
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 import trio
 
+from clusterkit.bridge.hosting import with_loop_on_demand
 from clusterkit.cli.destination import chosen_cookies
 from clusterkit.cli.errors import StartLater
 from clusterkit.cli.output.printer import OK
@@ -79,7 +80,7 @@ async def _run(values: Mapping[str, Any], output: Output) -> int:
         try:
             with collapsed_groups():
                 async with (
-                    create_cluster(**options) as node,
+                    create_cluster(**with_loop_on_demand(options)) as node,
                     served(node, settings["http"], secret, ui=settings["ui"]) as url,
                 ):
                     await _serve(node, options["ring"], url, output)
