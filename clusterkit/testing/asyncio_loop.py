@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 from weakref import WeakKeyDictionary
 
 import trio
+from trio.testing import wait_all_tasks_blocked
 
 from clusterkit.errors import ConfigError
 from clusterkit.testing.asyncio_order import (
@@ -176,8 +177,12 @@ class VirtualLoop(asyncio.BaseEventLoop):
 
     async def _serve(self) -> None:
         """Run passes until the loop has ended."""
-        busy = 0
+        busy, was_cut = 0, False
         while True:
+            if self._is_cut and not was_cut:
+                # trio cancels the handlers first; any other cancellation is a crash.
+                await wait_all_tasks_blocked()
+                was_cut = True
             self._pass()
             if self._due or self._unordered or (self._is_cut and self._tasks()):
                 busy += 1
@@ -271,8 +276,10 @@ class VirtualLoop(asyncio.BaseEventLoop):
             if self._cancels[task] <= _MOST_CANCELS:
                 task.cancel()
                 continue
-            with suppress(Exception):  # of a process that is dead
+            asyncio._enter_task(self, task)  # noqa: SLF001 - for authors of loops
+            with suppress(BaseException):  # of a process that is dead
                 coroutine.close()  # type: ignore[union-attr]
+            asyncio._leave_task(self, task)  # noqa: SLF001
             asyncio.Future.cancel(task)
 
     def _close_generator(self, generator: AsyncGenerator[Any, Any]) -> None:

@@ -49,7 +49,11 @@ async def is_wrapped_by_a_library(mistake):
 
 async def cancel_scope():
     with trio.move_on_after(1):
-        pass
+        await asyncio.sleep(0)
+
+
+async def sleeps_on_trio(seconds):
+    await trio.sleep(seconds)  # a simulation replaces the function
 
 
 OF_ASYNCIO = {
@@ -64,8 +68,8 @@ OF_ASYNCIO = {
     "library": partial(is_wrapped_by_a_library, partial(asyncio.sleep, 0)),
 }
 OF_TRIO = {
-    "sleep": lambda: trio.sleep(0.001),  # a simulation replaces the function
-    "sleep(0)": lambda: trio.lowlevel.checkpoint(),
+    "sleep": partial(sleeps_on_trio, 0.001),
+    "sleep(0)": partial(sleeps_on_trio, 0),
     "event": lambda: trio.Event().wait(),
     "lock": partial(enters, trio.Lock),
     "scope": cancel_scope,

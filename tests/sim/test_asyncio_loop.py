@@ -243,6 +243,7 @@ async def test_a_crash_ends_all_tasks_at_once(sim, work, way, is_paused, caplog)
     assert done == []
     gc.collect(1)
     assert [record for record in caplog.records if record.name == "asyncio"] == []
+    assert work is ignores_cancellation or "actor_crashed" not in caplog.text
 
 
 @once

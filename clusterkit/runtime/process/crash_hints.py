@@ -9,7 +9,6 @@ from clusterkit.actors.entity import Entity
 from clusterkit.actors.runner import Runner
 from clusterkit.actors.server import GenServer
 from clusterkit.actors.supervisor import Supervisor
-from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.runtime.faults import text_of
 
 if TYPE_CHECKING:
@@ -19,6 +18,7 @@ if TYPE_CHECKING:
 # first call fails. With one, asyncio misses its task, or trio gets a future to wait for.
 _NEEDS_ASYNCIO: Final = re.compile(
     r"no running event loop"
+    r"|'NoneType' object has no attribute 'create_future'"  # a lock or a queue
     r"|There is no current event loop"
     r"|Timeout (context manager )?should be used inside a task"
     r"|TaskGroup .* cannot determine the parent task"
@@ -83,11 +83,13 @@ def _texts(error: BaseException) -> Iterator[str]:
     """Yield the texts that an event loop may have written, also if a library wraps them."""
     todo, seen = [error], set[int]()
     while todo:
-        for leaf in leaves(todo.pop()):
-            if id(leaf) in seen:
-                continue
-            seen.add(id(leaf))
-            if isinstance(leaf, (RuntimeError, TypeError)):
-                yield text_of(leaf)
-            if (cause := leaf.__cause__ or leaf.__context__) is not None:
-                todo.append(cause)
+        each = todo.pop()
+        if id(each) in seen:
+            continue
+        seen.add(id(each))
+        if isinstance(each, BaseExceptionGroup):
+            todo += each.exceptions
+        elif isinstance(each, (RuntimeError, TypeError, AttributeError)):
+            yield text_of(each)
+        if (cause := each.__cause__ or each.__context__) is not None:
+            todo.append(cause)
