@@ -240,6 +240,10 @@ class _Block:
     async def end(self) -> None:
         """End the node, even if the task is cancelled meanwhile."""
         self._is_open = False
+        if isinstance(self._thread, Guest) and self._mail.loop.is_closed():
+            if not self._thread.is_over:
+                await free_thread()  # which ends it in the running loop
+            return
         self._thread.leave()
         is_cancelled = await self._ended.wait_through(self._thread.patience)
         if not self._ended.is_told:

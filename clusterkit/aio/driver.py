@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.shortcuts import is_on
-from clusterkit.trio_internals import FAILED, expect, failure_of
+from clusterkit.trio_internals import FAILED, PROBE_SECONDS, expect, failure_of
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -134,20 +134,24 @@ class EpollDriver(Driver):
     """Runs trio's passes from a reader, a timer and `call_soon` of the loop."""
 
     def start(self, main: Callable[[], Awaitable[object]]) -> None:
-        """Start trio's guest mode, and take the place of its first step."""
+        """Start trio's guest mode, and take the place of its first step.
+
+        If a private name is missing, this raises, and trio's own mode goes on.
+        """
         super().start(main)
         step: Any = self._step
-        self._step = None
         self._runner = runner = step.__self__.runner
         self._send = step.__self__.unrolled_run_gen.send
         self._poll = runner.io_manager.get_events
         self._library = sys.modules["trio._core._run"].sniffio_library
+        epoll = runner.io_manager._epoll.fileno()  # noqa: SLF001
         # trio calls this when the loop's code wakes a task or moves a deadline. The
         # runner has slots, so only a subclass can replace a method.
         members = {"__slots__": (), "force_guest_tick_asap": self._wake}
         runner.__class__ = type("Runner", (type(runner),), members)
         # A copy, since trio closes its own before the reader can be removed.
-        self._descriptor = os.dup(runner.io_manager._epoll.fileno())  # noqa: SLF001
+        self._descriptor = os.dup(epoll)
+        self._step = None
         self._watch()
 
     def move_to(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -197,8 +201,10 @@ class EpollDriver(Driver):
         try:
             timeout = self._run_passes()
         except StopIteration:
+            self._unwatch()
             self._on_done(self._runner.main_task_outcome)
         except trio.TrioInternalError as error:
+            self._unwatch()
             self._end(error)
         except BaseException:  # Ctrl-C between two passes; the loop may run again
             self._is_awake = False
@@ -239,12 +245,11 @@ class EpollDriver(Driver):
                 ceil(seconds * 1000) / 1000, self._on_time, context=self._context
             )
 
-    def _end(self, error: BaseException | None) -> None:
+    def _unwatch(self) -> None:
         self.loop.remove_reader(self._descriptor)
         os.close(self._descriptor)
         if self._timer is not None:
             self._timer.cancel()
-        super()._end(error)
 
 
 async def _probe() -> None:
@@ -253,35 +258,41 @@ async def _probe() -> None:
 
     loop = asyncio.get_running_loop()
     steps: asyncio.Queue[object] = asyncio.Queue()
-    woken, scope = trio.Event(), trio.CancelScope()
+    ended: asyncio.Future[BaseException | None] = loop.create_future()
+    woken, scope, whole = trio.Event(), trio.CancelScope(), trio.CancelScope()
     near, far = socket.socketpair()
 
     async def main() -> None:
-        steps.put_nowait(sniffio.current_async_library())
-        await woken.wait()
-        with scope:
-            steps.put_nowait("event")
-            await trio.sleep_forever()
-        steps.put_nowait("deadline")
-        await trio.lowlevel.wait_readable(near)
-        steps.put_nowait("socket")
+        with whole:
+            steps.put_nowait(sniffio.current_async_library())
+            await woken.wait()
+            with scope:
+                steps.put_nowait("event")
+                await trio.sleep_forever()
+            steps.put_nowait("deadline")
+            await trio.lowlevel.wait_readable(near)
+            steps.put_nowait("socket")
 
-    async def reach(step: object) -> None:
-        found = await asyncio.wait_for(steps.get(), 5)
+    async def reach(step: str) -> None:
+        found = await asyncio.wait_for(steps.get(), PROBE_SECONDS / 4)
         expect(f"the next step is {step!r}, not {found!r}", holds=found == step)
         for _ in range(3):
             await asyncio.sleep(0)
 
     with near, far:
-        EpollDriver(loop, steps.put_nowait).start(main)
-        await reach("trio")
-        woken.set()
-        await reach("event")
-        scope.deadline = trio.current_time() + 0.001
-        await reach("deadline")
-        far.send(b".")
-        await reach("socket")
-        await reach(None)
+        try:
+            EpollDriver(loop, ended.set_result).start(main)
+            await reach("trio")
+            woken.set()
+            await reach("event")
+            scope.deadline = trio.current_time() + 0.001
+            await reach("deadline")
+            far.send(b".")
+            await reach("socket")
+        finally:  # a run that is left behind would end within another one
+            whole.cancel()
+            await asyncio.wait([ended], timeout=PROBE_SECONDS / 4)
+    expect("the run ends without an error", holds=ended.result() is None)
 
 
 def _run_probe() -> None:

@@ -23,6 +23,7 @@ from clusterkit.bridge.creation import refuse_gevent
 from clusterkit.bridge.thread import NodeThread
 from clusterkit.cluster.platform import Platform
 from clusterkit.errors import ConfigError
+from clusterkit.runtime.process.turns import SHARED_TURNS, SharedTurns
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -139,6 +140,7 @@ class _SharedRun:
         self._waiters: list[asyncio.Future[None]] = []
         self.driver = best_driver()(loop, self._on_end)
         self.driver.start(self.no_guests.wait)
+        SHARED_TURNS.set(SharedTurns())
         _here.run = self
         _runs.add(self)
 

@@ -17,7 +17,7 @@ import trio
 from clusterkit.introspection import signature_of
 from clusterkit.testing.failure import report
 from clusterkit.testing.recording import Recording
-from clusterkit.testing.runner import LIMIT, run
+from clusterkit.testing.runner import LIMIT, require_free_thread, run
 from clusterkit.testing.seeds import chosen_seeds
 from clusterkit.testing.sim import ClusterSimulation
 
@@ -57,6 +57,7 @@ def on_trio(test: AsyncTest) -> PlainTest:
 
     @functools.wraps(test)
     def plain(*args: Any, **kwargs: Any) -> None:
+        require_free_thread()
         trio.run(partial(test, *args, **kwargs))
 
     return plain

@@ -223,6 +223,7 @@ def run(
         depend on the order of a set or on `id`.
     """
     most = to_seconds(limit)
+    require_free_thread()
 
     async def play() -> float:
         with trio.move_on_after(most) as scope:
@@ -256,6 +257,14 @@ def run(
     # A program may trace any text, also one that is no valid Unicode.
     data = "\n".join(lines).encode(errors="surrogatepass")
     return Trace(hashlib.sha256(data).hexdigest(), lines, seconds)
+
+
+def require_free_thread() -> None:
+    """Raise a `ConfigError` if trio is the guest of an asyncio loop in this thread."""
+    if trio.lowlevel.in_trio_run():
+        from clusterkit.aio.guest import refuse_guests  # noqa: PLC0415 - imports asyncio
+
+        refuse_guests()
 
 
 def _close(simulation: Simulation) -> float:

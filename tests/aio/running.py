@@ -7,6 +7,8 @@ import functools
 import os
 import threading
 
+import pytest
+
 from clusterkit import GenServer, call, cast, stream
 
 COOKIE = f"test-{os.getpid()}"
@@ -14,6 +16,12 @@ HERE = {"port": 0, "cookie": COOKIE}
 
 FRAMEWORKS = bool(os.environ.get("CLUSTERKIT_FRAMEWORKS"))
 """Whether the tests use the packages of the extra `frameworks`."""
+
+in_thread_and_loop = pytest.mark.usefixtures("run_in")
+"""The `pytestmark` of a module whose tests run with both values of `run_in`."""
+
+in_thread = pytest.mark.parametrize("run_in", ["thread"], indirect=True)
+"""Marks a test there that holds one thread while the other goes on, or has no loop."""
 
 
 def on_asyncio(test):

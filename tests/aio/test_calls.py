@@ -10,7 +10,18 @@ import clusterkit.aio.bridge
 from clusterkit import aio, blocking, create_cluster
 from clusterkit.errors import CallTimeout, ClusterError, NodeDown, RemoteFault
 
-from .running import COOKIE, HERE, Gate, Store, on_asyncio, until
+from .running import (
+    COOKIE,
+    HERE,
+    Gate,
+    Store,
+    in_thread,
+    in_thread_and_loop,
+    on_asyncio,
+    until,
+)
+
+pytestmark = in_thread_and_loop
 
 
 @on_asyncio
@@ -41,6 +52,7 @@ async def test_an_actor_on_another_node_is_called():
         assert await b.ping("a") == "pong"
 
 
+@in_thread
 @on_asyncio
 async def test_results_and_arguments_are_copied():
     with Gate() as gate:
@@ -71,6 +83,7 @@ async def test_a_reference_in_a_result_works_where_it_arrives():
         assert await arrived.call(Store.put, "again", 1) == 2
 
 
+@in_thread
 @on_asyncio
 async def test_a_cancelled_call_raises_at_once_and_is_withdrawn():
     with Gate() as gate:
@@ -88,6 +101,7 @@ async def test_a_cancelled_call_raises_at_once_and_is_withdrawn():
             assert await node.call("store", "read") == {}
 
 
+@in_thread
 @on_asyncio
 async def test_a_call_times_out_while_a_handler_holds_the_nodes_thread(monkeypatch):
     monkeypatch.setattr(clusterkit.aio.bridge, "GRACE", 0.01)
@@ -101,6 +115,7 @@ async def test_a_call_times_out_while_a_handler_holds_the_nodes_thread(monkeypat
             await held
 
 
+@in_thread
 @on_asyncio
 async def test_many_calls_take_one_wake_up(monkeypatch):
     with Gate() as gate:
@@ -152,6 +167,7 @@ async def test_in_a_plain_thread_a_call_raises_at_once():
         assert await asyncio.to_thread(both) == 1
 
 
+@in_thread
 async def test_in_a_plain_thread_a_call_of_a_trio_node_raises_at_once():
     async with create_cluster("a", **HERE, actors={"store": Store}) as node:
         errors = []
@@ -170,6 +186,7 @@ async def test_in_a_plain_thread_a_call_of_a_trio_node_raises_at_once():
         assert "only the thread that runs a node may use it" in errors[0]
 
 
+@in_thread
 def test_a_trio_node_awaited_on_asyncio_names_the_front():
     async def main():
         async with create_cluster("a", **HERE):
@@ -179,6 +196,7 @@ def test_a_trio_node_awaited_on_asyncio_names_the_front():
         asyncio.run(main())
 
 
+@in_thread
 @on_asyncio
 async def test_a_blocking_call_in_the_loop_of_the_node_is_refused():
     async with aio.create_cluster("a", **HERE, actors={"store": Store}) as node:
@@ -247,6 +265,7 @@ async def test_cancelled_calls_leave_nothing_behind():
         assert here.dependents == 0
 
 
+@in_thread
 @on_asyncio
 async def test_the_node_answers_while_its_program_holds_the_loop():
     async with aio.create_cluster("a", **HERE, actors={"store": Store}) as node:

@@ -6,7 +6,9 @@ import os
 from clusterkit import aio
 from clusterkit.events import ServiceUp
 
-from .running import COOKIE, HERE, Store, on_asyncio
+from .running import COOKIE, HERE, Store, in_thread_and_loop, on_asyncio
+
+pytestmark = in_thread_and_loop
 
 
 @on_asyncio

@@ -9,7 +9,9 @@ import pytest
 from clusterkit import Config, aio
 from clusterkit.errors import NameTaken, NodeDown
 
-from .running import HERE, Gate, Store, on_asyncio
+from .running import HERE, Gate, Store, in_thread, in_thread_and_loop, on_asyncio
+
+pytestmark = in_thread_and_loop
 
 
 def die(node, error):
@@ -79,6 +81,7 @@ async def test_an_error_in_the_block_passes_through():
             1 / 0  # noqa: B018
 
 
+@in_thread
 @on_asyncio
 async def test_a_handler_that_holds_the_thread_delays_the_end_only_for_a_while(caplog):
     with Gate() as gate:

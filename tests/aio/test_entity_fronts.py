@@ -8,7 +8,16 @@ from clusterkit import Entity, GenServer, aio, blocking, call, cast, stream
 from clusterkit.bridge import requests
 from clusterkit.errors import ConfigError, NodeDown, RemoteFault
 from clusterkit.runtime.send.entity_router import Router
-from tests.aio.running import COOKIE, HERE, on_asyncio, until
+from tests.aio.running import (
+    COOKIE,
+    HERE,
+    in_thread,
+    in_thread_and_loop,
+    on_asyncio,
+    until,
+)
+
+pytestmark = in_thread_and_loop
 
 KEY = "ålice b@example.com/1"
 
@@ -80,6 +89,7 @@ async def test_asyncio_calls_entities_without_a_task(tasks):
             assert (await front.owner(KEY, kind="cart")).id == "a"
 
 
+@in_thread
 def test_threads_call_entities_without_a_task(tasks):
     with (
         blocking.create_cluster("a", **HOST) as host,

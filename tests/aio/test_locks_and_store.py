@@ -24,11 +24,21 @@ from clusterkit.errors import (
 from clusterkit.locks.jobs import Job
 from clusterkit.locks.lock import Lock
 from clusterkit.store.table import Table
-from tests.aio.running import HERE, Gate, Store, on_asyncio
+from tests.aio.running import (
+    HERE,
+    Gate,
+    Store,
+    in_thread,
+    in_thread_and_loop,
+    on_asyncio,
+)
 from tests.blocking.test_names import offered
 from tests.locks.holders import take
 
+pytestmark = in_thread_and_loop
 
+
+@in_thread
 def test_the_fronts_have_the_same_names():
     assert offered(AioLock) == offered(BlockingLock) == offered(Lock)
     assert offered(AioJob) == offered(BlockingJob) == offered(Job)
@@ -59,6 +69,7 @@ async def test_an_asyncio_task_holds_the_lock(sqlite_url):
         await take(node.lock("x"))
 
 
+@in_thread
 @on_asyncio
 async def test_asyncio_cancels_the_block_while_the_node_is_held_up(sqlite_url):
     async with aio.create_cluster("a", store=sqlite_url, **HERE) as node:
@@ -138,6 +149,7 @@ def node(sqlite_url):
         yield node
 
 
+@in_thread
 def test_a_thread_holds_the_lock(node):
     options = {"reentrant": True, "timeout": 0}
     with ThreadPoolExecutor(1) as pool:
@@ -150,6 +162,7 @@ def test_a_thread_holds_the_lock(node):
             assert lock.status().holders == ()
 
 
+@in_thread
 def test_a_thread_is_told_at_the_end_of_its_block(node):
     with ThreadPoolExecutor(1) as pool, Gate() as gate:
         held = node.start("held", Store, gate)
@@ -164,6 +177,7 @@ def test_a_thread_is_told_at_the_end_of_its_block(node):
     token_of(node.lock("x"))
 
 
+@in_thread
 def test_a_job_in_a_thread_can_check(node):
     began, table = threading.Event(), node.store.table("t")
 
@@ -183,6 +197,7 @@ def test_a_job_in_a_thread_can_check(node):
         node.once("other", take)
 
 
+@in_thread
 def test_the_store_in_a_thread(node):
     assert node.store.is_configured
     version = node.store.save("k", "a", 0, 1)
@@ -195,6 +210,7 @@ def test_the_store_in_a_thread(node):
     assert (list(table), list(table.values())) == (["h"], [{"f": 1}])
 
 
+@in_thread
 def test_naming_a_lock_or_table_does_not_start_the_node_of_a_process():
     node = blocking.process_node("lazy-locks", **HERE)
     lock, table = node.lock("x"), node.store.table("t")

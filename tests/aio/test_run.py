@@ -9,7 +9,9 @@ import trio
 from clusterkit import Config, GenServer, aio, blocking, call, create_cluster
 from clusterkit.errors import ActorDown, ClusterError, RemoteFault
 
-from .running import HERE, on_asyncio, until
+from .running import HERE, in_thread, in_thread_and_loop, on_asyncio, until
+
+pytestmark = in_thread_and_loop
 
 
 class User(GenServer):
@@ -49,6 +51,7 @@ async def test_a_coroutine_runs_in_the_loop_of_the_node():
         assert await node.call("u", "use", 5) == [5, True]
 
 
+@in_thread
 async def test_a_node_on_trio_has_one_loop_for_all_handlers():
     async with create_cluster("a", **HERE, actors={"u": User, "v": User}) as node:
         name, loop = await node.call("u", "where")
@@ -56,6 +59,7 @@ async def test_a_node_on_trio_has_one_loop_for_all_handlers():
         assert await node.call("v", "where") == (name, loop)
 
 
+@in_thread
 def test_a_blocking_node_has_one_loop_for_all_handlers():
     with blocking.create_cluster("a", **HERE, actors={"u": User, "v": User}) as node:
         assert node.call("u", "where") == node.call("v", "where")
@@ -119,6 +123,7 @@ async def test_the_exception_of_a_coroutine_reads_through_both_sides():
         assert names[-1] == "library"
 
 
+@in_thread
 def test_a_loop_that_does_not_run_is_refused_at_once():
     async def library():
         return 1

@@ -10,7 +10,9 @@ from clusterkit import Config, GenServer, aio, call
 from clusterkit.errors import ConfigError
 from clusterkit.events import EventsLost, ServiceUp
 
-from .running import HERE, Gate, Store, on_asyncio
+from .running import HERE, Gate, Store, in_thread, in_thread_and_loop, on_asyncio
+
+pytestmark = in_thread_and_loop
 
 trace = ContextVar("trace", default="none")
 
@@ -131,6 +133,7 @@ async def test_hooks_run_in_the_asyncio_loop():
         assert seen["service"][1][0].info == {"port": 1}
 
 
+@in_thread
 @on_asyncio
 async def test_a_plain_method_does_not_hold_the_loop():
     with Gate() as gate:

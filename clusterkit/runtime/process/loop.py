@@ -32,6 +32,7 @@ from clusterkit.runtime.process import crash_log
 from clusterkit.runtime.process.crash_hints import hint_for, with_hint
 from clusterkit.runtime.process.dispatch import complete, dispatch
 from clusterkit.runtime.process.mailbox import Item, Mailbox
+from clusterkit.runtime.process.turns import SHARED_TURNS
 from clusterkit.runtime.start_gate import StartRefused
 from clusterkit.wire import messages as m
 from clusterkit.wire.messages import CALL, CAST
@@ -60,7 +61,10 @@ STRIDE: Final = 32
 """Messages between two looks at the clock while they are fast; after a slow one the
 loop looks each time. A look costs a tenth of a fast message."""
 
-FAST: Final = TURN_SECONDS / 16
+LOOKS: Final = 16
+"""Looks at the clock that fit into a turn, at least, if its messages are fast."""
+
+FAST: Final = TURN_SECONDS / LOOKS
 """Seconds that the messages between two looks may take to count as fast."""
 
 
@@ -174,6 +178,8 @@ class Loop:
         queue = mailbox.queue
         passes = chain.passes_for(self) if chain.is_active else None
         cast, call = (CAST, CALL) if self.runtime.inlines else (None, None)
+        shared = SHARED_TURNS.get()
+        give_way = trio.lowlevel.checkpoint if shared is None else shared.give_way
         turn, since, stride = 0, 0, 1
         turn_began = looked = time()
         while self.exit_reason is None:
@@ -246,15 +252,16 @@ class Loop:
             if since >= stride and queue:
                 self.handled += since
                 turn, since, now = turn + since, 0, time()
-                stride = min(4 * stride, STRIDE) if now - looked < FAST else 1
+                limit = TURN_SECONDS if shared is None else shared.seconds
+                stride = min(4 * stride, STRIDE) if now - looked < limit / LOOKS else 1
                 self.open_nurseries = len(me.child_nurseries)
                 # Time stands still during a turn of a simulation: there only the
                 # number of messages ends it.
-                if turn >= TURN_MESSAGES or now >= turn_began + TURN_SECONDS:
+                if turn >= TURN_MESSAGES or now >= turn_began + limit:
                     # What arrives after `exit` is for the next run.
                     if self.exit_reason is not None:
                         break  # type: ignore[unreachable]
-                    await trio.lowlevel.checkpoint()
+                    await give_way()
                     passes = chain.passes_for(self) if chain.is_active else None
                     turn, stride, turn_began = 0, 1, (now := time())
                 looked = now

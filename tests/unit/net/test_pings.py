@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -35,6 +36,26 @@ async def test_the_listener_pings_a_silent_dialer_in_time(dead_after, pinged_aft
             assert trio.current_time() - began == pytest.approx(dead_after, abs=0.01)
         await trio.testing.wait_all_tasks_blocked()
         assert not a.kernel.is_connected("evil")
+
+
+@pytest.mark.parametrize(
+    ("role", "pause", "dead_after"),
+    [("client", 1, 3), ("client", 30, 30), ("client", 2**62, 60), ("member", 30, 3)],
+)
+@virtual
+async def test_only_a_client_can_ask_for_a_longer_silence(role, pause, dead_after):
+    network = MemoryNetwork(Random(0))
+    async with (
+        on_network(network, "a", config={"ping_after": 1.0, "dead_after": 3.0}),
+        stranger(network, "a", role=role) as silent,
+    ):
+        silent.dialer.me = replace(silent.dialer.me, pause=pause)
+        await silent.hello()
+        await silent.prove()
+        began = trio.current_time()
+        while await silent.stream.receive():
+            pass
+        assert trio.current_time() - began == pytest.approx(dead_after, abs=0.01)
 
 
 @virtual
