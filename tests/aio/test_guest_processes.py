@@ -64,11 +64,18 @@ def test_sigterm_ends_a_node_that_serves(way):
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("way", "runner"),
-    [("asyncio", "run"), ("uvloop", "stopped"), ("asyncio-public", "closed")],
+    [("asyncio", "run"), ("uvloop-public", "stopped")],
 )
 def test_a_block_that_stays_open_ends_with_the_program(way, runner):
     code, lines, errors = play(way, runner, "leave_open")
     assert (code, set(lines), errors) == (0, ENDED, "")
+
+
+@pytest.mark.long
+def test_after_its_loop_is_closed_only_actors_on_trio_end_in_order():
+    code, lines, errors = play("asyncio", "closed", "leave_open")
+    assert (code, lines) == (0, ["trio ended"])
+    assert "Event loop is closed" in errors
 
 
 @pytest.mark.long
