@@ -237,7 +237,7 @@ async def test_only_data_before_a_tampered_record_is_delivered():
         below.send_nowait = tamper
         await send_all(dialled, b"broken")
         assert await receive_exactly(accepted, 5) == b"whole"
-        with pytest.raises(StreamBroken, match=r"TLS: (.*mac|record layer failure)"):
+        with pytest.raises(StreamBroken, match=r"TLS: .*(mac|record layer failure)"):
             await accepted.receive()
 
 
