@@ -19,19 +19,25 @@ from hypothesis import settings
 
 from clusterkit import shortcuts
 from tests import builds
+from tests.marks import LONG
 
 pytest_plugins = ["tests.store.fixtures"]
 
 # On CI Hypothesis would load a profile of its own, which repeats the same
 # examples for ever; and its deadline of 200 ms flakes on a shared machine.
 settings.register_profile(
-    "house", deadline=None, derandomize=False, print_blob=True, max_examples=60
+    "house",
+    deadline=None,
+    derandomize=False,
+    print_blob=True,
+    max_examples=60 if LONG else 20,
 )
 settings.register_profile("long", settings.get_profile("house"), max_examples=500)
 PROFILE = os.environ.get("HYPOTHESIS_PROFILE", "house")
 settings.load_profile(PROFILE)
 
 UNIT = Path(__file__).parent / "unit"
+FIRST_CASES = pytest.StashKey()
 
 
 def pytest_addoption(parser):
@@ -60,9 +66,17 @@ def pytest_collection():
         gc.enable()
 
 
+def pytest_itemcollected(item):
+    """Under `long_cases`, mark all cases as long but the first that is not so already."""
+    if item.get_closest_marker("long_cases") and not item.get_closest_marker("long"):
+        firsts = item.parent.stash.setdefault(FIRST_CASES, {})
+        if firsts.setdefault(item.originalname, item) is not item:
+            item.add_marker(pytest.mark.long)
+
+
 def pytest_collection_modifyitems(items):
     """Skip the tests that are marked as long, unless they are asked for."""
-    if os.environ.get("CLUSTERKIT_LONG") != "1":
+    if not LONG:
         for item in items:
             if item.get_closest_marker("long"):
                 item.add_marker(pytest.mark.skip(reason="set CLUSTERKIT_LONG=1"))
@@ -72,6 +86,7 @@ def pytest_collection_finish():
     """Keep the garbage collector from walking over ten thousand tests again and again."""
     gc.collect()
     gc.freeze()
+    gc.set_threshold(10_000)  # what a test creates is mostly gone by then
 
 
 def pytest_generate_tests(metafunc):

@@ -1,8 +1,17 @@
-"""Marks for single cases of a parametrized test."""
+"""Which tests, cases and seeds belong to the long run only."""
 
 from __future__ import annotations
 
+import os
+
 import pytest
+
+from clusterkit.testing import simulated
+
+LONG = os.environ.get("CLUSTERKIT_LONG") == "1"
+
+few_seeds = simulated(seeds=range(3 if LONG else 1))
+"""For a test with fixed steps, in which a seed only changes delays and the order of tasks."""
 
 
 def some_long(cases, *long):

@@ -25,6 +25,7 @@ async def bar(foo, start_node):
         yield node
 
 
+@pytest.mark.long
 async def test_without_a_terminal_bench_prints_one_line_at_the_end(program, foo, bar):
     ran = await program("-p", foo.port, "bench", "--seconds", "1")
     assert (ran.status, ran.err, ran.out.count("\n")) == (0, "", 1)
@@ -35,6 +36,7 @@ async def test_without_a_terminal_bench_prints_one_line_at_the_end(program, foo,
     assert ran.data["casts"]["lost"] == 0
 
 
+@pytest.mark.long
 async def test_json_on_a_terminal_has_the_same_shape(at_foo, bar):
     ran = await at_foo("bench", "bar", "-s", "1", "--json", terminal=True)
     assert (ran.err, ran.out.count("\n")) == ("", 1)

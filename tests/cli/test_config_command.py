@@ -202,6 +202,7 @@ WRONG = {
 }
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("how", WRONG)
 async def test_check_and_run_give_the_same_verdict(cli, program, folder, how):
     (folder / "public").write_text("monster")

@@ -138,6 +138,7 @@ async def test_a_rotation_with_one_file_for_all(cli, start_node, files):
     assert foo.kernel.cookies == bar.kernel.cookies == [new]
 
 
+@pytest.mark.long
 async def test_an_unreachable_member_blocks_a_step_without_force(at_foo, two):
     foo, _ = two
     await foo.gossip.insert("gone@127.0.0.1:1")

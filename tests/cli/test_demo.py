@@ -34,6 +34,7 @@ def test_the_demo_shows_all_steps_and_exits(tmp_path):
     assert any("1 2 3 4 5 6 7 8 9 10" in line for line in lines)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "number", some_long([signal.SIGKILL, signal.SIGHUP], signal.SIGHUP)
 )

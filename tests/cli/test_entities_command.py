@@ -139,6 +139,7 @@ def test_a_program_gets_the_classes_from_the_environment(monkeypatch):
     assert load_settings().options["entities"] == {"cart": Entity}
 
 
+@pytest.mark.long
 async def test_run_hosts_entities(process, cli):
     with process("run", "a", "--port", 0, "--entity", f"cart={CART}") as node:
         node.read_line()

@@ -163,6 +163,7 @@ print(gc.get_freeze_count() > 0)
 """
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("name", "arguments", "expected"),
     [

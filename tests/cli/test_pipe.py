@@ -63,6 +63,7 @@ async def test_json_needs_no_quotes(pipe):
     assert answers(ran)[0]["error"]["code"] == "noproc"
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("end", ["\r\n", "\r"], ids=["windows", "mac"])
 async def test_the_form_in_which_an_editor_saves_makes_no_difference(

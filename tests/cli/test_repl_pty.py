@@ -113,6 +113,7 @@ def test_results_are_tables(screen, node):
     assert row.split()[:2] == ["foo", f"127.0.0.1:{node.port}"]
 
 
+@pytest.mark.long
 def test_tab_completes_commands_and_ids(screen):
     screen.child.send("weig\t")
     screen.until(r"^foo> weight$")
@@ -128,6 +129,7 @@ def test_a_typing_error_gets_a_hint(screen):
     assert "unknown command 'inser'; did you mean insert?" in screen.lines
 
 
+@pytest.mark.long
 def test_ctrl_c_discards_the_typed_line(screen):
     screen.child.send("remove everything")
     screen.until("everything")
@@ -137,6 +139,7 @@ def test_ctrl_c_discards_the_typed_line(screen):
     assert screen.lines[-2] == "pong"
 
 
+@pytest.mark.long
 def test_ctrl_c_cancels_the_running_command(screen):
     screen.child.send("watch\r")
     screen.until("foo> watch")
@@ -160,6 +163,7 @@ def test_exit_leaves_the_prompt(screen):
     assert screen.end() == 0
 
 
+@pytest.mark.long
 def test_the_up_key_recalls_a_line_from_an_earlier_session(screen, node):
     screen.type("weight foo")
     screen.child.send("\x04")
@@ -169,6 +173,7 @@ def test_the_up_key_recalls_a_line_from_an_earlier_session(screen, node):
         again.until(r"^foo> weight foo$")
 
 
+@pytest.mark.long
 def test_the_prompt_shows_a_lost_and_a_restored_connection(process):
     with process("run", "foo", "--port", 0) as node:
         node.read_line()
@@ -192,6 +197,7 @@ def test_sigterm_restores_the_terminal(screen):
     assert screen.end() == 143
 
 
+@pytest.mark.long
 def test_help_is_shown(screen):
     screen.type("help insert")
     assert "usage: insert [-f|--force] [-w|--weight <weight>] <id> <host> <port>" in (

@@ -88,6 +88,7 @@ async def test_actors_of_the_node_can_be_called(run, cli):
     assert ran.data == 5
 
 
+@pytest.mark.long
 async def test_a_stopped_node_stays_a_member(run, cli):
     with run("foo") as foo:
         foo.read_line()
@@ -116,6 +117,7 @@ def logged(node, event):
             return line
 
 
+@pytest.mark.long
 def test_the_log_is_on_stderr_with_one_event_a_line(run):
     with run("foo") as foo:
         foo.read_line()
@@ -170,6 +172,7 @@ def failure(ran):
     return ran.status, json.loads(ran.out)["error"]["code"]
 
 
+@pytest.mark.long
 def test_a_state_file_in_use_is_refused(run):
     with run("foo") as first:
         first.read_line()
@@ -186,6 +189,7 @@ def test_a_damaged_state_file_is_refused_with_the_remedy(run, home):
     assert "foo.state" in ran.err
 
 
+@pytest.mark.long
 def test_an_impossible_state_file_is_named_in_the_error(run, home):
     (home / "file").write_text("no folder")
     with run("foo", "--state", str(home / "file" / "foo.state")) as foo:
@@ -195,6 +199,7 @@ def test_an_impossible_state_file_is_named_in_the_error(run, home):
     assert "127.0.0.1" not in ran.err
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("words", "expected"),
     [
@@ -227,6 +232,7 @@ def test_a_credential_that_may_come_later_has_status_1(run, monkeypatch, home):
     assert "later: No such file" in ran.err
 
 
+@pytest.mark.long
 async def test_the_shutdown_logs_what_it_waits_for(run, cli):
     with run("foo") as foo:
         foo.read_line()
@@ -241,6 +247,7 @@ async def test_the_shutdown_logs_what_it_waits_for(run, cli):
     )
 
 
+@pytest.mark.long
 async def test_on_sigterm_others_see_the_node_ending_before_it_leaves(run, start_node):
     kinds = (MemberUp, StateUpdated, MemberLeft, MemberDown)
     async with start_node("foo") as foo, foo.events(*kinds) as events:
@@ -254,6 +261,7 @@ async def test_on_sigterm_others_see_the_node_ending_before_it_leaves(run, start
     assert ran.out.endswith("stopped bar\n")
 
 
+@pytest.mark.long
 def test_a_second_node_of_the_same_name_is_told_the_process_of_the_first(process):
     with process("run", "foo", "--port", 0) as first:
         first.read_line()
@@ -266,6 +274,7 @@ def test_a_second_node_of_the_same_name_is_told_the_process_of_the_first(process
     )
 
 
+@pytest.mark.long
 def test_a_used_state_file_is_reported_with_the_process_that_uses_it(process, home):
     state = ("--port", 0, "--state", home / "shared.state")
     with process("run", "foo", *state) as first:

@@ -72,6 +72,7 @@ def refused(process, home, monkeypatch):
     return run
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("place", "expected"),
     [
@@ -95,6 +96,7 @@ def test_a_mistake_in_an_actor_s_code_has_status_2(refused, place, expected):
     assert message.startswith(f"actor c ({place}): {expected}")
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("spec", ["c=.good:Good", "c=good.:Good", "c=:Good", "c=good:"])
 def test_an_actor_without_module_and_class_has_status_2(refused, spec):
     status, message, _ = refused(spec)

@@ -24,6 +24,7 @@ def tracing():
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("form", some_long(["json", "text"], "text"))
 def test_run_traces_measures_and_logs(process, home, monkeypatch, form):
     (home / "telemetry.py").write_text(TELEMETRY)

@@ -37,6 +37,7 @@ def install(shell, folder):
     (folder / "_cluster-cli").write_text(script(shell))
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("shell", SETUPS)
 def test_tab_completes(shell, home):
     install(shell, home)

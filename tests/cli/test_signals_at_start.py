@@ -116,6 +116,7 @@ def test_sigterm_at_the_start_of_another_command_has_its_default_action(start):
     assert command.wait(TIMEOUT) == -signal.SIGTERM
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("early", [True, False])
 def test_a_sighup_at_the_start_reloads_the_cookies(start, home, monkeypatch, early):
     monkeypatch.delenv("CLUSTERKIT_COOKIE")

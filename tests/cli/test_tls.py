@@ -73,6 +73,7 @@ async def test_an_expired_certificate_is_reported_before_connecting(cli):
     assert "certificate has expired" in ran.err
 
 
+@pytest.mark.long
 def test_a_node_run_with_tls_accepts_commands(process):
     with process("run", "foo", "--port", 0, *words("foo")) as foo:
         assert foo.read_line().startswith("ready foo@127.0.0.1:")

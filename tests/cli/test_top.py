@@ -116,6 +116,7 @@ async def test_top_follows_keys_and_the_size_of_the_terminal(
         assert set(re.findall(r"\x1b\[([\d;]*)m", tty.read())) == {"0"}
 
 
+@pytest.mark.long
 async def test_all_three_run_at_the_prompt(foo, bar, at_foo):
     with terminal(foo) as tty:
         await tty.expect("foo>")

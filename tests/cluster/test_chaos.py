@@ -24,6 +24,7 @@ MANY = int(os.environ.get("CLUSTERKIT_CHAOS", "0"))
 """Messages in each direction for the long test; 0 skips it."""
 
 
+@pytest.mark.long
 async def test_no_message_is_lost_despite_random_faults(sim_seed):
     async with chaotic(plan(sim_seed, FAULTS, REACH)) as chaos:
         to_a, to_b = chaos.wires

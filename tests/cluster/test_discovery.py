@@ -290,6 +290,7 @@ async def line_of(stream):
     return line
 
 
+@pytest.mark.long
 async def test_two_processes_find_each_other(port):
     words = [sys.executable, "-c", PROGRAM]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}

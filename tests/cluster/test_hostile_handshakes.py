@@ -91,6 +91,7 @@ async def test_a_version_range_changed_on_the_way_is_refused(versions):
         assert set(b.statistics().rejected) == {"cookie"}
 
 
+@pytest.mark.long
 async def test_a_proof_changed_on_the_way_is_refused():
     async with running("a") as a, running("b") as b, between(b) as middle:
         middle.rewrite = lambda data: data.replace(b"max_message", b"max_massage")

@@ -235,6 +235,7 @@ async def impostor(behave):
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("name", [*GARBAGE, "silence", "hang up"])
 async def test_dialling_a_listener_that_is_no_node_does_no_harm(name):
     async def behave(stream):
@@ -277,6 +278,7 @@ async def test_a_node_does_not_accept_its_own_reflected_greetings():
         await is_well(b)
 
 
+@pytest.mark.long
 async def test_a_node_answers_its_peers_while_it_is_attacked():
     async with linked() as (a, b), trio.open_nursery() as nursery:
         rng = Random(3)

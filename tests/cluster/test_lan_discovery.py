@@ -160,6 +160,7 @@ WAYS = pytest.mark.parametrize(
 )
 
 
+@pytest.mark.long
 @WAYS
 async def test_a_network_without_a_default_route_is_enough(lan, way):
     lan.join("lan", "10.77.0")
@@ -169,6 +170,7 @@ async def test_a_network_without_a_default_route_is_enough(lan, way):
             await each.says("ring a b")
 
 
+@pytest.mark.long
 @WAYS
 async def test_beacons_use_the_configured_interface(lan, way):
     lan.join("lan", "10.77.0")
@@ -183,6 +185,7 @@ async def test_beacons_use_the_configured_interface(lan, way):
             await each.says("ring a b")
 
 
+@pytest.mark.long
 @WAYS
 @pytest.mark.parametrize("named", some_long([True, False], True), ids=["named", "any"])
 async def test_an_interface_that_comes_back_is_used_again(lan, way, named):

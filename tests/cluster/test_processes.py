@@ -52,6 +52,7 @@ async def test_a_frozen_process_is_dead_and_continues_its_session():
         assert await a.call("worker@b", "read") == list(range(10))
 
 
+@pytest.mark.long
 async def test_a_frozen_process_ends_if_another_has_taken_its_name():
     async with process("b") as old, running("a", config=FAST) as a:
         await a.meet(old.address)

@@ -40,6 +40,7 @@ async def ask(node, target, answers, callers, count):
         answers.append(await node.call(target, "add", (callers, i), timeout=60))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", some_long(range(3), 1, 2))
 async def test_casts_both_ways_survive_cuts_at_any_byte(seed):
     count = 10_000
@@ -54,6 +55,7 @@ async def test_casts_both_ways_survive_cuts_at_any_byte(seed):
         assert a.statistics().undelivered == b.statistics().undelivered == {}
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("seed", range(3))
 async def test_calls_survive_cuts_at_any_byte_and_run_once(seed):
     async with wired(config=FAST) as (a, b, wires):

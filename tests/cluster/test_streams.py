@@ -82,6 +82,7 @@ async def test_large_streams_in_both_directions_arrive_complete():
         assert server(b).ended == [SIZE]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("seed", range(2))
 async def test_streams_survive_cuts_at_any_byte(seed):
     rng = Random(seed)

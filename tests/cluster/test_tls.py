@@ -119,6 +119,7 @@ async def wired(made=files):
                 wire.fuse, wire.frozen = None, False
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("seed", range(2))
 async def test_casts_survive_cuts_at_any_byte(seed):
     count, rng = 3_000, Random(seed)
@@ -164,6 +165,7 @@ async def test_garbage_between_two_records_ends_only_the_connection():
         await until(lambda: got(b) == [1, 2])
 
 
+@pytest.mark.long
 async def test_a_killed_peer_is_down_and_comes_back():
     tls = files("b")
     words = tls.certificate, tls.key, tls.ca
@@ -404,6 +406,7 @@ GARBAGE = {
 }
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("name", GARBAGE)
 async def test_garbage_is_refused_and_counted(name):
     async with running("b", tls=files("b")) as b:
@@ -419,6 +422,7 @@ async def test_garbage_is_refused_and_counted(name):
         await is_well(b)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("after", [0, 1, 5, 200])
 async def test_an_unfinished_handshake_ends_at_its_deadline(after):
     async with running("b", tls=files("b"), config={"handshake_timeout": 0.3}) as b:

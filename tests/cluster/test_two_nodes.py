@@ -71,6 +71,7 @@ async def test_messages_of_all_sizes_arrive_complete(size):
         assert await a.call("sink@b", "add", data, timeout=30) == data
 
 
+@pytest.mark.long
 async def test_large_messages_both_ways_at_once_do_not_block_each_other():
     async with linked() as (a, b):
         data = b"x" * 4_000_000
@@ -280,6 +281,7 @@ async def test_three_nodes_talk_to_each_other():
             assert got(node) == ["a", "b", "c"]
 
 
+@pytest.mark.long
 async def test_simultaneous_dials_settle_on_one_connection():
     for _ in range(20):
         async with wired(connected=False) as (a, b, wires):

@@ -143,6 +143,7 @@ def test_example_prints_what_it_should(example) -> None:
     check_printed(example)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("name", some_long(["limiter.py", "cart.py"], "cart.py"))
 def test_example_runs_on_each_store(name, store_url) -> None:
     check_printed(EXAMPLES / name, store_url)

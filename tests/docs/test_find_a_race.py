@@ -56,6 +56,7 @@ def test_mended_program_passes(tmp_path):
     assert "1 passed" in run_test(tmp_path)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("program", [PROGRAM, MENDED], ids=str)
 def test_program_type_checks(program, tmp_path):
     save(tmp_path, program, TEST)

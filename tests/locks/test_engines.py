@@ -57,6 +57,7 @@ async def test_a_semaphore_has_one_size_while_it_is_in_use(store_url):
         await take(node.semaphore("x", size=3, timeout=0))
 
 
+@pytest.mark.long_cases
 async def test_contending_writers_never_overlap(store_url):
     tokens = []
 
@@ -87,6 +88,7 @@ async def holder_process(url, name):
             await process.wait()
 
 
+@pytest.mark.long
 async def test_killed_and_frozen_holders_are_replaced_and_fenced(store_url):
     def create(transaction):
         transaction.execute("create table ck_report (id {i}, fence {i}, body text)")
@@ -142,6 +144,7 @@ async def test_a_lock_outlives_a_crash_of_the_server(postgres, postgres_url):
         assert await is_free(node)
 
 
+@pytest.mark.long
 def test_the_nightly_example_sends_one_mail(store_url):
     run = run_python("docs/examples/nightly.py", store_url)
     assert (run.returncode, run.stderr) == (0, "")

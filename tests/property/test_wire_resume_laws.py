@@ -13,13 +13,13 @@ SEEDS = st.integers(0, 2**64)
 
 
 @pytest.mark.long
-@settings(max_examples=600)
+@settings(max_examples=10 * settings.default.max_examples)
 @given(SEEDS, st.integers(10, 300))
 def test_broken_connections_lose_and_repeat_nothing(seed, steps):
     run_schedule(Random(seed), steps=steps, faithful=True)
 
 
-@settings(max_examples=600)
+@settings(max_examples=10 * settings.default.max_examples)
 @given(SEEDS, st.integers(10, 300))
 def test_restarts_repeat_nothing_and_every_loss_is_reported(seed, steps):
     run_schedule(Random(seed), steps=steps, faithful=False)

@@ -532,6 +532,7 @@ def test_what_was_cast_before_the_end_arrives(sim_seed, cancelled):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_slow_client_costs_its_node_little_memory(sim_seed):
     """Messages and events beyond the limits are dropped, and the newest state counts."""
 

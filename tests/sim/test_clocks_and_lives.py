@@ -21,6 +21,7 @@ async def back_in_time(sim, host, end, seconds=HOUR):
     return await sim.restart(host)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("end", ["stop", "crash"])
 @pytest.mark.parametrize("disk", [True, False], ids=["file", "no_file"])
 def test_a_node_whose_clock_was_set_back_rejoins(sim_seed, directory, end, disk):
@@ -86,6 +87,7 @@ def links_of_others_end(sim, name):
     return all(name not in links(node) for node in others)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("source", ["seeds", "state_file"])
 @pytest.mark.parametrize("restarts", [False, True], ids=["alone", "while_c_restarts"])
 def test_a_former_process_that_wakes_ends(sim_seed, source, restarts):

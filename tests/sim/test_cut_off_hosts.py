@@ -13,6 +13,7 @@ from clusterkit.events import HostsChanged
 from clusterkit.metrics import Metrics
 from clusterkit.testing import simulated
 from clusterkit.web.health import why_not_ready
+from tests.marks import few_seeds
 
 from .carts import Cart, cart, counts, hosts, key_at
 from .rings import form, listening, until
@@ -82,7 +83,7 @@ async def test_an_idle_host_notices_it_and_clients_and_metrics_follow(sim):
 
 @pytest.mark.long
 @pytest.mark.parametrize("silent", [False, True])
-@simulated
+@few_seeds
 async def test_nothing_moves_if_nobody_reaches_the_store(sim, silent):
     """Host a notices each outage at once, and b and c are idle."""
     web, *nodes = await hosts(sim, "abc", store=STORE)

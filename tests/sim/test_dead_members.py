@@ -28,6 +28,7 @@ async def with_a_dead_member(sim, config):
     return living
 
 
+@pytest.mark.long_cases
 @BOTH
 def test_a_multi_call_gets_node_down_at_once_for_a_dead_member(sim_seed, config):
     async def main(sim):
@@ -42,6 +43,7 @@ def test_a_multi_call_gets_node_down_at_once_for_a_dead_member(sim_seed, config)
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @BOTH
 def test_an_abcast_queues_for_a_dead_member_what_fits(sim_seed, config):
     async def main(sim):

@@ -120,6 +120,7 @@ def hash_in_new_process(seed, hash_seed):
     return done.stdout.strip()
 
 
+@pytest.mark.long
 def test_two_processes_give_the_same_trace():
     hashes = {hash_in_new_process(7, hash_seed) for hash_seed in (1, 2)}
     assert hashes == {simulate(everything, seed=7).hash}

@@ -184,6 +184,7 @@ def test_a_node_meets_an_unnamed_address_but_not_its_own(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_dead_hosts_are_dialled_a_few_at_a_time(sim_seed):
     async def main(sim):
         most = 0

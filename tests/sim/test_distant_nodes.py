@@ -14,6 +14,7 @@ from .rings import at, form, links, members, until
 DELAYS = pytest.mark.parametrize("delay", [0.05, 0.1, 0.2, 0.35])
 
 
+@pytest.mark.long_cases
 @DELAYS
 def test_nodes_meet_over_any_distance(sim_seed, delay):
     async def main(sim):

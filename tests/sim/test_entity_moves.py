@@ -29,6 +29,7 @@ async def assert_kept(node, keys=KEYS):
     assert found == {key: [key] for key in keys}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("n", [1_200, pytest.param(10_000, marks=pytest.mark.long)])
 @once
 async def test_a_drain_hands_over_thousands_of_keys(sim, n):
@@ -206,6 +207,7 @@ async def test_messages_after_a_crash_wait_for_the_next_owner(sim):
     assert await ref.call(Cart.get) == [1]
 
 
+@pytest.mark.long
 @once
 async def test_hosts_without_standing_links_lose_nothing(sim):
     config = Config(full_mesh=2, idle_close=1)

@@ -28,6 +28,7 @@ def played(seed, faults, seconds=15, **options):
     return worlds[0]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("store", [None, STORE])
 def test_joins_drains_and_weights_lose_nothing_and_double_nothing(sim_seed, store):
     world = played(sim_seed, CALM, store=store, casts=True)
@@ -53,10 +54,12 @@ def test_hosts_that_lose_the_store_lose_nothing_and_double_nothing(sim_seed, sav
     assert world.lost == {}
 
 
+@pytest.mark.long
 def test_partitions_lose_nothing_if_values_merge(sim_seed):
     assert played(sim_seed, PARTITIONS).lost == {}
 
 
+@pytest.mark.long
 def test_after_crashes_each_key_has_one_entity_and_nothing_ran_twice(sim_seed):
     world = played(sim_seed, CRASHES, casts=True)
     assert set(world.errors) <= {"NodeDown", "CallTimeout"}

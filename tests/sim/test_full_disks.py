@@ -46,6 +46,7 @@ def test_the_effects_held_back_do_not_grow_without_changes():
     simulate(main)
 
 
+@pytest.mark.long
 def test_the_changes_held_back_are_bounded_and_merged():
     async def main(sim):
         a, b = await form(sim, "ab", disk=True)

@@ -92,6 +92,7 @@ def test_a_handoff_is_repeated_until_a_member_can_be_reached(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("disk", [False, True], ids=["no_file", "file"])
 def test_no_links_are_left_when_all_members_leave_at_once(sim_seed, disk):
     async def main(sim):
@@ -106,6 +107,7 @@ def test_no_links_are_left_when_all_members_leave_at_once(sim_seed, disk):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("silent", some_long([False, True], False))
 def test_actors_terminate_though_all_other_members_are_down(sim_seed, silent):
     async def main(sim):
@@ -187,6 +189,7 @@ def test_a_node_that_shuts_down_during_a_meeting_leaves_the_ring(after):
     simulate(main)
 
 
+@pytest.mark.long
 def test_nodes_that_shut_down_together_hardly_wait_for_each_other(sim_seed):
     async def main(sim):
         await form(sim, "abc", on_exit="stay", disk=True)

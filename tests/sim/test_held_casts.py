@@ -72,6 +72,7 @@ async def choked(a):
     await until(lambda: a.kernel.peers["b"].choked)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("size", [0, 70_000, 300_000])
 @once
 async def test_a_backlog_waits_in_the_outbox_and_others_pass_it(sim, size):

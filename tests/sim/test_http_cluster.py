@@ -108,6 +108,7 @@ def test_a_node_stays_offline_until_it_is_set_online(sim_seed):
     run_world(scenario, sim_seed)
 
 
+@pytest.mark.long
 def test_a_shutdown_is_announced_to_monitors_first(sim_seed):
     async def scenario(world):
         nodes = await formed(world, 10)
@@ -138,6 +139,7 @@ def test_a_node_sends_no_requests_after_its_shutdown(sim_seed):
     run_world(scenario, sim_seed)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("monitors", some_long([0, 1], 1))
 def test_a_partitioned_cluster_heals(sim_seed, monitors):
     async def scenario(world):

@@ -33,6 +33,7 @@ def same_ring(nodes):
     return len({node.ring for node in nodes}) == 1
 
 
+@pytest.mark.long
 def test_links_and_traffic_of_an_idle_ring_do_not_grow_with_it(sim_seed):
     async def main(sim):
         nodes = await large(sim)
@@ -55,6 +56,7 @@ def test_a_change_reaches_every_member_in_a_few_rounds(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_change_reaches_every_member_by_anti_entropy_alone(sim_seed):
     """The rumour is lost in a partition."""
 
@@ -114,6 +116,7 @@ def test_a_removed_member_learns_of_it_in_a_large_ring(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_closed_link_is_opened_by_the_next_message(sim_seed):
     async def main(sim):
         nodes = await large(sim, actors={"list": Collector})
@@ -124,6 +127,7 @@ def test_a_closed_link_is_opened_by_the_next_message(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_link_opened_by_connect_is_kept(sim_seed):
     async def main(sim):
         nodes = await large(sim)
@@ -136,6 +140,7 @@ def test_a_link_opened_by_connect_is_kept(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_growing_ring_closes_links(sim_seed):
     async def main(sim):
         few = await form(sim, NAMES[:4], config=CONFIG)

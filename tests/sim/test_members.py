@@ -44,6 +44,7 @@ async def formed(sim, names="abcdefgh", **options):
     return nodes
 
 
+@pytest.mark.long_cases
 @BOTH
 def test_running_members_are_alive_on_all_nodes(sim_seed, config):
     async def main(sim):
@@ -63,6 +64,7 @@ def test_running_members_are_alive_on_all_nodes(sim_seed, config):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @BOTH
 def test_all_nodes_learn_of_a_crash_and_a_restart(sim_seed, config):
     async def main(sim):
@@ -88,6 +90,7 @@ def test_all_nodes_learn_of_a_crash_and_a_restart(sim_seed, config):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 @BOTH
 def test_an_unreachable_member_is_dead_until_it_refutes_it(sim_seed, config):
     async def main(sim):
@@ -103,6 +106,7 @@ def test_an_unreachable_member_is_dead_until_it_refutes_it(sim_seed, config):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @BOTH
 def test_members_are_alive_again_after_a_partition(sim_seed, config):
     async def main(sim):
@@ -117,6 +121,7 @@ def test_members_are_alive_again_after_a_partition(sim_seed, config):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 @BOTH
 def test_a_lossy_network_makes_no_member_dead(sim_seed, config):
     async def main(sim):
@@ -179,6 +184,7 @@ def test_a_removed_member_has_left(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @BOTH
 def test_a_member_that_shuts_down_has_left_and_can_return(sim_seed, config):
     async def main(sim):

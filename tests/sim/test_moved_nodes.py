@@ -16,6 +16,7 @@ from .rings import Listed, form
 PAUSES = pytest.mark.parametrize("pause", [0.0, 20.0], ids=["together", "in_turn"])
 
 
+@pytest.mark.long_cases
 def test_nodes_that_all_move_find_each_other_through_a_source(sim_seed, directory):
     async def main(sim):
         await directory.start(sim, "abc", disk=True)
@@ -25,6 +26,7 @@ def test_nodes_that_all_move_find_each_other_through_a_source(sim_seed, director
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 def test_two_nodes_that_move_find_each_other_if_the_third_is_gone(sim_seed, directory):
     async def main(sim):
         await directory.start(sim, "abc", disk=True)
@@ -75,6 +77,7 @@ def test_nodes_that_move_one_after_the_other_stay_in_the_ring(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("source", ["seed", "list"])
 @pytest.mark.parametrize("host", ["a.lan", "A.LAN", "fd00::a", "fd00:0:0:0:0:0:0:a"])
 def test_a_node_is_found_however_its_address_is_written(sim_seed, caplog, source, host):

@@ -215,6 +215,7 @@ def test_large_states_are_sent_in_many_messages(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_changes_spread_through_a_large_ring(sim_seed):
     async def main(sim):
         nodes = await form(sim, "abcdefghijkl", config=SMALL_MESH)
@@ -228,6 +229,7 @@ def test_changes_spread_through_a_large_ring(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "small", some_long([True, False], True), ids=["overlay", "mesh"]
 )

@@ -66,6 +66,7 @@ def test_a_node_that_leaves_at_shutdown_is_found_after_a_restart(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_dead_member_that_was_removed_is_found_after_a_restart(sim_seed):
     async def main(sim):
         config = Config(forget_after=60.0, remove_after=120.0)

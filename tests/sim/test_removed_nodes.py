@@ -21,6 +21,7 @@ class Slow(GenServer):
 BY = pytest.mark.parametrize("disk", [True, False], ids=["file", "no_file"])
 
 
+@pytest.mark.long_cases
 @BY
 def test_a_node_removed_while_it_was_down_comes_back(sim_seed, directory, disk):
     async def main(sim):
@@ -34,6 +35,7 @@ def test_a_node_removed_while_it_was_down_comes_back(sim_seed, directory, disk):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @BY
 def test_a_removed_node_stays_alone_until_it_is_restarted(sim_seed, directory, disk):
     async def main(sim):
@@ -48,6 +50,7 @@ def test_a_removed_node_stays_alone_until_it_is_restarted(sim_seed, directory, d
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @BY
 def test_a_node_removed_while_it_was_cut_off_stays_alone_until_it_is_restarted(
     sim_seed, directory, disk
@@ -67,6 +70,7 @@ def test_a_node_removed_while_it_was_cut_off_stays_alone_until_it_is_restarted(
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("command", ["leave", "remove"])
 def test_a_call_that_keeps_a_link_open_does_not_bring_a_node_back(
     sim_seed, directory, command
@@ -114,6 +118,7 @@ def test_a_removed_node_without_a_source_stays_alone(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("command", ["meet", "join", "insert"])
 def test_a_removed_node_comes_back_by_a_command(sim_seed, directory, command):
     async def main(sim):
@@ -133,6 +138,7 @@ def test_a_removed_node_comes_back_by_a_command(sim_seed, directory, command):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("restarts", [False, True], ids=["runs", "restarts"])
 def test_a_member_removed_by_remove_after_comes_back(sim_seed, restarts):
     async def main(sim):
@@ -148,6 +154,7 @@ def test_a_member_removed_by_remove_after_comes_back(sim_seed, restarts):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 def test_a_node_that_left_stays_alone_until_it_is_restarted(sim_seed, directory):
     async def main(sim):
         _, _, c = await directory.start(sim, "abc")

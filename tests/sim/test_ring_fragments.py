@@ -39,6 +39,7 @@ def test_an_insert_of_many_reaches_every_member(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_long_state_reaches_a_peer_with_a_small_limit(sim_seed):
     async def main(sim):
         a = await sim.start("a")
@@ -52,6 +53,7 @@ def test_a_long_state_reaches_a_peer_with_a_small_limit(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_long_rings_can_meet_insert_and_remove_nodes(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab", config=SMALL)

@@ -310,6 +310,7 @@ COMMANDS = {
 }
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("command", COMMANDS)
 def test_every_command_waits_for_a_running_hook(command):
     async def main(sim):

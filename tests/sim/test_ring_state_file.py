@@ -375,6 +375,7 @@ def test_restarts_do_not_grow_the_vector_clock():
     simulate(main)
 
 
+@pytest.mark.long
 def test_new_nodes_of_the_same_name_do_not_grow_the_vector_clock():
     async def main(sim):
         a, b, _ = await form(sim, "abc")

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from functools import partial
 
+import pytest
 import trio
 
 from clusterkit.testing.sim import simulate
@@ -18,6 +19,7 @@ from .rings import at
 from .schedules import Schedule
 
 
+@pytest.mark.long
 def test_messages_arrive_or_are_reported_under_random_faults(sim_seed):
     async def main(sim):
         async with trio.open_nursery() as nursery:

@@ -13,9 +13,9 @@ import pytest
 
 from clusterkit import Config, Entity, aio, call, register
 from clusterkit.errors import EncodeError, MessageTooLarge
-from clusterkit.testing import simulated
 from clusterkit.wire.registration import record_parts
 from tests.aio.running import HERE, on_asyncio
+from tests.marks import few_seeds
 from tests.store.awkward_values import values
 from tests.store.nodes import node_with
 
@@ -60,7 +60,7 @@ async def test_they_pass_between_threads(sqlite_url):
 
 
 @pytest.mark.parametrize("store", [None, "app.db"])
-@simulated
+@few_seeds
 async def test_they_travel_in_calls_and_with_their_entities(sim, store):
     options = {"store": store, "entities": {"e": Holder}}
     a = await sim.start("a", **options)
@@ -73,7 +73,7 @@ async def test_they_travel_in_calls_and_with_their_entities(sim, store):
         assert await b.call(f"e/{key}", "swap", None) == values()
 
 
-@simulated
+@few_seeds
 async def test_rows_of_the_first_release_open(sim, caplog):
     store = (await sim.start("a", store="app.db")).store
     for key, text in ROWS.items():
@@ -111,7 +111,7 @@ class Cached:
     cache: object = field(default="", init=False, compare=False)
 
 
-@simulated
+@few_seeds
 async def test_no_field_that_counts_is_left_out_silently(sim, caplog):
     caplog.clear()
     node = await sim.start("a", store="app.db", config=Config(max_message=2**17))
@@ -143,7 +143,7 @@ class Tally:
         self.made = Counter(self.made)
 
 
-@simulated
+@few_seeds
 async def test_subclasses_of_containers_go_as_plain_values_on_request(sim):
     store = (await sim.start("a")).store
     pair = Pair(1, OrderedDict(a=1))

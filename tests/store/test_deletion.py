@@ -5,8 +5,8 @@ import pytest
 
 from clusterkit import Entity, aio, blocking, call
 from clusterkit.errors import ConfigError, DecodeError, NotSaved, Stale
-from clusterkit.testing import simulated
 from tests.aio.running import HERE, on_asyncio
+from tests.marks import few_seeds
 from tests.store.nodes import node_with
 from tests.store.test_simulated_store import losing_the_answer
 
@@ -32,7 +32,7 @@ async def test_a_value_that_cannot_be_decoded_is_listed_and_deleted(store_url):
         assert (await store.load("other", "ann"))[1] == 1
 
 
-@simulated
+@few_seeds
 async def test_reserved_kinds_and_a_missing_store_are_refused(sim):
     with_store, without = await sim.start("a", store="app.db"), await sim.start("b")
     for node, kind in [(with_store, "_table:t"), (with_store, 5), (without, "k")]:
@@ -42,7 +42,7 @@ async def test_reserved_kinds_and_a_missing_store_are_refused(sim):
             node.store.keys(kind)
 
 
-@simulated
+@few_seeds
 async def test_a_field_that_cannot_be_decoded_holds_up_no_other(sim):
     store = (await sim.start("a", store="app.db")).store
     table = store.table("t")
@@ -90,7 +90,7 @@ async def test_an_entity_loses_its_reminders_and_cannot_save_the_past(store_url)
         assert await node.call("account/a", "add") == 1
 
 
-@simulated
+@few_seeds
 async def test_a_repeated_delete_spares_a_later_value(sim):
     a, b = [(await sim.start(name, store="app.db")).store for name in "ab"]
     await a.save("k", "a", 0, "old")

@@ -40,6 +40,7 @@ async def saving(store):
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("fault", "how"),
     [
@@ -101,6 +102,7 @@ async def test_only_the_save_that_finds_no_room_fails(postgres):
         assert list(map(type, results)) == [int, StoreFull, int]
 
 
+@pytest.mark.long_cases
 @long_only
 async def test_nodes_with_the_same_keys_lose_no_update(store_url):
     async with (

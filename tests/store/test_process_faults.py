@@ -38,6 +38,7 @@ def killed_savers(url, names):
     return {name: set(map(str.strip, lines)) for name, lines in printed.items()}
 
 
+@pytest.mark.long
 @pytest.mark.timeout(120 + 10 * ROUNDS)
 async def test_killed_processes_lose_no_acknowledged_save(sqlite_url):
     acknowledged = {}
@@ -56,6 +57,7 @@ def test_a_full_disk_loses_nothing_and_a_read_only_one_is_refused(tmp_path):
     subprocess.run([*OWN_MOUNTS, *PROGRAM, "fill", tmp_path], check=True, cwd=ROOT)
 
 
+@pytest.mark.long
 def test_a_forked_child_and_its_parent_both_keep_their_saves(store_url):
     subprocess.run([*PROGRAM, "fork", store_url], check=True, cwd=ROOT, timeout=90)
 

@@ -222,6 +222,7 @@ async def test_the_other_side_of_a_partition_does_not_eat_a_reminder(
     await until(lambda: shipped, 5)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("has_work", [False, True])
 async def test_an_entity_that_gets_stale_in_its_hook_has_not_handled_it(
     store_url, shipped, monkeypatch, has_work

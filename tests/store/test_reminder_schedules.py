@@ -58,6 +58,7 @@ async def test_a_cron_reminder_follows_its_zone_and_counts_what_it_missed(
     ]
 
 
+@pytest.mark.long
 async def test_cron_reminders_on_a_real_store(store_url):
     async def hook(alarm):
         if len(world.rung) == 1:

@@ -222,6 +222,7 @@ async def test_a_fenced_entity_changes_no_reminder_and_handles_none(sim):
     assert (await sim.nodes["a"].store.load("alarm", "k"))[1] == 11
 
 
+@pytest.mark.long
 @once
 async def test_thousands_that_are_due_at_once_take_few_statements(sim):
     world = await World().start(sim, "abc")
@@ -292,6 +293,7 @@ def test_pauses_and_the_count_of_failures_are_bounded():
     assert (kept.failures, kept.retry) == (15, 300 * schedule.SECOND)
 
 
+@pytest.mark.long_cases
 async def test_reminders_outlive_their_node_on_a_real_store(store_url):
     world, keys = World(), ["007", "NULL", '日本 "a"@b/{c},\'\\😀']
     async with node_with(store_url, entities=world.kinds) as node:

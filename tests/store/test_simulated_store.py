@@ -5,11 +5,12 @@ import trio
 
 from clusterkit.errors import Stale, StoreDown, StoreFull
 from clusterkit.store import batch
-from clusterkit.testing import simulate, simulated
+from clusterkit.testing import simulate
+from tests.marks import few_seeds
 from tests.store.nodes import together
 
 
-@simulated
+@few_seeds
 async def test_a_crash_cuts_the_store_at_once_and_loses_nothing(sim):
     node = await sim.start("a", store="app.db")
     version = await node.store.save("k", "a", 0, 1)
@@ -23,7 +24,7 @@ async def test_a_crash_cuts_the_store_at_once_and_loses_nothing(sim):
     assert await node.store.load("k", "a") == (version, 1)
 
 
-@simulated
+@few_seeds
 async def test_a_full_store_still_loads(sim):
     node = await sim.start("a", store="postgresql://db/app")
     sim.store("postgresql://db/app").fill()
@@ -52,7 +53,7 @@ async def losing_the_answer(sim, write, meanwhile):
     return result
 
 
-@simulated
+@few_seeds
 async def test_a_lost_answer_is_never_stale_and_never_applied_twice(sim):
     a, b = [(await sim.start(n, store="app.db")).store.table("t") for n in "ab"]
 
@@ -66,7 +67,7 @@ async def test_a_lost_answer_is_never_stale_and_never_applied_twice(sim):
     assert (error.outcome, await a.contains("new")) == ("unknown", False)
 
 
-@simulated
+@few_seeds
 async def test_an_outage_of_a_minute_fails_callers_in_time_and_logs_once(sim, caplog):
     caplog.clear()
     caplog.set_level("INFO", "clusterkit.store")
@@ -91,7 +92,7 @@ async def test_an_outage_of_a_minute_fails_callers_in_time_and_logs_once(sim, ca
 
 
 @pytest.mark.parametrize("silent", [False, True])
-@simulated
+@few_seeds
 async def test_an_idle_node_notices_that_its_store_is_back(sim, silent):
     store, database = (await sim.start("a", store="app.db")).store, sim.store("app.db")
     for _ in range(2):
@@ -108,7 +109,7 @@ async def test_an_idle_node_notices_that_its_store_is_back(sim, silent):
     assert store.database().answered_at == answered_at
 
 
-@simulated
+@few_seeds
 async def test_queues_are_bounded_and_drop_cancelled_saves(sim, monkeypatch):
     monkeypatch.setattr(batch, "QUEUE", 10)
     monkeypatch.setattr(batch, "BATCH", 1)
@@ -125,7 +126,7 @@ async def test_queues_are_bounded_and_drop_cancelled_saves(sim, monkeypatch):
     assert sim.store("app.db").execute("select count(*) from ck_state") == [(1,)]
 
 
-@simulated
+@few_seeds
 async def test_versions_grow_across_sweeps_and_a_clock_that_goes_back(sim, monkeypatch):
     monkeypatch.setattr("clusterkit.store.sweep.INTERVAL", 61)
     store, database = (await sim.start("a", store="app.db")).store, sim.store("app.db")
@@ -141,7 +142,7 @@ async def test_versions_grow_across_sweeps_and_a_clock_that_goes_back(sim, monke
     assert await store.save("k", "a", deleted, 3) > second > first
 
 
-@simulated
+@few_seeds
 async def test_a_member_with_another_store_is_reported_once(sim, caplog):
     def reported():
         return sorted(

@@ -44,6 +44,7 @@ def queries():
         yield rule.rsplit(" ", 2)[0]
 
 
+@pytest.mark.long
 def test_each_alert_fires_when_it_should():
     alerts = set(re.findall(r"alert: (\w+)", ALERTS.read_text()))
     assert alerts == set(re.findall(r"alertname: (\w+)", CASES.read_text()))

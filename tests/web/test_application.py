@@ -120,6 +120,7 @@ async def test_an_operator_shuts_a_node_down():
         await a.shutdown()
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "headers",
     [
@@ -228,6 +229,7 @@ async def test_the_application_can_be_mounted_in_another():
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("status", [None, 5, [], True, "", "of a later version", b"x"])
 async def test_a_member_with_an_unknown_status_is_offline(status):
     async with running("a") as a, running("b") as b, served(a) as client:

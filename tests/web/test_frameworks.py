@@ -123,6 +123,7 @@ async def test_a_flask_view_calls_an_actor_in_both_gunicorn_workers(options):
         await until(lambda: not hub.kernel.clients)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("options", some_long(["", "--preload"], ""))
 async def test_both_gunicorn_workers_may_have_nodes(options):
     command = f"gunicorn applications:on_flask --workers 2 --bind fd://{{fd}} {options}"
@@ -137,6 +138,7 @@ async def test_both_gunicorn_workers_may_have_nodes(options):
         await expect_farewell(hub, losses)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "command",
     [
@@ -156,6 +158,7 @@ async def test_the_node_lives_as_long_as_the_server(command):
         await expect_farewell(hub, losses)
 
 
+@pytest.mark.long
 async def test_a_call_is_withdrawn_when_the_client_goes():
     command = "uvicorn applications:patient --fd {fd}"
     async with running("hub", actors={"desk": Desk}) as hub:

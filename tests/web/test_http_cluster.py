@@ -166,6 +166,7 @@ async def test_a_member_is_not_dialled_at_a_url_that_is_not_allowed():
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.long
 async def test_a_body_that_is_too_long_or_incomplete_is_refused(monkeypatch):
     monkeypatch.setattr(request_body, "BODY_WITHIN", 0.2)
     async with served("a") as a, httpx.AsyncClient(timeout=20) as client:

@@ -131,6 +131,7 @@ class SlowResolver(trio.abc.HostnameResolver):
         raise NotImplementedError
 
 
+@pytest.mark.long
 async def test_the_look_up_of_a_name_takes_no_time_from_the_request(monkeypatch):
     monkeypatch.setattr(transport, "WITHIN", 0.5)
     SlowResolver(1.5)

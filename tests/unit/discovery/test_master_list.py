@@ -172,6 +172,7 @@ async def test_a_silent_server_is_given_up_after_the_timeout(server, monkeypatch
     assert "no answer within" in str(node.logged[0][1]["error"])
 
 
+@pytest.mark.long
 async def test_the_next_round_waits_as_long_as_the_server_asks(server):
     server.status, server.headers = 503, {"Retry-After": "1"}
     node = Node()
@@ -257,6 +258,7 @@ WRONG = {
 }
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("how", WRONG)
 async def test_a_broken_answer_fails_only_this_round(how, monkeypatch):
     monkeypatch.setattr(http, "WITHIN", 1.0)
@@ -275,6 +277,7 @@ REFUSALS = {
 }
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("how", REFUSALS)
 async def test_a_failed_upload_is_tried_again_in_the_next_round(how, monkeypatch):
     monkeypatch.setattr(master_list, "UPLOAD_PAUSE", 0.001)

@@ -192,6 +192,7 @@ def test_lines_in_another_encoding_do_not_hide_other_mistakes(written):
     assert ":3: write false" in wrong[1]
 
 
+@pytest.mark.long
 def test_a_file_full_of_mistakes_is_refused_quickly(written):
     wrong = []
     assert read_toml(written("a = [\n" * 30_000), wrong).values == {}

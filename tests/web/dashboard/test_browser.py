@@ -158,23 +158,24 @@ def test_an_update_keeps_focus_text_details_and_scroll(page, replay):
 
 @pytest.mark.long
 @pytest.mark.timeout(600)
-def test_two_hundred_nodes(page):
-    snapshot, ring = simulated_scene(200)
+def test_more_nodes_than_the_page_lists(page):
+    count = 200 if os.environ.get("CLUSTERKIT_CROWD") else 60
+    snapshot, ring = simulated_scene(count)
     with in_thread(serving(Replay(snapshot, ring).app)) as (url, _):
         page.goto(f"{url}/ui?key=alice")
-        expect(page.locator("#summary")).to_contain_text("199 of 200")
+        expect(page.locator("#summary")).to_contain_text(f"{count - 1} of {count}")
         expect(page.locator("#owner b")).to_have_text(ring.find("alice").id)
         members = page.locator("#members tbody tr")
         expect(members.first).to_contain_text("dead")
         expect(page.locator(".map")).to_be_visible()
         assert page.locator("*").count() < 4000
         assert fits(page, 400)
-        page.keyboard.type("/n177")
+        page.keyboard.type("/n057")
         expect(members).to_have_count(1)
         members.locator("a").press("Enter")
         page.fill("#filter", "")
         expect(members).to_have_count(50)
-        expect(page.locator("#actors .node")).to_have_text(["n177", "n177"])
+        expect(page.locator("#actors .node")).to_have_text(["n057", "n057"])
 
 
 @pytest.mark.long

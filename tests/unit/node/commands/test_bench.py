@@ -109,6 +109,7 @@ async def test_casts_are_counted_by_the_target(monkeypatch):
         assert b.statistics().dropped == {}
 
 
+@pytest.mark.long
 @virtual
 async def test_a_part_ends_after_its_most_messages(monkeypatch):
     monkeypatch.setattr("clusterkit.node.commands.bench.MAX_MESSAGES", 1_000)
