@@ -1,4 +1,4 @@
-"""Erlang-style actors for Python on trio, in clusters of nodes with signed TCP links.
+"""Erlang-style actors for Python, in clusters of nodes with signed TCP links.
 
     from clusterkit import GenServer, call, create_cluster
 
@@ -17,8 +17,8 @@
         assert await counter.call(Counter.add, 5) == 5
 
 Most programs need only the names below. `errors`, `events`, `discovery`, `testing`,
-`web` and `core` are modules of their own. Programs that do not run on trio use
-`clusterkit.aio` or `clusterkit.blocking`.
+`web` and `core` are modules of their own. The names below run on trio. Programs and actors
+on asyncio use `clusterkit.aio`, and programs without a loop `clusterkit.blocking`.
 """
 
 # docs/explanation/architecture.md lists the layers, and follows a message through them.

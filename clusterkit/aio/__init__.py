@@ -7,8 +7,9 @@
         counter = node.ref(Counter, "counter", at="hub")
         total = await counter.call(Counter.add, 5)
 
-The node runs on trio in a thread of its own, and so do its actors. A handler that needs
-an asyncio library calls it with `aio.run`. A program without actors of its own uses
+Actors that inherit from `aio.GenServer`, `aio.Entity` or `aio.Supervisor` run as asyncio
+tasks, and their node runs in the program's loop. Other nodes get a thread of their own,
+unless `run_in` says otherwise. A program without actors of its own uses
 `aio.create_client`.
 """
 

@@ -1,4 +1,4 @@
-"""`run`: asyncio's libraries for handlers, which run on trio."""
+"""`run`: asyncio's libraries for handlers that run on trio."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _own: trio.lowlevel.RunVar[OwnLoop | None] = trio.lowlevel.RunVar(
 async def run(
     function: Callable[P, Awaitable[R]], /, *args: P.args, **kwargs: P.kwargs
 ) -> R:
-    """Run an asyncio coroutine function from a handler, and return its result.
+    """Run an asyncio coroutine function from trio, and return its result.
 
         @call
         async def user(self, id: int) -> str:
@@ -59,7 +59,7 @@ async def run(
         trio.lowlevel.current_task()
     except RuntimeError:
         raise RuntimeError(
-            "aio.run is for the handlers of actors, which run on trio; elsewhere await "
+            "aio.run is for the handlers of actors that run on trio; elsewhere await "
             "the function itself"
         ) from None
     result: R = await _run_in(await _loop(), partial(function, *args, **kwargs))

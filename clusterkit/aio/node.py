@@ -79,7 +79,7 @@ class AioNode(AioMessaging[ClusterNode], NodeFacade[Bridge], AioCoordination):
     async def start(
         self, name: str | None, server: Any, /, *args: Any, **kwargs: Any
     ) -> ActorRef[Any]:
-        """Start an actor, which runs on trio; see `ClusterNode.start`.
+        """Start an actor; see `ClusterNode.start`.
 
         Its `init` sees the context variables of this task. The arguments are not
         copied, so that a connection pool can be one.

@@ -9,9 +9,9 @@
     def add(n):
         return {"total": node.ref(Counter, "counter", at="hub").call(Counter.add, n)}
 
-The node runs on trio in a thread of its own, and so do its actors. Any thread may use it,
-and each call blocks the thread that makes it. A program without actors of its own uses
-`process_client` or `create_client`.
+The node runs in a thread of its own, and so do its actors, on trio or on asyncio. Any
+thread may use it, and each call blocks the thread that makes it. A program without actors
+of its own uses `process_client` or `create_client`.
 """
 
 from clusterkit.blocking.client import BlockingClient as BlockingClient

@@ -88,7 +88,7 @@ class BlockingNode(
     def start(
         self, name: str | None, server: Any, /, *args: Any, **kwargs: Any
     ) -> BlockingRef[Any]:
-        """Start an actor, which runs on trio; see `ClusterNode.start`.
+        """Start an actor in the node's thread; see `ClusterNode.start`.
 
         Its `init` sees the context variables of the caller. The arguments are not
         copied, so that a connection pool can be one. Ctrl-C stops the actor.

@@ -12,7 +12,9 @@ import psycopg
 import pytest
 
 from clusterkit import blocking
+from tests.aio.running import on_asyncio
 from tests.docs.checkouts import ROOT
+from tests.web.servers import load
 
 pytestmark = pytest.mark.long
 
@@ -115,3 +117,21 @@ def test_under_cluster_cli(shop):
     assert (node.returncode, output) == (0, "stopped shop\n")
     assert "Traceback" not in errors
     check_end(shop)
+
+
+@on_asyncio
+async def test_the_example_keeps_a_cart_from_one_run_to_the_next(shop):
+    with psycopg.connect(os.environ["DATABASE"]) as connection:
+        connection.execute("create table prices as select 'tea' as item, 3 as price")
+    app = load("shop").app
+
+    async def served(scope, receive, send):
+        await app(scope | {"state": state}, receive, send)
+
+    http = httpx.AsyncClient(
+        transport=httpx.ASGITransport(served), base_url="http://shop"
+    )
+    for total in (3, 6):
+        async with app.router.lifespan_context(app) as state:
+            assert (await http.post("/carts/ann/tea")).json() == total
+            assert (await http.get("/cluster/readyz")).status_code == 200

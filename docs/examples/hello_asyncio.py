@@ -1,0 +1,27 @@
+import asyncio
+
+from clusterkit import aio, call
+
+
+class Counter(aio.GenServer):
+    value = 0
+
+    @call
+    async def add(self, n: int) -> int:
+        await asyncio.sleep(0.01)  # or asyncpg, SQLAlchemy, httpx
+        self.value += n
+        return self.value
+
+
+async def main() -> None:
+    async with (
+        aio.create_cluster("foo", port=0, cookie="monster", run_in="loop") as foo,
+        aio.create_cluster("bar", port=0, cookie="monster", run_in="loop") as bar,
+    ):
+        await bar.start("counter", Counter)
+        await foo.meet(bar.address)
+        counter = foo.ref(Counter, "counter", at="bar")
+        print("the counter says", await counter.call(Counter.add, 42))
+
+
+asyncio.run(main())
