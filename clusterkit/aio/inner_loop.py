@@ -51,6 +51,7 @@ class _Selector(selectors.DefaultSelector):
     """Never waits. It ends the loop's turn when that would wait, or has run enough.
 
     Attributes:
+        is_readable: Whether trio has seen that a socket is ready.
         passes: Those of this turn.
         wait: Seconds for which the loop has nothing to do, unless a socket is ready.
     """
@@ -58,11 +59,12 @@ class _Selector(selectors.DefaultSelector):
     def __init__(self, on_pass: Callable[[bool], None]) -> None:
         super().__init__()
         self._on_pass = on_pass
-        self.passes, self.wait = 0, 0.0
+        self.is_readable, self.passes, self.wait = False, 0, 0.0
 
     def select(self, timeout: float | None = None) -> list[Any]:
         """Return what is ready now."""
-        ready = super().select(0)
+        ready = super().select(0) if self.is_readable else []
+        self.is_readable = False
         self.passes += 1
         self.wait = 0.0 if ready else inf if timeout is None else timeout
         self._on_pass(self.wait > 0 or self.passes >= MAX_PASSES)
@@ -74,7 +76,8 @@ class InnerLoop(asyncio.SelectorEventLoop, trio.abc.Instrument):
 
     def __init__(self) -> None:
         self._has_work = True
-        self._idle = trio.CancelScope()
+        self._idle = trio.lowlevel.ParkingLot()
+        self._timer = trio.CancelScope()
         self._due = inf
         self._entering: int | None = get_ident()
         self._watched = _Selector(self._on_pass)
@@ -110,7 +113,7 @@ class InnerLoop(asyncio.SelectorEventLoop, trio.abc.Instrument):
         if not self._has_work:
             self._has_work = True
             if not self._watched.passes:  # otherwise the end of the turn sees to it
-                self._idle.cancel()
+                self._idle.unpark()
 
     # On trio:
 
@@ -127,19 +130,34 @@ class InnerLoop(asyncio.SelectorEventLoop, trio.abc.Instrument):
             self.call_exception_handler({"message": message, "exception": error})
             self._has_work = True
         self._watched.passes = 0
-        wait = 0.0 if self._has_work else self._watched.wait
-        self._due = self._idle.deadline = trio.current_time() + wait
+        if self._has_work or not self._watched.wait:
+            self._has_work = True
+            self._idle.unpark()
+        else:
+            self._due = self._timer.deadline = trio.current_time() + self._watched.wait
 
     async def _watch(self) -> None:
-        """Ask for a turn whenever a socket is ready or a timer is due."""
+        """Ask for a turn whenever a socket is ready, a timer is due or work is left."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._watch_sockets)
+            while True:
+                with trio.CancelScope(deadline=self._due) as self._timer:
+                    await self._keep_awake()
+                self._due, self._has_work = inf, True
+
+    async def _watch_sockets(self) -> None:
+        while True:
+            await trio.lowlevel.wait_readable(self._watched)
+            self._watched.is_readable = self._has_work = True
+            await trio.lowlevel.checkpoint()  # the turn comes before the next step
+
+    async def _keep_awake(self) -> None:
+        """Keep trio from sleeping while the loop has work."""
         while True:
             if self._has_work:
                 await trio.lowlevel.checkpoint()
-                continue
-            with trio.CancelScope(deadline=self._due) as self._idle:
-                await trio.lowlevel.wait_readable(self._watched)
-                self._has_work = True
-            self._has_work |= trio.current_time() >= self._due
+            else:
+                await self._idle.park()
 
     async def _live(self) -> None:
         try:

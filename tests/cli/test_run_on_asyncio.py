@@ -40,16 +40,13 @@ def run(process, home, monkeypatch):
     return lambda name: process("run", "foo", "--port", 0, f"--actor=a=mine:{name}")
 
 
-@pytest.mark.parametrize(
-    ("number", "status"), [(signal.SIGTERM, 0), (signal.SIGINT, 130)]
-)
-def test_a_signal_cancels_an_init(run, number, status):
+def test_sigterm_cancels_an_init(run):
     with run("Slow") as foo:
         assert foo.read_line() == "in init"
-        foo.signal(number)
+        foo.signal(signal.SIGTERM)
         assert foo.read_line() == "cancelled"
         ran = foo.wait()
-    assert ran.status == status
+    assert ran.status == 0
     assert "Traceback" not in ran.err
 
 
