@@ -18,6 +18,7 @@ PRINTED = {
         the counter says 42
         user:42 belongs to (foo|bar)
     """,
+    "hello_asyncio.py": "the counter says 42",
     "counter.py": r"""
         add 5: 15
         after the reset: 1
