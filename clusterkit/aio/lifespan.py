@@ -132,10 +132,10 @@ class _Lifespan:
         """Return when the server has asked for the end, or the application has failed."""
         try:
             await application(scope, self._pass_in, self._pass_out)
-        except Exception as error:
+        except Exception as error:  # ASGI takes any error at the start for a refusal
             if self._last is not None or self._stage != "startup":
                 raise
-            # By ASGI's rules it has no lifespan. Django says so before it reads.
+            # Django refuses before it reads, which needs no warning.
             if not self._unread:
                 log(logger, logging.WARNING, "lifespan_skipped", error, error=error)
         if self._last is None:

@@ -45,7 +45,7 @@ class Cart(aio.Entity):
 
 
 @asynccontextmanager
-async def lifespan(app: FastAPI) -> AsyncIterator[dict[str, aio.AioNode]]:
+async def lifespan(_: FastAPI) -> AsyncIterator[dict[str, aio.AioNode]]:
     async with (
         asyncpg.create_pool(DATABASE) as pool,
         aio.create_cluster(
