@@ -247,9 +247,8 @@ class ActorRef(Generic[S_co]):
         if not isinstance(handler, CastHandler):
             raise not_a_handler(handler, "cast")
         runtime = self._runtime
-        if not runtime.thread.ours:
-            raise runtime.foreign.error()
-        runtime.cast_nowait(self.node, self.name, handler.event, args, kwargs)
+        here = runtime if runtime.thread.ours else runtime.foreign
+        here.cast_nowait(self.node, self.name, handler.event, args, kwargs)
 
 
 def take_ref(value: object) -> list[Any] | None:

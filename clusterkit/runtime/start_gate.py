@@ -37,15 +37,14 @@ class Ending:
         self._registry = registry
         self._late: set[Process] = set()
 
-    def check(self, name: str | None) -> None:
-        """Check that the current task may start an actor with this name.
+    def check(self, name: str | None, task: trio.lowlevel.Task) -> None:
+        """Check that a task may start an actor with this name.
 
         Raises:
             StartRefused: It belongs to no actor; it would revive an actor that the node
                 has stopped; or its own actor was started during the end, and is being
                 stopped.
         """
-        task = trio.lowlevel.current_task()
         starter = next((p for p in self._registry if p.owns(task)), None)
         if (
             starter is None

@@ -13,7 +13,7 @@ import threading
 from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
 
-from trio.lowlevel import in_trio_task
+from trio.lowlevel import Task, current_task, in_trio_task
 
 from clusterkit.errors import ClusterError
 from clusterkit.trio_internals import Run
@@ -32,14 +32,17 @@ class ThreadGuard(threading.local):
             only in a guard from `shared`.
         copied: Whether this process is a child that was forked since.
         run: The event loop of that thread, for a quicker check.
+        task: Returns the trio task in whose name the current code asks something of the
+            node. For a handler on asyncio, that is the task that waits for it.
     """
 
     # All threads have the same value for what is in `__slots__`.
-    __slots__ = ("copied", "run")
+    __slots__ = ("copied", "run", "task")
 
     is_here = ours = False
     copied: bool
     run: Run
+    task: Callable[[], Task]
 
     @classmethod
     def here(cls) -> ThreadGuard:
@@ -48,13 +51,14 @@ class ThreadGuard(threading.local):
         made.is_here = made.ours = True
         made.copied = False
         made.run = Run()
+        made.task = current_task
         _guards.add(made)
         return made
 
-    def shared(self) -> ThreadGuard:
+    def shared(self, task: Callable[[], Task]) -> ThreadGuard:
         """Return the guard for this thread once an asyncio loop runs in it, too."""
         made = _SharedGuard()
-        made.is_here, made.copied, made.run = True, False, self.run
+        made.is_here, made.copied, made.run, made.task = True, False, self.run, task
         _guards.add(made)
         return made
 
@@ -116,6 +120,7 @@ class ForeignThread:
     # They take the arguments of their namesakes in `Runtime`.
     call: Callable[..., Coroutine[Any, Any, Any]] = _refuse
     cast: Callable[..., Coroutine[Any, Any, None]] = _refuse
+    cast_nowait: Callable[..., None] = _refuse
     stream: Callable[..., Any] = _refuse
 
 

@@ -6,8 +6,11 @@ where middleware or a tap has to see what a node sends.
 
 from __future__ import annotations
 
+from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Protocol
+
+from trio.lowlevel import current_root_task
 
 from clusterkit import shortcuts
 from clusterkit.errors import ClusterError
@@ -20,7 +23,9 @@ from clusterkit.wire.burst import BurstWriter
 from clusterkit.wire.messages import CALL, CAST, MAX_BUDGET, budget_ms
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
+    from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
+
+    from trio.lowlevel import Task
 
     from clusterkit.actors.ref import ActorRef
     from clusterkit.net.link import Link
@@ -69,6 +74,23 @@ class OpenBurst:
         return None
 
 
+class Waiting(Protocol):
+    """What the shortcut for calls needs to know of callers that are no trio tasks."""
+
+    def ready_task(self) -> Task | None:
+        """Return in whose name a call is made; None if it must not take the shortcut."""
+
+    def make(self) -> Any:
+        """Return an empty entry for the pending calls."""
+
+    def park(self, task: Task, pending: Any) -> Awaitable[None]:
+        """Return what the caller awaits until the call has ended."""
+
+    @property
+    def call_generally(self) -> Callable[..., Awaitable[Any]]:
+        """What stands for `Outbound.call`."""
+
+
 class QuickSender:
     """Sends the messages that need not wait. Its verbs are those of `Outbound`.
 
@@ -96,6 +118,22 @@ class QuickSender:
         self._bursts = shortcuts.is_on("burst")
         self._ref_bursts = shortcuts.is_on("ref_burst")
         self._takes_now = shortcuts.is_on("take_now")
+        self._callers: Run | Waiting = self._run
+        self._call_generally: Callable[..., Awaitable[Any]] = runtime.outbound.call
+        self._take_now: Callable[..., int] = take_now
+        self._park = park
+
+    @classmethod
+    def call_for(
+        cls, runtime: Runtime, callers: Waiting
+    ) -> Callable[..., Coroutine[Any, Any, Any]]:
+        """Return `call` for callers in the node's thread that are no trio tasks."""
+        made = cls(runtime, callers.make)
+        made._callers, made._park = callers, callers.park
+        made._call_generally = callers.call_generally
+        made._takes_now &= made._run.runner is not None
+        made._take_now = partial(_take_now_as, current_root_task())
+        return made.call
 
     def __repr__(self) -> str:
         return f"<QuickSender of {self._name}>"
@@ -114,7 +152,7 @@ class QuickSender:
         Without this, a call takes 1.7 times the instructions within a node, and 1.2
         times between nodes.
         """
-        task, calls, pending = self._run.ready_task(), self._calls, None
+        task, calls, pending = self._callers.ready_task(), self._calls, None
         to = node if node and node != OWNER else self._known_node(node, actor)
         seconds = self._timeout if timeout is None else timeout
         if task is None or to is None or not (timeout is None or _is_usual(timeout)):
@@ -129,12 +167,13 @@ class QuickSender:
                 calls.last_id = number = calls.last_id + 1
                 record = [CALL, actor, event, [*args], kwargs or None, number, 0]
                 here, now = self._here, self._now()
-                pending = calls.open(number, here, actor, event, seconds, now)
+                make, take = self._make, self._take_now
+                pending = calls.open(number, here, actor, event, seconds, now, make)
                 here.dependents += 1
                 if not (
                     self._takes_now
                     and mailbox.task is not None
-                    and take_now(process, [record], 0, here, now, inf)
+                    and take(process, [record], 0, here, now, inf)
                 ):
                     here.open_calls[number] = record
                     mailbox.put((record, here, 0, inf))
@@ -173,11 +212,11 @@ class QuickSender:
                 else:
                     pending.ticket = link.post_call(data, number, actor)
         if pending is None or task is None:
-            return await self._outbound.call(node, actor, event, args, kwargs, timeout)
+            return await self._call_generally(node, actor, event, args, kwargs, timeout)
         if pending.id in calls.pending:  # `Calls.wait`, inlined
-            pending.task = task
+            pending.task, sleep = task, self._park
             try:
-                await park(task, pending)
+                await sleep(task, pending)
                 task = None
             finally:
                 if task is not None:  # it was cancelled
@@ -185,7 +224,7 @@ class QuickSender:
                     pending.peer.dependents -= 1
         if pending.error is not None:
             message = node, actor, event, args, kwargs, timeout
-            return await self._outbound.call(*message, (pending, now))
+            return await self._call_generally(*message, (pending, now))
         pending.peer.dependents -= 1
         return pending.value
 
@@ -293,6 +332,15 @@ class QuickSender:
 
 # As for `Outbound.call`: the name in the warning about a coroutine that is not awaited.
 QuickSender.call.__qualname__ = "ActorRef.call"
+
+
+def _take_now_as(task: Task, *what: Any) -> int:
+    """Do `take_now` outside of trio's tasks; the handler sees a task, as always."""
+    RUNNING.task = task
+    try:
+        return take_now(*what)
+    finally:
+        del RUNNING.task
 
 
 def _is_usual(timeout: object) -> bool:

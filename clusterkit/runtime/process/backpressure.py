@@ -180,7 +180,7 @@ class Backpressure:
         """
         if self.make_room(process):
             return
-        mine = process.waits_for(trio.lowlevel.current_task())
+        mine = process.waits_for(self._runtime.thread.task())
         if self.policy(process.server) == "wait" and not mine:
             with trio.move_on_after(self._runtime.config.busy_wait):
                 while process.mailbox.full:

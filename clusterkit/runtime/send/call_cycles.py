@@ -86,7 +86,7 @@ class Cycles:
             return
         if not self._runtime.kernel.is_connected(pending.peer.name):
             return  # the question would only wait in the outbox, and hold up a shutdown
-        caller = self._actor_of(pending.task)
+        caller = self._actor_of(pending.caller)
         if caller or self._searches < MAX_OUTSIDE:
             self._searches += 1
             self._runtime.spawn(self._search, pending, caller, deadline)
@@ -149,8 +149,8 @@ class Cycles:
             raise BadArguments("an actor and the number of a call are needed")
         process = self._runtime.registry.get(actor)
         tasks = self._with_awaited(_tasks_before(process, id)) if process else set()
-        calls = [p for p in self._runtime.calls.pending.values() if p.task in tasks]
-        return [[*_call(self._actor_of(p.task), p)] for p in calls[:MAX_CALLS]]
+        calls = [p for p in self._runtime.calls.pending.values() if p.caller in tasks]
+        return [[*_call(self._actor_of(p.caller), p)] for p in calls[:MAX_CALLS]]
 
     def _with_awaited(self, tasks: set[Task]) -> set[Task]:
         """Add the tasks of the actors whose start or stop these tasks wait for."""

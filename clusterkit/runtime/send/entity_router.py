@@ -162,7 +162,7 @@ class Router:
 
     def _refuse_init(self, name: str) -> None:
         """Raise a `ConfigError` if the node's start waits for the caller."""
-        task = trio.lowlevel.current_task()
+        task = self._runtime.thread.task()
         if any(p.startup and p.task is task for p in self._runtime.registry):
             raise ConfigError(
                 f"{name} cannot answer before the node has started, which waits for this "

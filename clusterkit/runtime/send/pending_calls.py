@@ -44,6 +44,8 @@ class Pending:
         timeout: Seconds until it times out.
         deadline: When it times out; None once the reaper has taken that over.
         task: The task that waits, or has waited, for the answer.
+        owner: Only set for a call from asyncio in the node's thread, which has no `task`:
+            the task in whose name it was made.
         value: The answer, once there is one.
         error: The error that ended the call instead.
         cycle: Describes the cycle of calls that it waits for. Only set if there is one.
@@ -56,6 +58,7 @@ class Pending:
         "error",
         "event",
         "id",
+        "owner",
         "peer",
         "task",
         "ticket",
@@ -71,6 +74,7 @@ class Pending:
     timeout: float
     deadline: float | None
     task: trio.lowlevel.Task | None
+    owner: trio.lowlevel.Task
     value: Any
     error: BaseException | None
     cycle: str
@@ -84,6 +88,11 @@ class Pending:
         if "/" in self.actor:  # an entity: the node would look like a part of its key
             to = self.actor
         return {"call_id": self.id, "to": to, "event": self.event}
+
+    @property
+    def caller(self) -> trio.lowlevel.Task | None:
+        """The task that the call holds up, if one is known."""
+        return getattr(self, "owner", self.task)
 
     def take_error(self) -> BaseException:
         """Return the error and forget it, as its traceback will lead back to this call."""
