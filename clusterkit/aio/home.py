@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 import trio
 
-from clusterkit.aio.bridge import Bridge, OnAsyncio
 from clusterkit.aio.client import AioClient
+from clusterkit.aio.near import NearBridge, NearReferences, in_actor
 from clusterkit.aio.node import AioNode
 from clusterkit.bridge.copies import Copier
 from clusterkit.bridge.thread import NodeThread
@@ -33,10 +33,14 @@ class Home:
     def __init__(self, loop: asyncio.AbstractEventLoop, host: NodeThread) -> None:
         self.loop = loop
         self.acts_for: dict[asyncio.Task[Any], trio.lowlevel.Task] = {}
-        self.bridge = Bridge(host)
+        self.bridge = NearBridge(host, self.acts_for)
 
     def __repr__(self) -> str:
         return f"<Home {self.loop!r}>"
+
+    def enter_actor(self) -> None:
+        """Mark the current context as an actor's, whose local messages are not copied."""
+        in_actor.set(self.bridge.thread.runtime)
 
     @cached_property
     def front(self) -> Any:
@@ -65,8 +69,8 @@ def attach(
     if hasattr(runtime, "node"):
         host.node = runtime.node
     home = runtime.home = Home(loop, host)
-    runtime.thread = runtime.thread.shared()
-    runtime.foreign = OnAsyncio(home.bridge)
+    runtime.thread = home.bridge.guard
+    runtime.foreign = NearReferences(home.bridge)
     return home
 
 

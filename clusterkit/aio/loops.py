@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -63,11 +64,13 @@ class Waiter:
 
     def tell(self) -> None:
         """Tell the task that the request has ended, from any thread."""
-        self._mail.post(self._on_end)
+        self._mail.post(self.tell_here)
 
-    def _on_end(self) -> None:
+    def tell_here(self) -> None:
+        """Do the same in the thread of the task."""
         self.is_told = True
-        self.give_up()
+        with suppress(RuntimeError):  # the loop is closed, and its tasks with it
+            self.give_up()
 
     def give_up(self) -> None:
         """End the wait, whether or not the request has ended."""

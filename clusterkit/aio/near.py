@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 import trio
 
 from clusterkit.actors.addressing import parse_target
-from clusterkit.aio.bridge import Bridge
+from clusterkit.aio.bridge import Bridge, OnAsyncio
 from clusterkit.bridge.copies import Copier, are_immutable
 from clusterkit.bridge.requests import ENDED, Call, Request, Task
 from clusterkit.errors import ClusterError, NodeDown
@@ -45,6 +45,9 @@ class NearBridge(Bridge):
     Args:
         thread: Takes the requests.
         acts_for: As in `Home`.
+
+    Attributes:
+        guard: The guard for the node's thread from now on.
     """
 
     def __init__(
@@ -55,7 +58,7 @@ class NearBridge(Bridge):
         self._acts_for = acts_for
         self._stand_ins: dict[trio.lowlevel.Task, trio.lowlevel.Task] = {}
         self._nobody = trio.lowlevel.current_root_task()
-        self._guard = runtime.thread = runtime.thread.shared(self._sender)
+        self.guard = runtime.thread.shared(self._sender)
         self._no_copies = _NoCopies(runtime)
         self._is_open = True
         self._quick_call = runtime.call_for(self)
@@ -75,12 +78,12 @@ class NearBridge(Bridge):
     @property
     def _is_near(self) -> bool:
         """Whether a request from here can begin at once."""
-        return self._is_open and self._guard.is_here
+        return self._is_open and self.guard.is_here
 
     @property
     def copier(self) -> Copier:
         """What copies for the current task: actors of one node share their values."""
-        if in_actor.get() is self._runtime and self._guard.is_here:
+        if in_actor.get() is self._runtime and self.guard.is_here:
             return self._no_copies
         return self._thread.copier
 
@@ -196,7 +199,7 @@ class NearBridge(Bridge):
 
     def ready_task(self) -> trio.lowlevel.Task | None:
         """Return for whom a call is made; None if it must not take the shortcut."""
-        if self._is_open and self._guard.is_here and not self._runtime.outbound.observers:
+        if self._is_open and self.guard.is_here and not self._runtime.outbound.observers:
             return self._owner() if self._acts_for else self._nobody
         return None
 
@@ -269,6 +272,25 @@ class NearBridge(Bridge):
         envelope = outbound.envelope(CAST, node, actor, event, args, kwargs)
         envelope.context = copy_context()  # it may end in another task
         return envelope
+
+
+class NearReferences(OnAsyncio):
+    """Makes references work in the asyncio code of a node's own thread, too.
+
+    Args:
+        bridge: Leads to the node.
+    """
+
+    def __init__(self, bridge: NearBridge) -> None:
+        super().__init__(bridge)
+        self._near = bridge
+        self.call = bridge.call_actor  # type: ignore[method-assign]
+
+    def cast_nowait(self, node: str, actor: str, *message: Any) -> None:
+        """Cast without waiting; see `ActorRef.cast_nowait`."""
+        if not self._near.guard.is_here:
+            raise self.error()
+        self._near.cast_nowait((node, actor), *message)
 
 
 class _Awaited(Pending):

@@ -64,6 +64,7 @@ if TYPE_CHECKING:
     from clusterkit.net.kernel import Kernel
     from clusterkit.net.link import Link
     from clusterkit.net.peer import Peer
+    from clusterkit.runtime.fastpath.send import Waiting
     from clusterkit.runtime.process.restart_strategy import Children
     from clusterkit.runtime.send.envelope import Envelope, Resolver
 
@@ -213,6 +214,12 @@ class Runtime:
         self.cast, self.cast_nowait = casts.cast, casts.cast_nowait
         self.quick_casts = casts if isinstance(casts, QuickSender) else None
 
+    def call_for(self, callers: Waiting) -> Callable[..., Coroutine[Any, Any, Any]]:
+        """Return what stands for `call` for callers in this thread outside of trio."""
+        if shortcuts.is_on("call"):
+            return QuickSender.call_for(self, callers)
+        return callers.call_generally
+
     async def run(
         self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
     ) -> None:
@@ -279,7 +286,7 @@ class Runtime:
         if self._ended:
             raise NodeDown("this node has ended", "not sent")
         if self.ending is not None:
-            self.ending.check(name)
+            self.ending.check(name, self.thread.task())
         factory = _factory(server, args, kwargs)
         if self.config.check_arguments and not reserved:
             factory = partial(_checked, factory)
@@ -314,12 +321,12 @@ class Runtime:
 
     async def wait_for(self, process: Process, change: Startup | StopRequest) -> None:
         """Wait for the start or the stop of an actor, and note that in `awaited`."""
-        task = trio.lowlevel.current_task()
+        task = self.thread.task()
         self.awaited[task] = process
         try:
             await change.wait()
         finally:
-            del self.awaited[task]
+            self.awaited.pop(task, None)  # several tasks may act for it
 
     async def stop(self, name: str) -> None:
         """Stop an actor; see `ClusterNode.stop`."""
@@ -352,7 +359,7 @@ class Runtime:
         Args:
             deadline: Time at which this returns at the latest.
         """
-        began, me = trio.current_time(), trio.lowlevel.current_task()
+        began, me = trio.current_time(), self.thread.task()
         drain_until = began + DRAIN_SHARE * (deadline - began)
         asked: set[Process] = set()
         stopped = self.begin_ending().stopped

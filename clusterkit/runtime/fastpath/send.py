@@ -87,7 +87,7 @@ class Waiting(Protocol):
         """Return what the caller awaits until the call has ended."""
 
     @property
-    def call_generally(self) -> Callable[..., Awaitable[Any]]:
+    def call_generally(self) -> Callable[..., Coroutine[Any, Any, Any]]:
         """What stands for `Outbound.call`."""
 
 
@@ -336,6 +336,8 @@ QuickSender.call.__qualname__ = "ActorRef.call"
 
 def _take_now_as(task: Task, *what: Any) -> int:
     """Do `take_now` outside of trio's tasks; the handler sees a task, as always."""
+    if hasattr(RUNNING, "task"):
+        return 0
     RUNNING.task = task
     try:
         return take_now(*what)

@@ -165,7 +165,7 @@ class Process(Loop):
             NodeDown: The node has shut down without waiting for the actor.
         """
         ending = self.request_stop()
-        if not self.has_in_tree(trio.lowlevel.current_task()):
+        if not self.has_in_tree(self.runtime.thread.task()):
             await self.runtime.wait_for(self, ending)
 
     def request_stop(self) -> StopRequest:
@@ -259,6 +259,8 @@ class Process(Loop):
     async def run(self) -> None:
         """Run the actor, and restart it as often as it is allowed."""
         self.task = trio.lowlevel.current_task()
+        if self.runtime.home is not None:
+            self.runtime.home.enter_actor()
         if concurrent_caller.get() is not None:  # inherited from a concurrent handler
             concurrent_caller.set(None)
         try:
