@@ -1,9 +1,10 @@
-"""Measure calls from asyncio and from threads beside those of a trio program.
+"""Measure the CPU time of calls from asyncio and from threads, beside those on trio.
 
-    .venv/bin/python tests/bench/fronts.py [--rounds 5] [--calls 4000]
+    .venv/bin/python tests/bench/fronts.py [--rounds 5] [--calls 4000] [--only guest]
 
-Every round measures each caller once, so that whatever disturbs the machine disturbs
-all alike. The table has medians, and in brackets what they are to those of trio.
+Every round measures each row once, so that whatever disturbs the machine disturbs all
+alike. The time is that of all threads of the caller's process. The tables have medians,
+and in brackets the median of what each round's time is to that of trio.
 uvloop is measured if it is installed; the extra `frameworks` has it.
 """
 
@@ -16,111 +17,171 @@ import os
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from functools import partial
 from importlib.util import find_spec
+from operator import truediv
 from statistics import median
-from time import perf_counter
-from typing import TYPE_CHECKING, Any
+from time import process_time
+from typing import TYPE_CHECKING, Any, NamedTuple
+from unittest.mock import patch
 
 import trio
 
-from clusterkit import GenServer, aio, blocking, call, create_cluster
+from clusterkit import Config, GenServer, aio, blocking, call, create_cluster, shortcuts
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from multiprocessing.connection import Connection
 
 AT_ONCE = 64
-OPTIONS: dict[str, Any] = {"port": 0, "cookie": os.urandom(16).hex()}
-COLUMNS = ("here, alone", "here, 64", "there, alone", "there, 64")
+WARM_UP = 100
+OPTIONS: dict[str, Any] = {
+    "port": 0,
+    "cookie": os.urandom(16).hex(),
+    "config": Config(busy_poll=0),  # polling spends CPU time on waiting
+}
 
 
 class Echo(GenServer):
     @call
+    def plain(self, n: int) -> int:
+        return n
+
+    @call
     async def echo(self, n: int) -> int:
         return n
 
+    @call
+    async def wait(self, n: int) -> int:
+        await trio.sleep(0)  # noqa: ASYNC115 - as on asyncio
+        return n
 
-async def on_trio(there: str, calls: int) -> list[float]:
-    """Return the times in seconds for one call, in the order of `COLUMNS`."""
-    times = []
+
+class AioEcho(aio.GenServer):
+    @call
+    def plain(self, n: int) -> int:
+        return n
+
+    @call
+    async def echo(self, n: int) -> int:
+        return n
+
+    @call
+    async def wait(self, n: int) -> int:
+        await asyncio.sleep(0)
+        return n
+
+
+class Job(NamedTuple):
+    """What one row measures: each handler at its node, alone and `AT_ONCE` at once."""
+
+    actor: Any
+    targets: list[tuple[str | None, str]]
+    calls: int
+
+    def callers(self, node: Any) -> Iterator[Callable[[int], Any]]:
+        for at, event in self.targets:
+            ref = node.ref(self.actor, "echo", at=at)
+            yield partial(ref.call, getattr(self.actor, event))
+
+
+@contextmanager
+def timed(times: list[float], calls: int) -> Iterator[None]:
+    """Add the CPU time that each of the block's calls takes to a list."""
+    began = process_time()
+    yield
+    times.append((process_time() - began) / calls)
+
+
+async def repeat(one: Callable[[int], Any], n: int) -> None:
+    for _ in range(n):
+        await one(1)
+
+
+async def on_trio(job: Job) -> list[float]:
+    """Return the seconds for one call, two for each target."""
+    times: list[float] = []
+    alone, each = job.calls // 2, job.calls // AT_ONCE
     async with create_cluster("trio", **OPTIONS, actors={"echo": Echo}) as node:
-        for at in (None, there):
-            echo = node.ref(Echo, "echo", at=at)
-
-            async def some(n: int, echo: Any = echo) -> None:
-                for _ in range(n):
-                    await echo.call(Echo.echo, 1)
-
-            await some(100)
-            began = perf_counter()
-            await some(calls // 4)
-            times.append((perf_counter() - began) / (calls // 4))
-            began = perf_counter()
-            async with trio.open_nursery() as nursery:
-                for _ in range(AT_ONCE):
-                    nursery.start_soon(some, calls // AT_ONCE)
-            times.append((perf_counter() - began) / calls)
+        for one in job._replace(actor=Echo).callers(node):
+            await repeat(one, WARM_UP)
+            with timed(times, alone):
+                await repeat(one, alone)
+            with timed(times, each * AT_ONCE):
+                async with trio.open_nursery() as nursery:
+                    for _ in range(AT_ONCE):
+                        nursery.start_soon(repeat, one, each)
     return times
 
 
-async def on_asyncio(there: str, calls: int) -> list[float]:
+async def on_asyncio(job: Job, run_in: Any) -> list[float]:
     """Return the same for calls from asyncio."""
-    times = []
-    async with aio.create_cluster("aio", **OPTIONS, actors={"echo": Echo}) as node:
-        for at in (None, there):
-            echo = node.ref(Echo, "echo", at=at)
-
-            async def some(n: int, echo: Any = echo) -> None:
-                for _ in range(n):
-                    await echo.call(Echo.echo, 1)
-
-            await some(100)
-            began = perf_counter()
-            await some(calls // 4)
-            times.append((perf_counter() - began) / (calls // 4))
-            began = perf_counter()
-            await asyncio.gather(*(some(calls // AT_ONCE) for _ in range(AT_ONCE)))
-            times.append((perf_counter() - began) / calls)
+    times: list[float] = []
+    alone, each = job.calls // 2, job.calls // AT_ONCE
+    options = {**OPTIONS, "actors": {"echo": job.actor}}
+    async with aio.create_cluster("aio", **options, run_in=run_in) as node:
+        for one in job.callers(node):
+            await repeat(one, WARM_UP)
+            with timed(times, alone):
+                await repeat(one, alone)
+            with timed(times, each * AT_ONCE):
+                await asyncio.gather(*(repeat(one, each) for _ in range(AT_ONCE)))
     return times
 
 
-def on_uvloop(there: str, calls: int) -> list[float]:
-    """Return the same for calls from asyncio on uvloop."""
+def with_asyncio(run_in: str, job: Job) -> list[float]:
+    return asyncio.run(on_asyncio(job, run_in))
+
+
+def with_uvloop(run_in: str, job: Job) -> list[float]:
     import uvloop
 
-    return uvloop.run(on_asyncio(there, calls))
+    return uvloop.run(on_asyncio(job, run_in))
 
 
-def in_threads(there: str, calls: int) -> list[float]:
+def with_guest_mode_of_trio(job: Job) -> list[float]:
+    off = f"{os.environ.get(shortcuts.VARIABLE, '')},guest"
+    with patch.dict(os.environ, {shortcuts.VARIABLE: off}):
+        return with_asyncio("loop", job)
+
+
+def in_threads(job: Job) -> list[float]:
     """Return the same for calls from threads."""
-    times = []
+    times: list[float] = []
+    alone, each = job.calls // 2, job.calls // AT_ONCE
+
+    def some(one: Callable[[int], Any], n: int) -> None:
+        for _ in range(n):
+            one(1)
+
     with (
         blocking.create_cluster("threads", **OPTIONS, actors={"echo": Echo}) as node,
         ThreadPoolExecutor(AT_ONCE) as pool,
     ):
-        for at in (None, there):
-            echo = node.ref(Echo, "echo", at=at)
-
-            def some(n: int, echo: Any = echo) -> None:
-                for _ in range(n):
-                    echo.call(Echo.echo, 1)
-
-            some(100)
-            began = perf_counter()
-            some(calls // 4)
-            times.append((perf_counter() - began) / (calls // 4))
-            list(pool.map(some, [1] * AT_ONCE))  # starts the threads
-            began = perf_counter()
-            list(pool.map(some, [calls // AT_ONCE] * AT_ONCE))
-            times.append((perf_counter() - began) / calls)
+        for one in job.callers(node):
+            some(one, WARM_UP)
+            with timed(times, alone):
+                some(one, alone)
+            list(pool.map(some, [one] * AT_ONCE, [1] * AT_ONCE))  # starts the threads
+            with timed(times, each * AT_ONCE):
+                list(pool.map(some, [one] * AT_ONCE, [each] * AT_ONCE))
     return times
 
 
-CALLERS: dict[str, Callable[[str, int], list[float]]] = {
-    "trio": lambda *args: trio.run(on_trio, *args),
-    "asyncio": lambda *args: asyncio.run(on_asyncio(*args)),
-    "uvloop": on_uvloop,
+CALLERS: dict[str, Callable[[Job], list[float]]] = {
+    "trio": partial(trio.run, on_trio),
+    "guest of asyncio": partial(with_asyncio, "loop"),
+    "guest of uvloop": partial(with_uvloop, "loop"),
+    "guest, trio's own mode": with_guest_mode_of_trio,
+    "thread beside asyncio": partial(with_asyncio, "thread"),
+    "thread beside uvloop": partial(with_uvloop, "thread"),
     "threads": in_threads,
+}
+HANDLERS: dict[str, Callable[[Job], list[float]]] = {
+    "trio": CALLERS["trio"],
+    "asyncio": CALLERS["guest of asyncio"],
+    "uvloop": CALLERS["guest of uvloop"],
+    "asyncio, trio's own mode": with_guest_mode_of_trio,
 }
 
 
@@ -145,20 +206,32 @@ def other_process() -> Iterator[str]:
         process.join()
 
 
-def table(samples: dict[str, list[list[float]]]) -> str:
+def measure(
+    rows: dict[str, Callable[[Job], list[float]]], job: Job, rounds: int, only: str
+) -> dict[str, list[list[float]]]:
+    """Return the times of each round, for trio and the rows whose name holds `only`."""
+    names = [name for name in rows if name == "trio" or only in name]
+    if find_spec("uvloop") is None:
+        names = [name for name in names if "uvloop" not in name]
+    samples: dict[str, list[list[float]]] = {name: [] for name in names}
+    for _ in range(rounds):
+        for name in names:
+            samples[name].append(rows[name](job))
+    return samples
+
+
+def table(title: str, columns: list[str], samples: dict[str, list[list[float]]]) -> str:
     """Return the medians as a table."""
-    rows = ["| caller | " + " | ".join(COLUMNS) + " |", "|---" * 5 + "|"]
-    middle = {
-        name: [median(c) for c in zip(*s, strict=True)] for name, s in samples.items()
-    }
-    for name, times in middle.items():
-        cells = []
-        for index, (time, first) in enumerate(zip(times, middle["trio"], strict=True)):
-            alone = index % 2 == 0
-            shown = f"{time * 1e6:,.0f} µs" if alone else f"{1 / time:,.0f}/s"
-            cells.append(f"{shown} ({time / first if alone else first / time:.2f})")
+    heads = [title, *(head for name in columns for head in (name, f"{AT_ONCE} at once"))]
+    rows = [f"| {' | '.join(heads)} |", "|---" * len(heads) + "|"]
+    of_trio = list(zip(*samples["trio"], strict=True))
+    for name, rounds in samples.items():
+        cells = [
+            f"{median(times) * 1e6:,.1f} µs ({median(map(truediv, times, first)):.2f})"
+            for times, first in zip(zip(*rounds, strict=True), of_trio, strict=True)
+        ]
         rows.append(f"| {name} | {' | '.join(cells)} |")
-    return "\n".join(rows)
+    return "\n".join(rows) + "\n\n"
 
 
 def main() -> None:
@@ -166,16 +239,18 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--calls", type=int, default=4_000, help="for each number")
+    parser.add_argument("--only", default="", help="a part of the names of rows")
     options = parser.parse_args()
-    samples: dict[str, list[list[float]]] = {name: [] for name in CALLERS}
+    calls, run = max(options.calls, AT_ONCE), (options.rounds, options.only)
     if find_spec("uvloop") is None:
         sys.stderr.write("uvloop is left out: pip install uvloop to measure it\n")
-        del samples["uvloop"]
     with other_process() as there:
-        for _ in range(options.rounds):
-            for name, rounds in samples.items():
-                rounds.append(CALLERS[name](there, options.calls))
-    sys.stdout.write(table(samples) + "\n")
+        job = Job(Echo, [(None, "echo"), (there, "echo")], calls)
+        samples = measure(CALLERS, job, *run)
+    sys.stdout.write(table("caller", ["same process", "another process"], samples))
+    job = Job(AioEcho, [(None, "plain"), (None, "echo"), (None, "wait")], calls)
+    columns = ["plain `def`", "does not wait", "waits"]
+    sys.stdout.write(table("handler on", columns, measure(HANDLERS, job, *run)))
 
 
 if __name__ == "__main__":
