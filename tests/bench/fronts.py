@@ -38,7 +38,7 @@ WARM_UP = 100
 OPTIONS: dict[str, Any] = {
     "port": 0,
     "cookie": os.urandom(16).hex(),
-    "config": Config(busy_poll=0),  # polling spends CPU time on waiting
+    "config": Config(busy_poll=False),  # polling spends CPU time on waiting
 }
 
 

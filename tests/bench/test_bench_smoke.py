@@ -32,10 +32,14 @@ def test_fronts_are_measured_beside_trio() -> None:
         text=True,
         timeout=100,
     )
-    rows = [line.split(" | ") for line in run.stdout.splitlines()]
-    uvloop = ["| uvloop"] if find_spec("uvloop") else []
-    assert [row[0] for row in rows[2:]] == ["| trio", "| asyncio", *uvloop, "| threads"]
-    assert {len(row) for row in rows[2:]} == {5}
+    callers, handlers = (
+        {row.split(" | ")[0][2:]: row.count("µs") for row in table.splitlines()[2:]}
+        for table in run.stdout.strip().split("\n\n")
+    )
+    assert {"trio", "guest of asyncio", "thread beside asyncio", "threads"} <= {*callers}
+    assert {"trio", "asyncio"} <= {*handlers}
+    assert ("uvloop" in handlers) == bool(find_spec("uvloop"))
+    assert ({*callers.values()}, {*handlers.values()}) == ({4}, {6})
 
 
 @pytest.mark.long
