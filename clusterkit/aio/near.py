@@ -122,8 +122,11 @@ class NearBridge(Bridge):
     def _submit(self, request: Request, waiter: Waiter) -> bool:
         if not self._is_near:
             return super()._submit(request, waiter)
-        request.tell = waiter.tell_here
-        request.take_turn(self._nursery())
+        self.post(request)
+        if request.is_over:  # a task that asks again and again must let the node run
+            asyncio.get_running_loop().call_soon(waiter.tell_here)
+        else:
+            request.tell = waiter.tell_here
         return False
 
     def post(self, request: Request) -> None:
