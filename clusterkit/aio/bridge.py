@@ -58,6 +58,10 @@ class Bridge(BaseBridge[Literal[True]]):
             mail = self._mails[loop] = Mail(loop)
         return mail
 
+    def _submit(self, request: Request, waiter: Waiter) -> None:
+        request.tell = waiter.tell
+        self._thread.post(request)
+
     async def carry(
         self,
         request: Request,
@@ -67,8 +71,7 @@ class Bridge(BaseBridge[Literal[True]]):
         """Post a request and wait for its outcome; see `BaseBridge.carry`."""
         mail = self.mail()
         waiter = Waiter(mail)
-        request.tell = waiter.tell
-        self._thread.post(request)
+        self._submit(request, waiter)
         timer = None
         if timeout != inf:
             timer = mail.loop.call_later(timeout + GRACE, waiter.give_up)
@@ -94,8 +97,7 @@ class Bridge(BaseBridge[Literal[True]]):
         If this task is cancelled meanwhile, it learns that at the end.
         """
         waiter, request = Waiter(self.mail()), Task(function)
-        request.tell = waiter.tell
-        self._thread.post(request)
+        self._submit(request, waiter)
         if await waiter.wait_through():
             raise asyncio.CancelledError
         request.outcome()
@@ -136,7 +138,9 @@ class OnAsyncio(ForeignThread):
         """Return the error for `cast_nowait`, which returns nothing to await."""
         if self._thread.copied:
             return super().error()
-        return ClusterError("cast_nowait works on trio only: await ref.cast(…) instead")
+        return ClusterError(
+            "cast_nowait works only in the node's own thread: await ref.cast(…) instead"
+        )
 
     def call(
         self,

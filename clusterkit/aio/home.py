@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
 
 import trio
@@ -13,9 +13,12 @@ from clusterkit.aio.node import AioNode
 from clusterkit.bridge.copies import Copier
 from clusterkit.bridge.thread import NodeThread
 from clusterkit.client.client import ClusterClient
+from clusterkit.node.messaging import check_event
+from clusterkit.trio_internals import DONE
 
 if TYPE_CHECKING:
     import asyncio
+    from collections.abc import Callable
 
     from clusterkit.runtime.runtime import Runtime
 
@@ -46,7 +49,25 @@ class Home:
     def front(self) -> Any:
         """The `AioNode` or `AioClient`."""
         is_client = isinstance(self.bridge.node, ClusterClient)
-        return (AioClient if is_client else AioNode)(self.bridge)
+        front: Any = (AioClient if is_client else AioNode)(self.bridge)
+        front.cast_nowait = partial(self._cast_nowait, front.cast_nowait)
+        return front
+
+    def _cast_nowait(
+        self,
+        posted: Callable[..., Any],
+        target: str,
+        event: str,
+        /,
+        *args: Any,
+        **kwargs: Any,
+    ) -> Any:
+        """Send before the `await`, which a plain `def` handler cannot write."""
+        if not self.bridge.guard.is_here:
+            return posted(target, event, *args, **kwargs)
+        check_event(event)
+        self.bridge.cast_nowait(target, event, args, kwargs)
+        return DONE
 
 
 def attach(

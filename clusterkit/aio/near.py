@@ -9,13 +9,12 @@ from __future__ import annotations
 import asyncio
 from contextvars import ContextVar, copy_context
 from functools import partial
-from math import inf
 from typing import TYPE_CHECKING, Any, Final, cast
 
 import trio
 
 from clusterkit.actors.addressing import parse_target
-from clusterkit.aio.bridge import Bridge, OnAsyncio
+from clusterkit.aio.bridge import IN_HANDLER, Bridge, OnAsyncio
 from clusterkit.bridge.copies import Copier, are_immutable
 from clusterkit.bridge.requests import ENDED, Call, Request, Task
 from clusterkit.errors import ClusterError, NodeDown
@@ -27,7 +26,7 @@ from clusterkit.wire.messages import CALL, CAST
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 
-    from clusterkit.aio.loops import Waiter
+    from clusterkit.aio.loops import Mail, Waiter
     from clusterkit.bridge.requests import Target
     from clusterkit.bridge.thread import NodeThread
     from clusterkit.runtime.runtime import Runtime
@@ -119,15 +118,21 @@ class NearBridge(Bridge):
 
     # Requests
 
-    def _submit(self, request: Request, waiter: Waiter) -> bool:
+    def mail(self) -> Mail:
+        """Return what leads back to the running loop, which trio's tasks see, too."""
+        if self.guard.ours:
+            raise ClusterError(IN_HANDLER)
+        return super().mail()
+
+    def _submit(self, request: Request, waiter: Waiter) -> None:
         if not self._is_near:
-            return super()._submit(request, waiter)
+            super()._submit(request, waiter)
+            return
         self.post(request)
         if request.is_over:  # a task that asks again and again must let the node run
             asyncio.get_running_loop().call_soon(waiter.tell_here)
         else:
             request.tell = waiter.tell_here
-        return False
 
     def post(self, request: Request) -> None:
         """Begin a request whose outcome does not matter."""
@@ -148,9 +153,6 @@ class NearBridge(Bridge):
 
     def call(self, *message: Any) -> Coroutine[Any, Any, Any]:
         """Call an actor; see `BaseBridge.call`."""
-        target, event, args, kwargs, timeout = message
-        if type(target) is tuple:
-            return self.call_actor(target[0], target[1], event, args, kwargs, timeout)
         self.mail()
         return self._call_copying(*message)
 
@@ -202,7 +204,11 @@ class NearBridge(Bridge):
 
     def ready_task(self) -> trio.lowlevel.Task | None:
         """Return for whom a call is made; None if it must not take the shortcut."""
-        if self._is_open and self.guard.is_here and not self._runtime.outbound.observers:
+        if (
+            self._is_open
+            and self.guard.is_here
+            and not self._runtime.outbound.observers
+        ):
             return self._owner() if self._acts_for else self._nobody
         return None
 

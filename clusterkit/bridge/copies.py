@@ -82,7 +82,7 @@ class Copier:
         Raises:
             EncodeError, MessageTooLarge: They could not be sent to another node.
         """
-        if _are_immutable(args) and _are_immutable(kwargs.values()):
+        if are_immutable(args) and are_immutable(kwargs.values()):
             return args, kwargs
         return self.encoded(event, args, kwargs), {}
 
@@ -176,5 +176,6 @@ class Copier:
         return copy
 
 
-def _are_immutable(values: Iterable[Any]) -> bool:
+def are_immutable(values: Iterable[Any]) -> bool:
+    """Return whether none of some values needs a copy."""
     return _IMMUTABLE.issuperset(map(type, values))

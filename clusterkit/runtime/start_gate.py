@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-import trio
-
 from clusterkit.actors.down import Down
 from clusterkit.errors import NodeDown
 
 if TYPE_CHECKING:
+    import trio
+
     from clusterkit.runtime.process.process import Process
     from clusterkit.runtime.registry import Registry
 

@@ -162,7 +162,7 @@ async def test_values_for_another_node_are_not_copied(monkeypatch):
         aio.create_cluster("b", **GUEST, actors={"log": Log}) as other,
     ):
         log = node.ref(Log, "log", at=other.address)
-        monkeypatch.delattr(Copier, "_decode")
+        monkeypatch.setattr(Copier, "_decode", None)
         mine = [1]
         await log.cast(Log.note, mine)  # before the link is up
         mine.append(2)
@@ -190,7 +190,9 @@ async def test_actors_share_their_values_as_on_trio():
 @on_asyncio
 async def test_a_plain_handler_on_trio_runs_as_if_trio_had_called_it():
     first, second = Log(), Log()
-    async with aio.create_cluster("a", **GUEST, actors={"x": first, "y": second}) as node:
+    async with aio.create_cluster(
+        "a", **GUEST, actors={"x": first, "y": second}
+    ) as node:
         await node.call("x", "add", 0)
         assert await node.call("x", "forward", node.ref(Log, "y")) is True
         assert not trio.lowlevel.in_trio_task()
@@ -217,7 +219,9 @@ async def test_a_timeout_of_asyncio_withdraws_the_call(is_remote):
     log = Log()
     async with (
         aio.create_cluster("a", **GUEST, actors={"log": log}) as host,
-        aio.create_client("c", nodes=[host.address], cookie=HERE["cookie"], run_in="loop") as client,
+        aio.create_client(
+            "c", nodes=[host.address], cookie=HERE["cookie"], run_in="loop"
+        ) as client,
     ):
         front = client if is_remote else host
         with pytest.raises(Rejected):
@@ -235,7 +239,9 @@ async def test_a_timeout_of_asyncio_withdraws_the_call(is_remote):
         await until(lambda: log.items == ["began", "ended"])
         with pytest.raises(CallTimeout):
             await front.ref(Log, "log").within(0.01).call(Log.wait)
-        assert not [p for p in runtime(front).calls.pending.values() if p.actor == "log"]
+        assert not [
+            p for p in runtime(front).calls.pending.values() if p.actor == "log"
+        ]
         assert runtime(front).here.dependents == 0
 
 
@@ -283,10 +289,13 @@ async def test_the_requests_of_a_handler_act_for_its_actor():
 
 @on_asyncio
 async def test_a_cycle_of_calls_through_handlers_on_asyncio_is_found():
-    actors = {
-        "x": Tiny(lambda self: self.node.call("y", "run", timeout=60)),
-        "y": Tiny(lambda self: self.node.call("x", "run", timeout=60)),
-    }
+    others = ["x", "y"]
+
+    async def work(self):
+        if others:
+            await self.node.call(others.pop(), "run", timeout=60)
+
+    actors = {"x": Tiny(work), "y": Tiny(work)}
     async with aio.create_cluster("a", **GUEST, actors=actors) as node:
         calling = asyncio.create_task(node.call("x", "run", timeout=60))
         pending = runtime(node).calls.pending
@@ -323,14 +332,18 @@ async def test_middleware_sees_the_context_of_the_caller():
 
 @on_asyncio
 async def test_a_call_follows_an_entity_and_its_values_are_still_copied(monkeypatch):
+    wrong, known = [], Router.known_node
+    monkeypatch.setattr(
+        Router, "known_node", lambda *a: wrong[0] if wrong else known(*a)
+    )
     async with (
         aio.create_cluster("a", **GUEST, entities={"log": KeyedLog}) as node,
         aio.create_cluster("b", **GUEST, seeds=[node.address]) as other,
     ):
-        await node.call(f"_node@{other.address}", "awaited_calls", "", 0)
+        await node.ping(other.address)
         log, mine = node.ref(KeyedLog, "log", key="k"), [1]
         await log.call(KeyedLog.add, 0)
-        monkeypatch.setattr(Router, "known_node", lambda *_: "b")
+        wrong.append("b")
         (await log.call(KeyedLog.add, mine)).clear()
         mine.clear()
         assert await log.call(KeyedLog.add, 2) == [0, [1], 2]

@@ -222,7 +222,10 @@ def measure(
 
 def table(title: str, columns: list[str], samples: dict[str, list[list[float]]]) -> str:
     """Return the medians as a table."""
-    heads = [title, *(head for name in columns for head in (name, f"{AT_ONCE} at once"))]
+    heads = [
+        title,
+        *(head for name in columns for head in (name, f"{AT_ONCE} at once")),
+    ]
     rows = [f"| {' | '.join(heads)} |", "|---" * len(heads) + "|"]
     of_trio = list(zip(*samples["trio"], strict=True))
     for name, rounds in samples.items():

@@ -36,7 +36,9 @@ def test_fronts_are_measured_beside_trio() -> None:
         {row.split(" | ")[0][2:]: row.count("µs") for row in table.splitlines()[2:]}
         for table in run.stdout.strip().split("\n\n")
     )
-    assert {"trio", "guest of asyncio", "thread beside asyncio", "threads"} <= {*callers}
+    assert {"trio", "guest of asyncio", "thread beside asyncio", "threads"} <= {
+        *callers
+    }
     assert {"trio", "asyncio"} <= {*handlers}
     assert ("uvloop" in handlers) == bool(find_spec("uvloop"))
     assert ({*callers.values()}, {*handlers.values()}) == ({4}, {6})

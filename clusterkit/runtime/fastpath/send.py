@@ -23,7 +23,14 @@ from clusterkit.wire.burst import BurstWriter
 from clusterkit.wire.messages import CALL, CAST, MAX_BUDGET, budget_ms
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
+    from collections.abc import (
+        Awaitable,
+        Callable,
+        Coroutine,
+        Iterator,
+        Mapping,
+        Sequence,
+    )
 
     from trio.lowlevel import Task
 

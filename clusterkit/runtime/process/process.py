@@ -256,13 +256,17 @@ class Process(Loop):
         if handler is None and type(self.server).handle_cast is GenServer.handle_cast:
             raise unknown_handler(self.server, event, "cast")
 
-    async def run(self) -> None:
-        """Run the actor, and restart it as often as it is allowed."""
-        self.task = trio.lowlevel.current_task()
+    def _own_context(self) -> None:
+        """Make the context variables of the current task those of an actor."""
         if self.runtime.home is not None:
             self.runtime.home.enter_actor()
         if concurrent_caller.get() is not None:  # inherited from a concurrent handler
             concurrent_caller.set(None)
+
+    async def run(self) -> None:
+        """Run the actor, and restart it as often as it is allowed."""
+        self.task = trio.lowlevel.current_task()
+        self._own_context()
         try:
             while True:
                 # While an actor is idle, it only has this frame and that of

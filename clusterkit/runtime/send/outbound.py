@@ -275,7 +275,7 @@ class Outbound:
         process = runtime.registry.get(actor) or runtime.activate(actor)
         if process is None:
             raise self._no_such_actor(actor, event)
-        if process.waits_for(trio.lowlevel.current_task()):
+        if process.waits_for(runtime.thread.task()):
             what = "a serial handler cannot open a stream to its own actor"
             if envelope.kind == m.CALL:
                 what = (
@@ -322,7 +322,8 @@ class Outbound:
             number, here, actor, event, timeout, now, envelope.make
         )
         here.dependents += 1
-        if not (self._takes_now and take_now(process, [record], 0, here, now, inf)):
+        takes_now = self._takes_now and runtime.thread.ours  # a handler needs a task
+        if not (takes_now and take_now(process, [record], 0, here, now, inf)):
             here.open_calls[number] = record
             process.mailbox.put((record, here, 0, inf))
 
