@@ -5,6 +5,7 @@ This one does it on trio, where there is nothing to do. `aio.runner` has the oth
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from clusterkit.actors.callables import result_of
@@ -23,6 +24,12 @@ class Runner:
 
     def check(self, cls: type[GenServer], runtime: Any) -> None:
         """Raise a `ConfigError` if the `Runtime` of a node cannot run the class."""
+
+    def creating(
+        self, cls: type[GenServer], factory: Callable[[], R], runtime: Any
+    ) -> Callable[[], R]:
+        """Return the factory with which a node makes the instances of the class."""
+        return factory
 
     def adapt(self, handler: Handler) -> Handler:
         """Return the handler that the message loop runs for a marked function."""
@@ -43,6 +50,20 @@ class Runner:
     ) -> Awaitable[R]:
         """Run an async function of the node for a method of the actor, as `save` does."""
         return function(*args)
+
+
+def class_of(factory: object) -> Any:
+    """Return the class or function that a factory calls."""
+    while isinstance(factory, partial):
+        factory = factory.func
+    return factory
+
+
+def creating(factory: Callable[[], R], runtime: Any) -> Callable[[], R]:
+    """Return a factory as `Runner.creating` does, if its class is known already."""
+    cls = class_of(factory)
+    runner: Runner | None = getattr(cls, "_clusterkit_runner", None)
+    return runner.creating(cls, factory, runtime) if runner else factory
 
 
 def run_method(

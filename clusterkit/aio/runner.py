@@ -46,6 +46,13 @@ class AioRunner(Runner):
                 'its thread; create the node with aio.create_cluster(…, run_in="loop")'
             )
 
+    def creating(
+        self, cls: type[GenServer], factory: Callable[[], R], runtime: Runtime
+    ) -> Callable[[], R]:
+        """Return a factory under which `__init__` sees the loop."""
+        self.check(cls, runtime)
+        return partial(as_callback, runtime.home.loop, factory)
+
     def adapt(self, handler: Handler) -> Handler:
         """Return a handler that runs the function on asyncio."""
         return AioHandler(handler)
@@ -74,6 +81,14 @@ def _run(
     return MethodTask(process.runtime, process.name, function, args).outcome()
 
 
+def _made_async(plain: Handler) -> Handler:
+    @wraps(plain.function)
+    async def function(*args: Any, **kwargs: Any) -> Any:
+        return plain.function(*args, **kwargs)
+
+    return Handler(function, plain.event, is_call=plain.is_call, bound=plain.bound)
+
+
 class AioHandler(Handler):
     """A handler whose function runs on asyncio.
 
@@ -84,14 +99,14 @@ class AioHandler(Handler):
     __slots__ = ("_direct",)
 
     def __init__(self, handler: Handler) -> None:
+        if handler.is_plain and not CAN_HIDE_TRIO:
+            handler = _made_async(handler)
         for name in Handler.__slots__:
             setattr(self, name, getattr(handler, name))
         self.checked = None
         self._direct = copy(handler)
         self._direct.time_limit = None  # it is a matter of the trio task
-        if self.is_plain and not CAN_HIDE_TRIO:  # then it gets a task
-            self.is_plain, self.calls, self.casts = False, (), ()
-        elif not (self.bound or self.is_stream):
+        if not (self.bound or self.is_stream):
             self.function = self._for_shortcuts()
 
     async def run(
@@ -116,7 +131,7 @@ class AioHandler(Handler):
         def plain(server: GenServer, *args: Any) -> Any:
             return as_callback(home_for(server).loop, function, server, *args)
 
-        def in_task(server: GenServer, *args: Any) -> Awaitable[Any]:
-            return _run(server, function, server, *args)
+        async def in_task(server: GenServer, *args: Any) -> Any:
+            return await _run(server, function, server, *args)
 
         return wraps(function)(plain if self.is_plain else in_task)

@@ -87,7 +87,7 @@ class Dumper:
     ) -> None:
         """Load a value in which these classes have become plain, into a spare instance."""
         try:
-            spare = process.kind.factory()
+            spare = process.create()
             object.__setattr__(spare, "_clusterkit_process", process)  # for its key
             call_method(spare, spare.load, process.decode(data))
         except Exception as error:

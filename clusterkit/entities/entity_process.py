@@ -14,7 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast as typed
 
 from clusterkit.actors.entity import Entity
-from clusterkit.actors.runner import call_method, run_method
+from clusterkit.actors.runner import call_method, creating, run_method
 from clusterkit.actors.typecheck.handlers import check_arguments
 from clusterkit.entities.last_save import LastSave
 from clusterkit.entities.stored_value import StoredValue
@@ -124,6 +124,10 @@ class EntityProcess(Process):
 
     # Start.
 
+    def create(self) -> Entity:
+        """Return a new instance of the kind."""
+        return creating(self.kind.factory, self.runtime)()
+
     def _prepared(self, server: GenServer, runtime: Runtime) -> GenServer:
         if server is self.kind.placeholder:
             return server
@@ -135,7 +139,7 @@ class EntityProcess(Process):
         """Create the entity and run `load` and `init`; return why if that fails."""
         self.state, values = "starting", self.values
         try:
-            self.server = self._prepared(self.kind.factory(), self.runtime)
+            self.server = self._prepared(self.create(), self.runtime)
             is_loaded = self.kind.is_stored and await self._load_stored()
             if values and not is_loaded:
                 self._load(values[0])

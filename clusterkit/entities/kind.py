@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Mapping
-from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from clusterkit.actors.entity import Entity
+from clusterkit.actors.runner import class_of
 from clusterkit.actors.server import GenServer
 from clusterkit.entities.dumper import Dumper
 from clusterkit.errors import ConfigError
@@ -82,7 +82,7 @@ class Kind:
     def __init__(self, name: str, factory: EntityFactory, *, has_store: bool) -> None:
         self.name = name
         self.factory = factory
-        self.cls: type[Entity] = _class_of(factory)
+        self.cls: type[Entity] = class_of(factory)
         self.has_value = self.cls.dump is not Entity.dump
         self.is_stored = self.has_value and has_store
         self.dumper = Dumper()
@@ -137,7 +137,7 @@ def checked_entities(entities: object) -> dict[str, EntityFactory]:
 
 def _check_factory(kind: str, factory: Any) -> None:
     """Find at the start what would make each entity of a kind fail."""
-    cls = _class_of(factory)
+    cls = class_of(factory)
     if not (isinstance(cls, type) and issubclass(cls, Entity)):
         raise ConfigError(
             f"kind {kind!r} must be a subclass of clusterkit.Entity, or a partial of one, "
@@ -154,9 +154,3 @@ def _check_factory(kind: str, factory: Any) -> None:
             f"{cls.__name__} cannot be created ({error}); give its arguments with "
             "functools.partial, and read self.key in init()"
         ) from None
-
-
-def _class_of(factory: object) -> Any:
-    while isinstance(factory, partial):
-        factory = factory.func
-    return factory

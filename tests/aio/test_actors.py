@@ -18,7 +18,7 @@ import trio
 
 import clusterkit
 from clusterkit import Config, aio, call, cast, later, stream
-from clusterkit.aio import method_task
+from clusterkit.aio import method_task, runner
 from clusterkit.errors import (
     BadArguments,
     CallingSelf,
@@ -241,6 +241,24 @@ async def test_a_supervisor_of_either_kind_has_children_of_both():
             assert await node.call(f"{name}.aio", "ping") == "pong"
 
 
+@on_asyncio
+async def test_each_instance_is_made_on_asyncio():
+    seen = []
+
+    class Exits(aio.GenServer):
+        def __init__(self):
+            seen.append(where())
+
+        @call
+        def end(self):
+            self.exit()
+
+    async with node_on_loop() as node:
+        await (await node.start("e", Exits)).call(Exits.end)
+        await until(lambda: len(seen) == 2)
+    assert seen == [ON_ASYNCIO] * 2
+
+
 async def test_a_node_without_a_loop_names_the_option():
     class Cart(aio.Entity):
         pass
@@ -300,6 +318,24 @@ async def test_a_handler_that_does_not_wait_ends_within_the_step_of_its_actor():
     async with node_on_loop(middleware=[Order()]) as node:
         await (await node.start("r", Runs, None)).call(Runs.ping)
     assert order == ["answered", "loop"]
+
+
+@pytest.mark.parametrize("checks", [False, True])
+@on_asyncio
+async def test_plain_handlers_get_tasks_if_trio_cannot_be_hidden(monkeypatch, checks):
+    for module in (method_task, runner):
+        monkeypatch.setattr(module, "CAN_HIDE_TRIO", False)
+
+    class Plain(aio.GenServer):
+        @call
+        def look(self):
+            return where(), asyncio.current_task().get_name()
+
+    async with node_on_loop(check_arguments=checks) as node:
+        assert await (await node.start("p", Plain)).call(Plain.look) == (
+            ON_ASYNCIO,
+            "p",
+        )
 
 
 # Context variables.
@@ -528,6 +564,10 @@ async def in_wait_for(work):
     return await asyncio.wait_for(work(), 60)
 
 
+async def in_shield(work):
+    return await asyncio.shield(work())
+
+
 async def in_wait(work):
     [task], _ = await asyncio.wait([asyncio.create_task(work())])
     return task.result()
@@ -553,6 +593,7 @@ WAYS = [
     in_a_task,
     in_gather,
     in_wait_for,
+    in_shield,
     in_wait,
     in_a_group,
     in_an_open_group,

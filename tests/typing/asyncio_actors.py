@@ -5,10 +5,12 @@ Each expected error is marked; `warn_unused_ignores` makes a missing one fail.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
-from typing import assert_type
+from typing import TYPE_CHECKING, assert_type
 
 from clusterkit import ActorRef, GenServer, NodeInfo, Reminder, aio, call, stream
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
 
 
 class OnTrio(GenServer):
