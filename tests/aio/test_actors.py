@@ -26,6 +26,7 @@ from clusterkit.errors import (
     ConfigError,
     RemoteFault,
 )
+from clusterkit.testing import simulated
 
 from .running import HERE, Store, on_asyncio, until
 
@@ -40,7 +41,7 @@ def node_on_loop(store=None, entities=None, middleware=(), **config):
         store=store,
         entities=entities,
         middleware=middleware,
-        config=Config(**config),
+        config=Config(**{"call_timeout": 60, "drain_timeout": 60, **config}),
     )
 
 
@@ -496,7 +497,7 @@ async def test_the_log_names_the_line_where_a_task_is_stuck(handler, caplog):
 
     async with node_on_loop(stuck_after=0.04) as node:
         runs = await node.start("r", Runs, waits)
-        caller = asyncio.create_task(runs.within(60).call(handler))
+        caller = asyncio.create_task(runs.call(handler))
         await until(lambda: "handler_stuck" in caplog.text)
         go.set()
         await caller
@@ -519,7 +520,7 @@ async def test_a_concurrent_loop_that_pauses_is_not_stuck(caplog):
     async with node_on_loop(stuck_after=0.04) as node:
         callers = []
         for how in ("sleep", "queue", "group", "stuck"):
-            runs = (await node.start(how, Runs, waits)).within(60)
+            runs = await node.start(how, Runs, waits)
             callers.append(asyncio.create_task(runs.call(Runs.beside, how)))
         await until(lambda: "handler_stuck actor=stuck" in caplog.text)
         for caller in callers:
@@ -644,24 +645,20 @@ async def test_a_task_that_the_handler_only_starts_may_call_its_actor(steps):
         assert await tasks[0] == "pong"
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("way", [directly, in_gather])
-@on_asyncio
-async def test_a_timeout_names_a_cycle_of_calls(way):
-    async def calls(self, *others):
-        other = self.node.ref(Runs, others[0]).within(3 if others[1:] else 60)
+@simulated(seeds=[0])
+async def test_a_timeout_names_a_cycle_of_calls(sim, way):
+    async def calls(self, other=None, *rest):
+        if other is None:
+            return None
+        ref = self.node.ref(Runs, other).within(3 if rest else 60)
         try:
-            return await way(lambda: other.call(Runs.serial, *others[1:]))
+            return await way(lambda: ref.call(Runs.serial, *rest))
         except CallTimeout as error:
             return str(error)
 
-    async def calls_on(self, *others):
-        return await calls(self, *others) if others else None
-
-    async with node_on_loop() as node:
-        first = await node.start("x", Runs, calls_on)
-        await node.start("y", Runs, calls_on)
-        text = await first.within(60).call(Runs.serial, "y", "x")
+    node = await sim.start("a", actors=dict.fromkeys("xy", partial(Runs, calls)))
+    text = await node.ref(Runs, "x").within(60).call(Runs.serial, "y", "x")
     assert "x@a calls y@a serial, y@a calls x@a serial" in text
 
 
