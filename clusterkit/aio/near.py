@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 import trio
 
 from clusterkit.actors.addressing import parse_target
+from clusterkit.aio.awaited_tasks import waiter_of
 from clusterkit.aio.bridge import IN_HANDLER, Bridge, OnAsyncio
 from clusterkit.bridge.copies import Copier, are_immutable
 from clusterkit.bridge.requests import ENDED, Call, Request, Task
@@ -92,7 +93,11 @@ class NearBridge(Bridge):
         """Return the trio task that waits for the current asyncio task, or a neutral one."""
         if not self._acts_for:
             return self._nobody
-        return self._acts_for.get(asyncio.current_task(self._loop), self._nobody)
+        task = asyncio.current_task(self._loop)
+        owner = self._acts_for.get(task)
+        if owner is None and in_actor.get() is self._runtime:
+            owner = waiter_of(task, self._acts_for)
+        return owner or self._nobody
 
     @property
     def _loop(self) -> asyncio.AbstractEventLoop:

@@ -16,6 +16,7 @@ import trio
 from clusterkit import shortcuts
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.ref import ActorRef
+from clusterkit.actors.runner import creating
 from clusterkit.actors.server import GenServer
 from clusterkit.actors.stream import OpenStream
 from clusterkit.actors.supervisor import Supervisor
@@ -287,7 +288,7 @@ class Runtime:
             raise NodeDown("this node has ended", "not sent")
         if self.ending is not None:
             self.ending.check(name, self.thread.task())
-        factory = _factory(server, args, kwargs)
+        factory = creating(_factory(server, args, kwargs), self)
         if self.config.check_arguments and not reserved:
             factory = partial(_checked, factory)
         try:
