@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from functools import partial
 
 import pytest
@@ -23,6 +24,14 @@ async def awaits_a_held_lock():
     lock = asyncio.Lock()
     async with lock, lock:
         pass
+
+
+async def awaits_a_thread():
+    over = threading.Event()
+    try:
+        await asyncio.to_thread(over.wait)
+    finally:
+        over.set()
 
 
 async def enters(manager):
@@ -64,7 +73,7 @@ OF_ASYNCIO = {
     "timeout": partial(enters, partial(asyncio.timeout, 1)),
     "group": partial(enters, asyncio.TaskGroup),
     "task": creates_a_task,
-    "thread": partial(asyncio.to_thread, int),
+    "thread": awaits_a_thread,
     "library": partial(is_wrapped_by_a_library, partial(asyncio.sleep, 0)),
 }
 OF_TRIO = {

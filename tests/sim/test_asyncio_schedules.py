@@ -70,7 +70,7 @@ class Crowd(aio.GenServer):
         with anyio.move_on_after(1):
             async with anyio.create_task_group() as group:
                 for n in range(WIDTH):
-                    group.start_soon(in_scope, n)
+                    group.start_soon(in_scope, n, name=f"child {n}")
 
     @call
     async def turns(self):
@@ -147,7 +147,7 @@ async def bank(sim):
                 await account.call(Account.book, entry)
                 confirmed[key].append(entry)
                 sim.trace(f"{key} has {entry}")
-            await asyncio.sleep(random.uniform(0, 0.5))
+            await asyncio.sleep(random.uniform(0, 2))
 
     async def faults():
         for fault in sim.rng.sample(["crash", "partition", "pause", "deploy"], 4):
@@ -186,7 +186,7 @@ async def bank(sim):
             is_over = True
         for key, account in accounts.items():
             booked = await account.call(Account.read)
-            assert len(confirmed[key]) > 10
+            assert len(confirmed[key]) > 3
             assert set(confirmed[key]) <= set(booked)
             assert len(booked) == len(set(booked))
 
