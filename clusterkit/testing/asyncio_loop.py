@@ -29,7 +29,7 @@ from clusterkit.testing.asyncio_order import (
     number_of,
     ordered_sets,
 )
-from clusterkit.testing.virtual_clock import trio_hidden
+from clusterkit.trio_internals import without_task
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Callable, Iterator
@@ -210,7 +210,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         """Run the callbacks that are due now."""
         try:
             with self._entered():
-                self._run_due()
+                without_task(self._run_due)
         except (KeyboardInterrupt, SystemExit) as error:
             self._on_exit(error)
 
@@ -236,7 +236,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
 
     @contextmanager
     def _entered(self) -> Iterator[None]:
-        """Be the running loop of this thread, in place of trio."""
+        """Be the running loop of this thread."""
         hooks, start = sys.get_asyncgen_hooks(), threading.Thread.start
 
         def start_elsewhere(thread: threading.Thread) -> None:
@@ -247,7 +247,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         sys.set_asyncgen_hooks(self._generators.setdefault, self._close_generator)
         threading.Thread.start = start_elsewhere  # type: ignore[assignment, method-assign]
         try:
-            with trio_hidden(), running_loop(self), ordered_sets():
+            with running_loop(self), ordered_sets():
                 yield
         finally:
             threading.Thread.start = start  # type: ignore[method-assign]
@@ -347,7 +347,8 @@ class VirtualLoop(asyncio.BaseEventLoop):
         """Do as `call_soon` does, unless a thread is involved."""
         if threading.get_ident() != self._thread:
             self.refuse("a thread other than asyncio.to_thread's")
-        if self._is_in_executor and callback.__module__ == "asyncio.tasks":
+        is_of_asyncio = getattr(callback, "__module__", None) == "asyncio.tasks"
+        if self._is_in_executor and is_of_asyncio:
             # The function runs in place, so it would wait for the result for ever.
             self.refuse("run_coroutine_threadsafe")
         return self.call_soon(callback, *args, context=context)

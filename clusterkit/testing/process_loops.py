@@ -6,6 +6,7 @@ seed gives the same run as without this module. Nor does it import asyncio.
 
 from __future__ import annotations
 
+import re
 import sys
 import warnings
 from contextlib import asynccontextmanager, nullcontext
@@ -38,6 +39,11 @@ _BODY_ON_TRIO: Final = (
 _IN_AIO_RUN: Final = (
     "a function that aio.run runs is on asyncio: it can await references, but trio and "
     "the methods of `sim` belong in the body of the test"
+)
+_OTHER_LOOP: Final = re.compile(r"(bound|attached) to a different (event )?loop")
+_NOT_SHARED: Final = (
+    "each simulated node has an asyncio loop of its own, and a new one after a restart: "
+    "create locks, queues and futures in the actor, and share only plain data"
 )
 
 
@@ -117,6 +123,8 @@ class ProcessLoops:
             for lost in loop.lost
             if not any(lost is leaf for leaf in leaves(error))
         )
+        if _OTHER_LOOP.search(told):
+            notes.append(_NOT_SHARED)
         if not any(hasattr(leaf, "__notes__") for leaf in leaves(error)):  # an actor's
             if needs_asyncio(error):
                 notes.append(_BODY_ON_TRIO)

@@ -22,7 +22,7 @@ from clusterkit.testing.virtual_clock import (
     Waiter,
     scheduled_by,
 )
-from clusterkit.trio_internals import expect, failure_of
+from clusterkit.trio_internals import expect, failure_of, without_task
 
 KNOWN_TRIO: Final = "trio>=0.30,<0.36"
 """The releases that the simulator is known to work with."""
@@ -60,6 +60,8 @@ async def _try_all(scheduler: _Fixed) -> None:
     await _try_order(scheduler)
     await _try_waiting(scheduler)
     await _try_time()
+    is_seen = without_task(trio.lowlevel.in_trio_task)
+    expect("trio's task can be hidden from asyncio", holds=not is_seen)
 
 
 class _Fixed(Scheduler):

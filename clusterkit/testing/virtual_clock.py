@@ -333,19 +333,6 @@ def scheduled_by(scheduler: Scheduler) -> Iterator[None]:
         _swap(before[0], deterministic=before[1])
 
 
-@contextmanager
-def trio_hidden() -> Iterator[None]:
-    """Let the block run as if between trio's tasks, as the host of a guest does."""
-    running, library = _run.GLOBAL_RUN_CONTEXT, vars(_run)["sniffio_library"]
-    before = running.task, library.name
-    del running.task
-    library.name = None
-    try:
-        yield
-    finally:
-        running.task, library.name = before
-
-
 def _swap(rng: Any, *, deterministic: bool) -> tuple[Any, bool]:
     before = _run._r, _run._ALLOW_DETERMINISTIC_SCHEDULING  # noqa: SLF001
     _run._r = rng  # noqa: SLF001

@@ -150,6 +150,24 @@ async def test_a_node_without_asyncio_has_no_loop(sim):
     assert [name for name in names if "asyncio" in name] == ["asyncio b"]
 
 
+class Asker(aio.GenServer):
+    @call
+    async def ask(self):
+        now = asyncio.get_running_loop().time
+        began = now()
+        ref = await self.node.start("w", Worker, partial(asyncio.sleep, 0))
+        await ref.cast(Worker.begin)
+        await ref.call(Worker.work)
+        await self.node.stop("w")
+        return now() - began
+
+
+@once
+async def test_time_stands_still_while_a_handler_asks_its_own_node(sim):
+    node = await sim.start("a", actors={"asker": Asker})
+    assert await node.call("asker", "ask") == 0
+
+
 # Faults
 
 
@@ -405,6 +423,18 @@ def test_a_refusal_that_the_actor_swallows_reaches_the_test(is_failing, port):
             simulate(main)
 
 
+def test_a_queue_that_two_loops_share_names_the_remedy():
+    async def main(sim):
+        queue = asyncio.Queue()
+        await (await worker(sim, queue.get)).cast(Worker.begin)
+        await trio.sleep(1)
+        await (await sim.restart("a")).call("w", "work")
+
+    with pytest.raises(RemoteFault) as error:
+        simulate(main)
+    assert "share only plain data" in notes_of(error)
+
+
 # The body of a test
 
 
@@ -457,5 +487,6 @@ async def test_the_body_awaits_references_on_asyncio_with_aio_run(sim):
             return await asyncio.gather(*calls, return_exceptions=True)
 
         assert await aio.run(all_at_once) == ["rested"] * 3
+        assert await aio.run(b.call, "w@a", "work") == "rested"
         await sim.crash("a")
         assert all(isinstance(e, ClusterError) for e in await aio.run(all_at_once))
