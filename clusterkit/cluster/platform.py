@@ -54,8 +54,8 @@ class Platform:
         may_poll: Whether `Config.busy_poll` applies; in virtual time it gains nothing.
         pause: Whole seconds for which other code may hold the thread of a client. It asks
             nodes to keep its sessions through that much silence.
-        observe: Called with the runtime of the node's actors before they send anything.
-            A simulation records their messages.
+        observe: Called with the runtime of a node or client before it sends anything.
+            A simulation records its messages; it and a guest offer an asyncio loop.
         ending: The `Shutdown` of the node. A simulation keeps it to stop the node
             abruptly, like a crash. By default the node creates its own.
     """

@@ -269,7 +269,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         """Cancel each task again; end by force those that take no notice."""
         self._timers.clear()
         for task in self._tasks():
-            coroutine = task.get_coro()
+            coroutine: Any = task.get_coro()
             if iscoroutine(coroutine) and getcoroutinestate(coroutine) == CORO_CREATED:
                 continue  # it would never await the coroutines among its arguments
             self._cancels[task] += 1
@@ -278,7 +278,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
                 continue
             asyncio._enter_task(self, task)  # noqa: SLF001 - for authors of loops
             with suppress(BaseException):  # of a process that is dead
-                coroutine.close()  # type: ignore[union-attr]
+                coroutine.close()
             asyncio._leave_task(self, task)  # noqa: SLF001
             asyncio.Future.cancel(task)
 

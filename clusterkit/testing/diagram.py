@@ -243,7 +243,7 @@ class _Diagram:
             self._line(x + 2 * _DOT, y, self._texts_at - 6, y, "guide")
             if moment.cause is not None:
                 self._arrow(moment.cause, moment)
-            elif moment.to and not moment.arrived:
+            elif moment.to in self._x and not moment.arrived:  # a client has no lane
                 self._lost(x, y, self._x[moment.to])
             if moment.kind is Kind.CRASH:
                 self._cross(x, y, 6)

@@ -38,7 +38,7 @@ _BODY_ON_TRIO: Final = (
 )
 _IN_AIO_RUN: Final = (
     "a function that aio.run runs is on asyncio: it can await references, but trio and "
-    "the methods of `sim` belong in the body of the test"
+    "the methods of `sim` and of nodes belong in the body of the test"
 )
 _OTHER_LOOP: Final = re.compile(r"(bound|attached) to a different (event )?loop")
 _NOT_SHARED: Final = (

@@ -487,6 +487,5 @@ async def test_the_body_awaits_references_on_asyncio_with_aio_run(sim):
             return await asyncio.gather(*calls, return_exceptions=True)
 
         assert await aio.run(all_at_once) == ["rested"] * 3
-        assert await aio.run(b.call, "w@a", "work") == "rested"
         await sim.crash("a")
         assert all(isinstance(e, ClusterError) for e in await aio.run(all_at_once))

@@ -35,7 +35,7 @@ def hint_for(error: BaseException, cls: type) -> str | None:
     """Return what may have caused an error of an actor of a class, and the remedy."""
     if not issubclass(cls, GenServer):
         return None
-    base = next(b for b in (Entity, Supervisor, GenServer) if issubclass(cls, b))
+    base = next(b for b in cls.__mro__ if b in (Entity, Supervisor, GenServer))
     name, twin = cls.__name__, f"aio.{base.__name__}"
     if type(cls._clusterkit_runner) is Runner:
         if needs_asyncio(error):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shlex
+import shutil
 import subprocess
 from enum import IntEnum
 from pathlib import Path
@@ -13,7 +14,7 @@ from xml.etree import ElementTree as ET
 import pytest
 import trio
 
-from clusterkit import GenServer, call, cast, stream
+from clusterkit import GenServer, call, cast, create_client, stream
 from clusterkit.errors import CallTimeout
 from clusterkit.testing import simulate, simulated
 from clusterkit.testing.diagram import draw
@@ -290,3 +291,18 @@ def test_values_are_shown_short_whatever_they_are():
 
 def test_picture_of_nothing_can_be_drawn():
     assert "the end" in texts(draw(Recording(), "nothing", "the end"))
+
+
+def test_a_test_with_a_client_gets_its_picture():
+    @simulated(seeds=[0])
+    async def fails(sim):
+        foo = await sim.start("foo", actors={"inbox": Inbox})
+        options = {"cookie": "simulated", "platform": sim.platform("web")}
+        async with create_client("web", nodes=[foo.address], **options) as client:
+            assert await client.call("inbox", "post", "hello") == 2
+
+    with pytest.raises(AssertionError) as error:
+        fails()
+    picture = Path(error.value.__notes__[-1].removeprefix("look at it: "))
+    assert "hello" in picture.read_text()
+    shutil.rmtree(picture.parent)
