@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import trio
 
 if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop  # noqa: TID251 - only its type
     from collections.abc import Callable
 
-simulated_loop: trio.lowlevel.RunVar[Callable[[], Any] | None] = trio.lowlevel.RunVar(
-    "simulated loop", None
+simulated_loop: trio.lowlevel.RunVar[Callable[[], AbstractEventLoop] | None] = (
+    trio.lowlevel.RunVar("simulated loop", None)
 )
 """Returns the asyncio loop for the current task; None outside of a simulation."""
