@@ -1,7 +1,7 @@
 """Records the messages between the actors of simulated nodes.
 
 A tap observes what a node sends, and replaces some methods of its runtime by ones that
-also record. A call gets a number when it is encoded, by which the other node's answer
+also record. A call gets a number when it is queued, by which the other node's answer
 is recognised. A cast has none, but casts from one node to an actor arrive in order.
 """
 
@@ -67,6 +67,7 @@ class MessageTap:
     def __init__(self, recording: Recording) -> None:
         self.recording = recording
         self.calls: dict[int, _Call] = {}
+        self.unnumbered: dict[Envelope, _Call] = {}
         self.casts: dict[tuple[str, str], deque[Moment]] = {}
 
     def attach(self, runtime: Runtime) -> None:
@@ -79,6 +80,12 @@ class MessageTap:
         self.calls[number] = call
         if len(self.calls) > _MOST_OPEN:
             del self.calls[next(iter(self.calls))]
+
+    def remember_queued(self) -> None:
+        """Recognise the calls that have been queued since they were recorded."""
+        for envelope in list(self.unnumbered):
+            if envelope.pending is not None:
+                self.remember(envelope.pending.id, self.unnumbered.pop(envelope))
 
     def expect_cast(self, moment: Moment) -> None:
         """Wait for the arrival of a cast."""
@@ -138,7 +145,6 @@ class _NodeTap:
         self._recording = tap.recording
         self._name = runtime.name
         self._runtime = runtime
-        self._calling: dict[trio.lowlevel.Task, _Call] = {}
         runtime.observe_sending(self._observe)
         self._encode, runtime.encode = runtime.encode, self.encode
         runtime.stream = self.stream  # type: ignore[method-assign]
@@ -152,16 +158,16 @@ class _NodeTap:
         if _is_internal(actor) or envelope.kind == m.OPEN:
             return
         text = shown_call(actor, envelope.event, envelope.args, envelope.kwargs)
-        sent, task = self._send(node, text), trio.lowlevel.current_task()
+        sent = self._send(node, text)
         call = _Call(self._name, sent)
-        if envelope.kind == m.CALL:
-            self._calling[task] = call
+        if node != self._name and envelope.kind == m.CALL:
+            self._tap.unnumbered[envelope] = call
         elif node != self._name:
             self._tap.expect_cast(sent)
 
         def end(error: BaseException | None) -> None:
-            if envelope.kind == m.CALL:
-                del self._calling[task]
+            self._tap.remember_queued()  # it may still arrive
+            self._tap.unnumbered.pop(envelope, None)
             if error is not None and not call.is_over:
                 self._tap.forget_cast(sent)
                 self._fail(error)
@@ -192,12 +198,7 @@ class _NodeTap:
 
     def encode(self, record: Record, limit: int = MAX_FRAME) -> bytes:
         data = self._encode(record, limit)
-        kind = record[m.KIND]
-        if kind == m.CALL:
-            call = self._calling.get(trio.lowlevel.current_task())
-            if call is not None:
-                self._tap.remember(record[m.CALL_ID], call)
-        elif kind in m.OF_ANSWERERS:
+        if record[m.KIND] in m.OF_ANSWERERS:
             self._answer(record)
         return data
 
@@ -222,6 +223,7 @@ class _NodeTap:
             sent = self._tap.sent_cast(sender, self._name, text)
             self._recording.add(Kind.ARRIVAL, self._name, text, cause=sent)
             return
+        self._tap.remember_queued()
         call = self._tap.calls.get(record[m.CALL_ID])
         if call is None:  # forgotten, as too many are open
             call = _Call(sender)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio  # noqa: TID251
 import os
 import re
 import shlex
@@ -14,7 +15,7 @@ from xml.etree import ElementTree as ET
 import pytest
 import trio
 
-from clusterkit import GenServer, call, cast, create_client, stream
+from clusterkit import GenServer, aio, call, cast, create_client, stream
 from clusterkit.errors import CallTimeout
 from clusterkit.testing import simulate, simulated
 from clusterkit.testing.diagram import draw
@@ -306,3 +307,23 @@ def test_a_test_with_a_client_gets_its_picture():
     picture = Path(error.value.__notes__[-1].removeprefix("look at it: "))
     assert "hello" in picture.read_text()
     shutil.rmtree(picture.parent)
+
+
+def test_calls_that_asyncio_makes_at_once_each_get_their_arrows():
+    class Poster(aio.GenServer):
+        @call
+        async def post_both(self):
+            inbox = self.node.ref(Inbox, "inbox", at="foo")
+            await asyncio.gather(*(inbox.call(Inbox.post, text) for text in "xy"))
+
+    async def main(sim):
+        foo = await sim.start("foo", actors={"inbox": Inbox})
+        bar = await sim.start("bar", actors={"poster": Poster}, seeds=[foo.address])
+        await bar.call("poster", "post_both")
+
+    recording = Recording()
+    run(main, ClusterSimulation(0, recording))
+    arrivals = [moment for moment in recording.moments if moment.kind is Kind.ARRIVAL]
+    assert len(arrivals) == 2
+    for arrival in arrivals:
+        assert arrival.text.startswith(arrival.cause.text)
