@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from clusterkit.bridge.credit import Credit
 from clusterkit.bridge.requests import Ask, Call, Cast, Request, Task
 from clusterkit.errors import CallTimeout
-from clusterkit.names import check_timeout
+from clusterkit.names import check_timeout, split_target
+from clusterkit.wire.encoded import EncodedArguments
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
     from clusterkit.bridge.requests import Target
     from clusterkit.bridge.thread import NodeThread
     from clusterkit.names import Duration
+    from clusterkit.runtime.send.envelope import Arguments
 
 IsAsync = TypeVar("IsAsync", bound=bool)
 
@@ -102,6 +104,21 @@ class BaseBridge(ABC, Generic[IsAsync]):
         args_, kwargs = self.thread.copier.for_method(args, kwargs)
         return self.carry(Task(partial(function, *args_, **kwargs)))
 
+    def _message(
+        self, target: Target, event: str, args: Sequence[Any], kwargs: Mapping[str, Any]
+    ) -> tuple[Arguments, Mapping[str, Any]]:
+        """Encode arguments; decode them, too, if they surely stay on this node.
+
+        That leaves the node's thread less to do while it competes for the GIL.
+        """
+        runtime = self.thread.runtime
+        sent, kwargs = self.thread.copier.message(event, args, kwargs)
+        if isinstance(sent, EncodedArguments):
+            node = target[0] if isinstance(target, tuple) else split_target(target)[1]
+            if (node or runtime.kernel.home) == runtime.name:
+                return sent.decode()
+        return sent, kwargs
+
     def call(
         self,
         target: Target,
@@ -116,9 +133,8 @@ class BaseBridge(ABC, Generic[IsAsync]):
             timeout = thread.runtime.config.call_timeout
         else:
             timeout = check_timeout(timeout)
-        copier = thread.copier
-        sent = copier.message(event, args, kwargs)
-        call = Call(thread.runtime, target, event, *sent, timeout, copier)
+        sent = self._message(target, event, args, kwargs)
+        call = Call(thread.runtime, target, event, *sent, timeout, thread.copier)
         return self.carry(call, timeout)
 
     def cast(
@@ -132,7 +148,7 @@ class BaseBridge(ABC, Generic[IsAsync]):
         """Cast to an actor; return what `carry` does, or None if it went on credit."""
         thread = self.thread
         self._check_caller(thread)
-        sent = thread.copier.message(event, args, kwargs)
+        sent = self._message(target, event, args, kwargs)
         if self._credit.cast(target, event, *sent):
             return None
         return self.carry(kind(thread.runtime, target, event, *sent))

@@ -74,7 +74,7 @@ class Credit:
         Args:
             target: The actor.
             event: The event.
-            args: As `Copier.message` returns them, like `kwargs`.
+            args: As `Copier.message` returns them, or copies.
             kwargs: The keyword arguments.
 
         Raises:

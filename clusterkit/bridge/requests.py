@@ -216,8 +216,8 @@ class Call(_Message):
         runtime: The node's.
         target: The actor.
         event: The event.
-        args: The arguments, as `Copier.message` returns them.
-        kwargs: The keyword arguments, likewise.
+        args: Copies of the arguments, or all of them encoded.
+        kwargs: Copies of the keyword arguments.
         timeout: Seconds until the call times out.
         copier: Copies an answer that an actor of this node may still change.
     """
