@@ -240,6 +240,8 @@ class _Block:
     async def end(self) -> None:
         """End the node, even if the task is cancelled meanwhile."""
         self._is_open = False
+        if self._thread.is_copy:  # a forked child leaves the block; the node runs on
+            return
         if isinstance(self._thread, Guest) and self._mail.loop.is_closed():
             if not self._thread.is_over:
                 await free_thread()  # which ends it in the running loop

@@ -93,9 +93,9 @@ class Driver:
         self._is_over = True
         if sys.get_asyncgen_hooks() == self._hooks:
             sys.set_asyncgen_hooks(*self._loop_hooks)
-        run = sys.modules.get("trio._core._run")
+        run: Any = sys.modules.get("trio._core._run")
         with suppress(AttributeError):  # then trio itself refuses another run
-            vars(run.GLOBAL_RUN_CONTEXT).clear()  # type: ignore[union-attr]
+            run.GLOBAL_RUN_CONTEXT.__dict__.clear()
 
     def _step_soon(self, step: Callable[[], object]) -> None:
         self._step = step

@@ -57,8 +57,6 @@ class Guest(NodeThread):
         options: Its arguments, by name.
     """
 
-    loop: asyncio.AbstractEventLoop
-
     def __init__(
         self,
         create: Callable[..., AbstractAsyncContextManager[Messaging]],
@@ -72,7 +70,7 @@ class Guest(NodeThread):
         )
         options = {**options, "platform": platform}
         super().__init__(partial(create, **options), options["config"])
-        self.loop = asyncio.get_running_loop()
+        self.loop = self._loop = asyncio.get_running_loop()
         self._thread = threading.current_thread()
         self._finished = threading.Event()
 
@@ -82,7 +80,7 @@ class Guest(NodeThread):
         return self.runtime.node
 
     def _settle(self, runtime: Runtime) -> None:
-        attach(runtime, self.loop, self)
+        attach(runtime, self._loop, self)
         if self._given.observe is not None:
             self._given.observe(runtime)
 
@@ -90,7 +88,7 @@ class Guest(NodeThread):
         self.node = node
 
     def _launch(self) -> None:
-        self._shared = _here.run or _SharedRun(self.loop)
+        self._shared = _here.run or _SharedRun(self._loop)
         self._shared.guests.append(self)
         trio.lowlevel.spawn_system_task(self._visit, context=copy_context())
 
@@ -112,7 +110,7 @@ class Guest(NodeThread):
     def _join(self) -> bool:
         """Wait for the end when Python exits with the block still open."""
         if not self.is_current:
-            return self.loop.is_running() and self._finished.wait(self.patience)
+            return self._loop.is_running() and self._finished.wait(self.patience)
         loop = self._shared.driver.loop
         if loop.is_closed():
             with closing(asyncio.new_event_loop()) as loop:

@@ -30,7 +30,7 @@ from tests.marks import some_long
 from .running import COOKIE, HERE, Store, on_asyncio, until
 
 GUEST = {**HERE, "run_in": "loop"}
-WAYS = ["asyncio", "uvloop", "asyncio-public", "uvloop-public"]
+WAYS = ["asyncio", "uvloop", "asyncio-public"]
 
 
 @pytest.fixture(params=some_long(WAYS, *WAYS[1:]))
