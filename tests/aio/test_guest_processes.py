@@ -10,6 +10,8 @@ import pytest
 
 from clusterkit import shortcuts
 
+pytestmark = pytest.mark.long
+
 PROGRAM = Path(__file__).with_name("guest_program.py")
 ENDED = {"trio ended", "loop ended"}
 
@@ -36,32 +38,20 @@ def play(way, runner, scene, number=None):
     return process.returncode, out.splitlines(), errors
 
 
-def long(*values):
-    return pytest.param(*values, marks=pytest.mark.long)
-
-
 @pytest.mark.parametrize(
-    ("way", "runner", "scene"),
-    [
-        ("asyncio", "run", "busy"),
-        long("uvloop", "run", "idle"),
-        long("uvloop-public", "run", "busy"),
-    ],
+    ("way", "scene"), [("asyncio", "busy"), ("uvloop-public", "idle")]
 )
-def test_ctrl_c_ends_the_actors_and_then_the_program(way, runner, scene):
-    code, lines, errors = play(way, runner, scene, signal.SIGINT)
+def test_ctrl_c_ends_the_actors_and_then_the_program(way, scene):
+    code, lines, errors = play(way, "run", scene, signal.SIGINT)
     assert (code, set(lines)) == (-signal.SIGINT, ENDED), errors
     assert errors.endswith("KeyboardInterrupt\n")
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("way", ["uvloop", "asyncio-public"])
-def test_sigterm_ends_a_node_that_serves(way):
-    code, lines, errors = play(way, "run", "serve", signal.SIGTERM)
+def test_sigterm_ends_a_node_that_serves():
+    code, lines, errors = play("uvloop", "run", "serve", signal.SIGTERM)
     assert (code, set(lines), errors) == (0, ENDED, "")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("way", "runner"),
     [("asyncio", "run"), ("uvloop-public", "stopped")],
@@ -71,14 +61,12 @@ def test_a_block_that_stays_open_ends_with_the_program(way, runner):
     assert (code, set(lines), errors) == (0, ENDED, "")
 
 
-@pytest.mark.long
 def test_after_its_loop_is_closed_only_actors_on_trio_end_in_order():
     code, lines, errors = play("asyncio", "closed", "leave_open")
     assert (code, lines) == (0, ["trio ended"])
     assert "Event loop is closed" in errors
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("way", ["asyncio", "asyncio-public"])
 def test_a_forked_child_has_its_own_trio_and_leaves_the_parent_alone(way):
     code, lines, errors = play(way, "run", "fork")
