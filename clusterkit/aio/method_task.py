@@ -186,8 +186,8 @@ class MethodTask(Elsewhere):
         while not self._is_over:
             with trio.move_on_after(CANCEL_AGAIN, shield=True):
                 await park(self._waiting, self)
-            if not self._is_over and self._runtime._ended:  # noqa: SLF001
-                self._task.cancel()
+            if self._runtime._ended:  # noqa: SLF001
+                self._task.cancel()  # which does nothing to one that has ended
 
     # On asyncio:
 

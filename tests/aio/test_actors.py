@@ -24,6 +24,7 @@ from clusterkit.errors import (
     CallingSelf,
     CallTimeout,
     ConfigError,
+    NotSaved,
     RemoteFault,
 )
 from clusterkit.testing import simulated
@@ -660,6 +661,66 @@ async def test_a_timeout_names_a_cycle_of_calls(sim, way):
     node = await sim.start("a", actors=dict.fromkeys("xy", partial(Runs, calls)))
     text = await node.ref(Runs, "x").within(60).call(Runs.serial, "y", "x")
     assert "x@a calls y@a serial, y@a calls x@a serial" in text
+
+
+# What the node offers.
+
+
+@on_asyncio
+async def test_a_handler_takes_a_lock_and_starts_a_job_that_calls_it(tmp_path):
+    answers = []
+
+    async def works(self):
+        async def job(_):
+            answers.append(await self.ref.call(Runs.ping))
+
+        async with self.node.lock("lock"):
+            await self.node.once("job", job)
+            await asyncio.sleep(0)
+
+    async with node_on_loop(str(tmp_path / "a.db")) as node:
+        await (await node.start("r", Runs, works)).call(Runs.serial)
+        await until(lambda: answers)
+    assert answers == ["pong"]
+
+
+@on_asyncio
+async def test_a_save_that_asyncio_cancels_ends_the_entity(tmp_path):
+    class Saves(aio.Entity):
+        def dump(self):
+            return "value"
+
+        def load(self, value):
+            pass
+
+        @call
+        async def hasty(self):
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(0):
+                    await self.save()
+
+    async with node_on_loop(str(tmp_path / "a.db"), {"s": Saves}) as node:
+        with pytest.raises(NotSaved, match="cancelled"):
+            await node.ref(Saves, "s", key="k").call(Saves.hasty)
+
+
+@on_asyncio
+async def test_a_handler_may_shut_its_node_down():
+    steps = []
+
+    class Ends(aio.GenServer):
+        @cast
+        async def end(self):
+            await self.node.shutdown()
+            steps.append("returned")
+
+        def terminate(self, reason):
+            steps.append(reason)
+
+    async with node_on_loop() as node:
+        await (await node.start("e", Ends)).cast(Ends.end)
+        await until(lambda: len(steps) == 2)
+    assert steps == ["returned", "shutdown"]
 
 
 # Streams.

@@ -40,8 +40,6 @@ class Cart(aio.Entity):
 
 
 class Shop(aio.Supervisor):
-    strategy = "rest_for_one"
-
     async def init(self) -> None:
         assert_type(self.node, aio.AioNode)
         assert_type(await self.start_child("counter", Counter), ActorRef[Counter])
