@@ -48,6 +48,7 @@ class NearBridge(Bridge):
 
     Attributes:
         guard: The guard for the node's thread from now on.
+        hurry: Runs trio's woken tasks at once, where that is possible; a guest sets it.
     """
 
     def __init__(
@@ -57,10 +58,11 @@ class NearBridge(Bridge):
         runtime = self._runtime = thread.runtime
         self._acts_for = acts_for
         self._stand_ins: dict[trio.lowlevel.Task, trio.lowlevel.Task] = {}
-        self._nobody = trio.lowlevel.current_root_task()
+        self._nobody = cast("trio.lowlevel.Task", trio.lowlevel.current_root_task())
         self.guard = runtime.thread.shared(self._sender)
         self._no_copies = _NoCopies(runtime)
         self._is_open = True
+        self.hurry: Callable[[], None] = lambda: None
         self._quick_call = runtime.call_for(self)
         thread.nursery.start_soon(self._watch_end)
 
@@ -230,6 +232,8 @@ class NearBridge(Bridge):
         pending.task, pending.owner = None, task
         future: Awaitable[None] = asyncio.get_running_loop().create_future()
         pending.future = future
+        if pending.peer is pending.runtime.here and task is self._nobody:
+            self.hurry()
         return future
 
     async def call_generally(
@@ -251,9 +255,9 @@ class NearBridge(Bridge):
         runtime, copier = self._runtime, self.copier
         seconds = runtime.config.call_timeout if timeout is None else timeout
         seconds = check_timeout(seconds)
-        if not self._may_be_here(node, actor) or sent is not None:
-            args, kwargs = copier.message(event, args, kwargs)  # since it may wait
-        call = _Call(runtime, (node, actor), event, args, kwargs, seconds, copier)
+        is_copy = sent is None and self._may_be_here(node, actor)
+        values = (args, kwargs) if is_copy else copier.message(event, args, kwargs)
+        call = _Call(runtime, (node, actor), event, *values, seconds, copier)
         call.owner, call.sent = self._owner(), sent
         return await self.carry(call)
 
@@ -281,9 +285,9 @@ class NearBridge(Bridge):
         self, target: Target, event: str, args: Sequence[Any], kwargs: Mapping[str, Any]
     ) -> Envelope:
         node, actor = self._address(target)
-        args, kwargs = self.copier.message(event, args, kwargs)
+        values = self.copier.message(event, args, kwargs)
         outbound = self._runtime.outbound
-        envelope = outbound.envelope(CAST, node, actor, event, args, kwargs)
+        envelope = outbound.envelope(CAST, node, actor, event, *values)
         envelope.context = copy_context()  # it may end in another task
         return envelope
 

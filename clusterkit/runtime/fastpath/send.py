@@ -341,7 +341,7 @@ class QuickSender:
 QuickSender.call.__qualname__ = "ActorRef.call"
 
 
-def _take_now_as(task: Task, *what: Any) -> int:
+def _take_now_as(task: Task | None, *what: Any) -> int:
     """Do `take_now` outside of trio's tasks; the handler sees a task, as always."""
     if hasattr(RUNNING, "task"):
         return 0
