@@ -85,6 +85,9 @@ class Driver:
         self.loop = loop
         loop.call_soon(self._take_step, context=self._context)
 
+    def hurry(self) -> None:
+        """Run trio's woken tasks now, in the caller's turn, if this driver can."""
+
     def disown(self) -> None:
         """Never run again, and free the thread for another trio: this is a forked child.
 
@@ -163,11 +166,25 @@ class EpollDriver(Driver):
         self._timer: asyncio.TimerHandle | None = None
         self._timer_due = inf
         self._polled = -inf
-        self._is_awake = self._is_queued = False
+        self._is_awake = self._is_queued = self._has_work = False
+        self._hurries_until: float | None = None
         self._context.copy().run(self.loop.add_reader, self._descriptor, self._on_ready)
         self._wake()
 
+    def hurry(self) -> None:
+        """Take the queued turn now, for `TICK_SECONDS` until the loop has had its own.
+
+        That saves a local call both of its iterations of the loop.
+        """
+        if self._has_work and not self._is_awake and self.loop.is_running():
+            now = monotonic()
+            if self._hurries_until is None:
+                self._hurries_until = now + TICK_SECONDS
+            if now < self._hurries_until:
+                self._context.copy().run(self._tick)
+
     def _wake(self) -> None:
+        self._has_work = True
         if not (self._is_awake or self._is_queued):
             self._is_queued = True
             try:
@@ -177,16 +194,17 @@ class EpollDriver(Driver):
                     raise
 
     def _on_turn(self) -> None:
-        self._is_queued = False
-        self._tick()
+        self._is_queued, self._hurries_until = False, None
+        if self._has_work:
+            self._tick()
 
     def _on_ready(self) -> None:
-        self._polled = -inf
+        self._polled, self._has_work = -inf, True
         if not self._is_queued:
             self._tick()
 
     def _on_time(self) -> None:
-        self._timer, self._timer_due = None, inf
+        self._timer, self._timer_due, self._has_work = None, inf, True
         if not self._is_queued:
             self._tick()
 
@@ -211,7 +229,7 @@ class EpollDriver(Driver):
             self._wake()
             raise
         else:
-            self._is_awake = False
+            self._is_awake = self._has_work = False
             if timeout <= 0:
                 self._wake()
             else:

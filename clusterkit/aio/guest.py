@@ -80,7 +80,7 @@ class Guest(NodeThread):
         return self.runtime.node
 
     def _settle(self, runtime: Runtime) -> None:
-        attach(runtime, self._loop, self)
+        attach(runtime, self._loop, self).bridge.hurry = self._shared.driver.hurry
         if self._given.observe is not None:
             self._given.observe(runtime)
 

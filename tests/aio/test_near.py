@@ -61,6 +61,10 @@ class Log(GenServer):
         return trio.lowlevel.in_trio_task()
 
     @call
+    async def count(self):
+        return len(self.items)
+
+    @call
     async def refuse(self):
         raise Rejected("no")
 
@@ -355,6 +359,7 @@ async def test_a_task_that_never_sleeps_lets_others_run():
         log = node.ref(Log, "log")
         for ask in (
             lambda: node.call("log", "plain", 0),
+            lambda: node.call("log", "count"),
             lambda: log.cast(Log.note, 0),
             node.members.alive,
         ):
