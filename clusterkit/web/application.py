@@ -10,14 +10,13 @@ import logging
 from functools import partial
 from importlib import import_module
 from math import inf
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.bridge.forwarding import Part
 from clusterkit.client.client import ClusterClient
 from clusterkit.errors import ConfigError, StateError
 from clusterkit.httpcluster.cluster import HttpCluster
 from clusterkit.logs import log
-from clusterkit.node.node import ClusterNode
 from clusterkit.web.bearer_auth import BearerAuth, offers_secret
 from clusterkit.web.client_pages import client_routes
 from clusterkit.web.gossip import gossip_page
@@ -129,14 +128,14 @@ def _application(routes: list[Route], gate: BearerAuth) -> Starlette:
 
 
 def _on_trio(
-    node: object, gate: BearerAuth, *, ui: bool, stream_seconds: float = inf
+    node: Any, gate: BearerAuth, *, ui: bool, stream_seconds: float = inf
 ) -> Starlette:
     """Return the application of a node, for requests in the node's own event loop."""
     from starlette.routing import Route  # noqa: PLC0415 - an extra
 
     if isinstance(node, ClusterClient):
         return _application(client_routes(node, ui=ui), gate)
-    if not isinstance(node, ClusterNode | HttpCluster):
+    if not hasattr(node, "name"):
         raise ConfigError(
             f"web.app needs a running node or client, not {node!r:.100}; "
             "`async with create_cluster(…) as node` gives one"
