@@ -25,7 +25,7 @@ pytestmark = in_thread_and_loop
 
 
 @on_asyncio
-async def test_actors_are_called_by_reference_and_by_name():
+async def test_actors_are_called_by_reference_and_by_name(run_in):
     async with aio.create_cluster("a", **HERE, actors={"store": Store}) as node:
         store = node.ref(Store, "store")
         assert await store.call(Store.put, "x", 1) == 1
@@ -36,8 +36,12 @@ async def test_actors_are_called_by_reference_and_by_name():
         assert await node.proxy(Store, "store").put("p", 3) == 5
         with pytest.raises(RemoteFault, match="no"):
             await store.call(Store.fail)
-        with pytest.raises(ClusterError, match=r"await ref\.cast"):
+        if run_in == "thread":
+            with pytest.raises(ClusterError, match=r"await ref\.cast"):
+                store.cast_nowait(Store.note, "x")
+        else:
             store.cast_nowait(Store.note, "x")
+            assert await store.call(Store.read) == {"x": True}
 
 
 @on_asyncio
