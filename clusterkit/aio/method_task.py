@@ -211,6 +211,7 @@ class MethodTask(Elsewhere):
             del home.acts_for[task]
         self._context = copy_context()
         self._end()
+        home.bridge.hurry()
 
     def _never_began(self, _: object) -> None:
         self._error = asyncio.CancelledError()
