@@ -5,13 +5,12 @@ import sys
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import replace
 from random import Random
-from types import SimpleNamespace
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import trio
 from anyio.from_thread import start_blocking_portal
 
-from clusterkit import Entity, GenServer, Supervisor, call, web
+from clusterkit import ClusterNode, Entity, GenServer, Supervisor, call, web
 from clusterkit.core.replica import Part
 from clusterkit.core.swim import Claim
 from clusterkit.errors import ClusterError
@@ -102,8 +101,12 @@ class Replay:
 
     def __init__(self, snapshot, ring):
         self.current, self._changed = snapshot, trio.Event()
-        node = SimpleNamespace(name=snapshot.node, ring=ring, owners=ring.range_next)
-        with patch("clusterkit.web.dashboard.routes.Timeline", return_value=self):
+        node = Mock(ClusterNode, ring=ring, owners=ring.range_next)
+        node.name = snapshot.node
+        with (
+            patch("clusterkit.web.dashboard.routes.Timeline", return_value=self),
+            patch("clusterkit.web.application.metrics_page"),
+        ):
             self.app = web.app(node, operator_secret=SECRET)
         self.dashboard = self.app.state.dashboard
 
