@@ -133,7 +133,10 @@ class Task(Request):
     def begin(self, nursery: trio.Nursery) -> None:
         """Start the task."""
         self._scope = trio.CancelScope()
-        self._context.run(nursery.start_soon, self._run, self._scope)
+        try:
+            self._context.run(nursery.start_soon, self._run, self._scope)
+        except RuntimeError:  # a nursery closes one step before its owner learns of it
+            self.end(error=NodeDown(ENDED, "not sent"))
 
     async def _run(self, scope: trio.CancelScope) -> None:
         try:

@@ -7,12 +7,14 @@ from contextlib import asynccontextmanager, contextmanager
 
 import httpx
 import pytest
+import trio
 import uvicorn
 from fastapi import FastAPI
 from starlette.responses import PlainTextResponse
 
 from clusterkit import aio, blocking, create_client, create_cluster, web
-from clusterkit.errors import ConfigError
+from clusterkit.bridge.requests import Task
+from clusterkit.errors import ConfigError, NodeDown
 from clusterkit.web import application as web_application
 from tests.aio.running import COOKIE, HERE, Gate, Store, on_asyncio, until
 
@@ -254,3 +256,13 @@ async def test_so_does_a_client_on_trio():
 def test_a_node_that_was_not_entered_is_refused():
     with pytest.raises(ConfigError, match="needs a running node or client"):
         web.app(aio.create_cluster("web", **HERE))
+
+
+async def test_a_request_that_comes_as_the_node_ends_is_refused_like_a_later_one():
+    async with trio.open_nursery() as closed:
+        pass
+    request = Task(trio.lowlevel.checkpoint)
+    request.tell = lambda: None
+    request.take_turn(closed)
+    with pytest.raises(NodeDown, match="has ended"):
+        request.outcome()
