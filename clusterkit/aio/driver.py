@@ -181,7 +181,20 @@ class EpollDriver(Driver):
             if self._hurries_until is None:
                 self._hurries_until = now + TICK_SECONDS
             if now < self._hurries_until:
-                self._context.copy().run(self._tick)
+                self._tick_for_caller()
+
+    def _tick_for_caller(self) -> None:
+        """Hide the caller's task, or `asyncio.timeout` in a trio actor would cancel it."""
+        loop, context = self.loop, self._context.copy()
+        task = asyncio.current_task(loop)
+        if task is None:
+            context.run(self._tick)
+            return
+        asyncio._leave_task(loop, task)  # noqa: SLF001 - for authors of loops
+        try:
+            context.run(self._tick)
+        finally:
+            asyncio._enter_task(loop, task)  # noqa: SLF001
 
     def _wake(self) -> None:
         self._has_work = True
