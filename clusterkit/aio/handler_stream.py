@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any
 
+import trio
+
 from clusterkit.actors.stream import COLLECT_LIMIT, Stream
 from clusterkit.aio.method_task import on_trio
 from clusterkit.runtime.streams.end import YIELD_EVERY
@@ -38,11 +40,11 @@ class HandlerStream(Stream):
         end.thread.require()
         async with self._turn:
             await self._yield_at_times()
-            end.check_sending()
+            await self._check_sending()
             for chunk in end.transport.split(message):
                 while end.outflow.credit <= 0 or end.transport.crowded:
                     await on_trio(self._home, end.wait_to_send)
-                    end.check_sending()
+                    await self._check_sending()
                 end.transport.send_chunk(chunk)
                 end.outflow.spend(chunk.size)
 
@@ -59,6 +61,16 @@ class HandlerStream(Stream):
     async def collect(self, limit: int = COLLECT_LIMIT) -> Any:
         """Receive everything; see `Stream.collect`."""
         return await on_trio(self._home, Stream(self._end).collect, limit)
+
+    async def _check_sending(self) -> None:
+        """Raise an error if nothing can be sent any more.
+
+        What closes a stream often cancels its handler too. That takes a step of trio to
+        arrive, and must come first, as it does on trio.
+        """
+        if self._end.failure is not None or self._end.over:
+            await on_trio(self._home, trio.lowlevel.checkpoint)
+        self._end.check_sending()
 
     async def _yield_at_times(self) -> None:
         self._messages += 1
