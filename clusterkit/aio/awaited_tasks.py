@@ -21,8 +21,8 @@ T = TypeVar("T")
 def waiter_of(task: object, waiters: Mapping[Any, T]) -> T | None:
     """Return the value of the nearest key that is this task or waits for it.
 
-    That covers `await task`, task groups, `gather`, `shield`, `wait_for`, and a `wait`
-    for all tasks without a timeout.
+    That covers `await task`, task groups (anyio's too), `gather`, `shield`, `wait_for`,
+    and a `wait` for all tasks without a timeout.
     """
     futures = [task]
     for future in futures:  # the list grows meanwhile
@@ -36,14 +36,22 @@ def waiter_of(task: object, waiters: Mapping[Any, T]) -> T | None:
 
 
 def _woken_by(callback: Any) -> object:
-    """Return the task or future that a done callback of asyncio itself lets go on."""
+    """Return the task or future that a done callback of asyncio or anyio lets go on."""
     owner = getattr(callback, "__self__", None)
     if isinstance(owner, asyncio.TaskGroup):
         return getattr(owner, "_parent_task", None)
     if isinstance(owner, asyncio.Task):
         return owner
+    return _woken_by_function(callback)
+
+
+def _woken_by_function(callback: Any) -> object:
     function = callback.func if isinstance(callback, partial) else callback
-    if getattr(function, "__module__", None) != "asyncio.tasks":
+    module = getattr(function, "__module__", None)
+    if module == "anyio._backends._asyncio":  # its task group
+        scope = getattr(_closure_of(function).get("self"), "cancel_scope", None)
+        return getattr(scope, "_host_task", None)
+    if module != "asyncio.tasks":
         return None
     if function is not callback:  # of `wait_for`
         return next(iter(callback.args), None)
