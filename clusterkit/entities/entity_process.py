@@ -195,6 +195,8 @@ class EntityProcess(Process):
 
     def _load(self, data: bytes) -> None:
         call_method(self.entity, self.entity.load, self.decode(data))
+        # `load` may have replaced `__dict__`, and a runner finds the node through this.
+        object.__setattr__(self.entity, "_clusterkit_process", self)
 
     def _refuse_all(self, error: CallError) -> None:
         """Fail the calls that wait, and drop the casts."""
