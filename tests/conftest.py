@@ -21,7 +21,7 @@ from clusterkit import shortcuts
 from tests import builds
 from tests.marks import LONG
 
-pytest_plugins = ["tests.store.fixtures"]
+pytest_plugins = ["tests.kinds.plugin", "tests.store.fixtures"]
 
 # On CI Hypothesis would load a profile of its own, which repeats the same
 # examples for ever; and its deadline of 200 ms flakes on a shared machine.
@@ -106,6 +106,7 @@ def _runs_both_ways(test):
         (UNIT / "actors" in above or UNIT / "runtime" in above)
         and UNIT / "runtime" / "fastpath" not in above
         and not test.get_closest_marker("shortcuts")
+        and test.parent.name != "on_asyncio"
     )
 
 

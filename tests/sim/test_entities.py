@@ -316,6 +316,7 @@ class CrashesItself(Cart):
         raise ValueError("broken")
 
 
+@pytest.mark.trio_only("AioNode.statistics is awaited")
 @once
 async def test_an_entity_that_crashes_on_a_cast_of_its_init_does_not_spin(sim):
     web, a = await hosts(sim, "a", CrashesItself)

@@ -222,6 +222,7 @@ async def test_the_other_side_of_a_partition_does_not_eat_a_reminder(
     await until(lambda: shipped, 5)
 
 
+@pytest.mark.trio_only("the hook uses the node of trio")
 @pytest.mark.long_cases
 @pytest.mark.parametrize("has_work", [False, True])
 async def test_an_entity_that_gets_stale_in_its_hook_has_not_handled_it(
@@ -248,6 +249,7 @@ async def test_an_entity_that_gets_stale_in_its_hook_has_not_handled_it(
         await until(lambda: "pen" in shipped, 20)
 
 
+@pytest.mark.trio_only("saves from a task of trio")
 @once
 async def test_saves_of_the_entity_itself_do_not_repeat_a_reminder(sim):
     async def save_often(alarm):

@@ -141,6 +141,7 @@ async def test_a_failing_hook_is_repeated_with_growing_pauses(sim, caplog):
     assert "reminder_failed" in caplog.text
 
 
+@pytest.mark.trio_only("slow, and about the host")
 @once
 async def test_hooks_that_hang_do_not_hold_up_others(sim):
     world = await World(sleeping(inf)).start(sim)
@@ -201,6 +202,7 @@ async def test_init_does_not_push_a_reminder_away(sim, times):
     assert sim.nodes["a"].statistics().entities[0].started == 4
 
 
+@pytest.mark.trio_only("uses the entity from a task of trio")
 @once
 async def test_a_fenced_entity_changes_no_reminder_and_handles_none(sim):
     refused = []

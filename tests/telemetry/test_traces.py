@@ -306,6 +306,7 @@ class Visitor(Worker):
         return await aio.run(name)
 
 
+@pytest.mark.trio_only("aio.run is for handlers on trio")
 def test_the_span_of_an_asyncio_view_is_the_parent(traces):
     async def view(node, name):
         with traces.span(name):
@@ -324,6 +325,7 @@ def test_the_span_of_an_asyncio_view_is_the_parent(traces):
     assert traces.parents() > {(name, view) for name in sent for view in "xy"}
 
 
+@pytest.mark.trio_only("makes a node in a thread of its own")
 def test_the_span_of_a_thread_with_a_client_is_the_parent(traces):
     options = {"cookie": COOKIE, "middleware": traces.middleware}
     with blocking.create_cluster("a", port=0, actors=WORKER, **options) as node:

@@ -155,7 +155,8 @@ class Noting:
         self.log.append(f"{self.name} begins")
 
     def __exit__(self, kind, *_):
-        self.log.append(f"{self.name} {kind.__name__ if kind else 'ends'}")
+        how = "Cancelled" if kind is trio.Cancelled else kind and kind.__name__
+        self.log.append(f"{self.name} {how or 'ends'}")
 
 
 @asynccontextmanager

@@ -65,6 +65,7 @@ async def test_errors_come_from_the_await(nodes):
         await cast
 
 
+@pytest.mark.trio_only("a node with a loop names another remedy")
 @pytest.mark.parametrize("at", "ab")
 async def test_a_task_of_another_trio_run_sends_nothing(nodes, at):
     ref = nodes[0].ref(Collector, "items", at=at)

@@ -304,6 +304,7 @@ class Foreign(GenServer):
         return self.node.call("counter", "add", 1) + 1
 
 
+@pytest.mark.trio_only("the hints are for trio")
 @pytest.mark.parametrize(
     ("event", "hint"),
     [("nap", "this needs asyncio, but Foreign runs on trio"), ("count", "an await is")],

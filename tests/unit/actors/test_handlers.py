@@ -157,6 +157,7 @@ def test_every_public_name_of_genserver_is_in_lifecycle():
     assert own <= LIFECYCLE
 
 
+@pytest.mark.trio_only("runs a handler without a node")
 async def test_a_function_on_an_instance_may_be_plain_too():
     server = GenServer()
     server.on_call("hello")(lambda name: f"hello {name}")

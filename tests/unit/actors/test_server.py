@@ -131,6 +131,7 @@ async def test_a_concurrent_handler_of_an_abandoned_call_does_not_start():
         assert "x begins" not in await slow.call(Slow.read)
 
 
+@pytest.mark.trio_only("needs two messages in one step of trio")
 @virtual
 async def test_a_concurrent_handler_that_has_not_started_is_dropped_with_its_caller():
     class Forgetful(Slow):
@@ -158,6 +159,7 @@ async def test_a_concurrent_handler_that_has_not_started_is_dropped_with_its_cal
         assert await slow.call(Slow.read) == []
 
 
+@pytest.mark.trio_only("on asyncio, `node` is the AioNode")
 @virtual
 async def test_an_actor_has_its_node_its_name_and_a_reference():
     class Knowing(GenServer):

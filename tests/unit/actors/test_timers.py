@@ -83,6 +83,7 @@ async def test_a_restart_cancels_timers():
         assert statistics_of(node, "timed").restarts == 1
 
 
+@pytest.mark.trio_only("counts the tasks of trio")
 @virtual
 async def test_a_stop_cancels_timers_and_their_tasks():
     class Timed(GenServer):

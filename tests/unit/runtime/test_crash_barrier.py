@@ -219,6 +219,7 @@ async def test_a_panic_in_the_text_of_an_error_is_a_crash():
             await node.call("x", "serial")
 
 
+@pytest.mark.trio_only("asyncio lets such an error of a child task end its loop")
 @pytest.mark.parametrize("kind", [KeyboardInterrupt, SystemExit])
 @pytest.mark.parametrize("event", ["serial", "beside", "grouped"])
 @virtual

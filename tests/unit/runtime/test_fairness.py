@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from itertools import pairwise
 
+import pytest
 import trio
 
 from clusterkit import GenServer, call, cast
@@ -57,6 +58,7 @@ async def test_after_each_slow_handler_other_tasks_run():
         assert await longest_hold(node, [0.01] * 32) < 0.021
 
 
+@pytest.mark.trio_only("a handler on asyncio ends the turn")
 @virtual
 async def test_a_turn_of_fast_handlers_has_a_time_limit():
     async with alone() as node:
@@ -77,6 +79,7 @@ async def test_slow_handlers_after_fast_ones_are_noticed():
         assert await longest_hold(node, [0.01] * 200) < 0.021
 
 
+@pytest.mark.trio_only("a handler on asyncio ends the turn")
 @virtual
 async def test_a_turn_has_a_limit_of_messages():
     async with alone() as node:

@@ -287,6 +287,7 @@ async def test_a_cast_that_a_host_passes_on_keeps_its_sender_and_metadata(sim):
     assert await cart(a, key).call(Cart.get) == [1]
 
 
+@pytest.mark.trio_only("makes a node in a thread of its own")
 def test_the_outgoing_side_has_the_context_of_another_thread():
     options = {"actors": {"probe": Probe}, "middleware": [Carrier()]}
     with blocking.create_cluster("a", port=0, cookie="middleware", **options) as node:
@@ -298,6 +299,7 @@ def test_the_outgoing_side_has_the_context_of_another_thread():
         assert node.call("probe", "all") == [["thread", {"id": "thread"}]]
 
 
+@pytest.mark.trio_only("makes a node in a thread of its own")
 def test_another_thread_gets_the_answer_as_it_was_returned():
     class Changing(Probe):
         @call

@@ -85,7 +85,10 @@ async def provoke(node, handler):
 
 @pytest.mark.parametrize(
     "handler",
-    "pay note find send unmarked shielded handle_info init terminate".split(),  # noqa: SIM905
+    [
+        *"pay note find send unmarked handle_info init terminate".split(),  # noqa: SIM905
+        pytest.param("shielded", marks=pytest.mark.trio_only("asyncio has no shield")),
+    ],
 )
 @virtual
 async def test_a_handler_that_hangs_is_named_once_with_its_line(handler, caplog):

@@ -88,6 +88,7 @@ async def test_within_can_lengthen_the_timeout():
         assert await slow.within(60).call(Slow.sleep, 50, "done") == "done"
 
 
+@pytest.mark.trio_only("slow, and about the caller")
 @virtual
 async def test_an_infinite_timeout_has_no_deadline():
     async with pair(actors={"slow": Slow}) as (a, _):
@@ -162,6 +163,7 @@ async def test_calls_time_out_in_the_order_of_their_deadlines():
             assert elapsed == pytest.approx(seconds, abs=0.01)
 
 
+@pytest.mark.trio_only("slow, and about the caller")
 @virtual
 async def test_answered_calls_leave_nothing_behind_whatever_their_timeouts():
     async with pair(actors={"slow": Slow}) as (a, b):
@@ -334,6 +336,7 @@ async def test_an_answer_from_another_node_is_ignored():
         assert a.statistics().late_replies == 2
 
 
+@pytest.mark.trio_only("slow, and about the caller")
 @virtual
 async def test_ten_thousand_calls_have_distinct_numbers():
     async with alone() as node:

@@ -83,6 +83,7 @@ async def keep(nodes, event, seconds):
     return found
 
 
+@pytest.mark.trio_only("hands the stream to tasks of trio")
 @ON_EITHER
 @virtual
 async def test_a_stream_raises_after_its_handler_has_returned(nodes):
@@ -97,6 +98,7 @@ SHIELDED = {
 }
 
 
+@pytest.mark.trio_only("asyncio has no shield for a block")
 @pytest.mark.parametrize(("event", "end"), SHIELDED.values(), ids=SHIELDED)
 @ON_EITHER
 @virtual

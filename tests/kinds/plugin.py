@@ -1,0 +1,90 @@
+"""Collects the actors' tests a second time, as `FILE::on_asyncio::TEST`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.marks import LONG
+
+NAME = "on_asyncio"
+TESTS = Path(__file__).parents[1]
+
+IN_EVERY_RUN = [
+    "kinds/test_twins.py",
+    "locks/test_locks.py",
+    "sim/test_stored_entities.py",
+    "telemetry/test_traces.py",
+    "unit/actors/test_callers.py",
+    "unit/actors/test_plain_handlers.py",
+    "unit/actors/test_server.py",
+    "unit/actors/test_supervisor.py",
+    "unit/actors/test_time_limits.py",
+    "unit/actors/test_timers.py",
+    "unit/runtime/process/test_concurrent_handlers.py",
+    "unit/runtime/process/test_lifecycle.py",
+    "unit/runtime/test_ending.py",
+]
+IN_THE_LONG_RUN = [
+    "sim/test_autosave.py",
+    "sim/test_entities.py",
+    "sim/test_last_saves.py",
+    "sim/test_shutdown.py",
+    "store/test_reminders.py",
+    "store/test_reminder_failures.py",
+    "telemetry/test_crash_records.py",
+    "telemetry/test_metrics.py",
+    "telemetry/test_stuck.py",
+    "unit/actors/test_*.py",
+    "unit/runtime/middleware/test_*.py",
+    "unit/runtime/process/test_*.py",
+    "unit/runtime/send/test_call*.py",
+    "unit/runtime/streams/test_stream_generators.py",
+    "unit/runtime/streams/test_stream_links.py",
+    "unit/runtime/streams/test_stream_misuse.py",
+    "unit/runtime/streams/test_streams.py",
+    "unit/runtime/test_crash_barrier.py",
+    "unit/runtime/test_drain.py",
+    "unit/runtime/test_fairness.py",
+    "unit/runtime/test_monitors.py",
+    "unit/runtime/test_rejections.py",
+]
+FILES = {
+    file
+    for pattern in IN_EVERY_RUN + (IN_THE_LONG_RUN if LONG else [])
+    for file in TESTS.glob(pattern)
+}
+RUN_ONCE = {"trio_only", "shortcuts", "long"}
+"""The marks of tests that have no twin."""
+
+
+class Twin(pytest.Module):
+    """The tests of a file, with their actors on asyncio."""
+
+    def _getobj(self):
+        from tests.kinds.twins import twin_of  # only a run with twins needs asyncio
+
+        return twin_of(self.parent.obj)
+
+    def collect(self):
+        return [
+            test
+            for test in super().collect()
+            if RUN_ONCE.isdisjoint(mark.name for mark in test.iter_markers())
+        ]
+
+
+class WithTwin(pytest.Module):
+    """A file of tests, and its twin."""
+
+    def collect(self):
+        nodeid = f"{self.nodeid}::{NAME}"
+        twin = Twin.from_parent(self, path=self.path, name=NAME, nodeid=nodeid)
+        return [*super().collect(), twin]
+
+
+def pytest_pycollect_makemodule(module_path, parent):
+    if module_path in FILES:
+        return WithTwin.from_parent(parent, path=module_path)
+    return None
