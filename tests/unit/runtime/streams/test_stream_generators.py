@@ -43,7 +43,8 @@ class Source(GenServer):
         try:
             yield
         except BaseException as error:
-            self.ends.append((type(error), current_task() is task))
+            kind = "cancelled" if type(error) is trio.Cancelled else type(error)
+            self.ends.append((kind, current_task() is task))
             raise
 
     def script(self, what: str, *, n: int = 2):
@@ -84,7 +85,7 @@ class Source(GenServer):
     async def limited(self):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(trio.sleep_forever)
-            nursery.cancel_scope.relative_deadline = 5
+            nursery.cancel_scope.deadline = trio.current_time() + 5
             while True:
                 yield PIECE
         yield "time is up"
@@ -149,7 +150,7 @@ async def test_it_waits_for_the_reader_and_ends_in_its_own_task(place, handler):
             await trio.sleep(10)
             assert 0 < server.sent <= 65
         await until(lambda: server.ends)
-        assert server.ends == [(trio.Cancelled, True)]
+        assert server.ends == [("cancelled", True)]
 
 
 @EACH_KIND
