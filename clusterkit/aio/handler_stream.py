@@ -12,6 +12,8 @@ from clusterkit.aio.method_task import on_trio
 from clusterkit.runtime.streams.end import YIELD_EVERY
 
 if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
     from clusterkit.aio.home import Home
 
 
@@ -43,7 +45,7 @@ class HandlerStream(Stream):
             await self._check_sending()
             for chunk in end.transport.split(message):
                 while end.outflow.credit <= 0 or end.transport.crowded:
-                    await on_trio(self._home, end.wait_to_send)
+                    await self._wait(end.wait_to_send)
                     await self._check_sending()
                 end.transport.send_chunk(chunk)
                 end.outflow.spend(chunk.size)
@@ -54,23 +56,34 @@ class HandlerStream(Stream):
         end.thread.require()
         await self._yield_at_times()
         while not end.inflow.chunks:
-            if not await on_trio(self._home, end.wait_for_chunk):
+            if not await self._wait(end.wait_for_chunk):
                 raise StopAsyncIteration
         return end.value_of(end.take())
 
     async def collect(self, limit: int = COLLECT_LIMIT) -> Any:
         """Receive everything; see `Stream.collect`."""
-        return await on_trio(self._home, Stream(self._end).collect, limit)
+        return await self._wait(Stream(self._end).collect, limit)
+
+    async def _wait(self, function: Callable[..., Awaitable[Any]], *args: Any) -> Any:
+        try:
+            return await on_trio(self._home, function, *args)
+        except Exception:
+            await self._await_cancellation()
+            raise
 
     async def _check_sending(self) -> None:
-        """Raise an error if nothing can be sent any more.
+        try:
+            self._end.check_sending()
+        except Exception:
+            await self._await_cancellation()
+            raise
 
-        What closes a stream often cancels its handler too. That takes a step of trio to
-        arrive, and must come first, as it does on trio.
+    async def _await_cancellation(self) -> None:
+        """Let a cancellation come before an error of the stream, as it does on trio.
+
+        What closes a stream often cancels its handler too, and that takes a step of trio.
         """
-        if self._end.failure is not None or self._end.over:
-            await on_trio(self._home, trio.lowlevel.checkpoint)
-        self._end.check_sending()
+        await on_trio(self._home, trio.lowlevel.checkpoint)
 
     async def _yield_at_times(self) -> None:
         self._messages += 1
