@@ -68,11 +68,15 @@ class Twin(pytest.Module):
         return twin_of(self.parent.obj)
 
     def collect(self):
-        return [
-            test
-            for test in super().collect()
-            if RUN_ONCE.isdisjoint(mark.name for mark in test.iter_markers())
-        ]
+        tests = {}
+        for test in super().collect():
+            marks = {mark.name for mark in test.iter_markers()}
+            if RUN_ONCE.isdisjoint(
+                marks
+            ):  # of `long_cases`, only the first is not long
+                key = test.originalname if "long_cases" in marks else test.name
+                tests.setdefault(key, test)
+        return list(tests.values())
 
 
 class WithTwin(pytest.Module):
