@@ -86,7 +86,6 @@ def pytest_collection_finish():
     """Keep the garbage collector from walking over ten thousand tests again and again."""
     gc.collect()
     gc.freeze()
-    gc.set_threshold(10_000)  # what a test creates is mostly gone by then
 
 
 def pytest_generate_tests(metafunc):
