@@ -61,7 +61,7 @@ class NearBridge(Bridge):
         self._nobody = cast("trio.lowlevel.Task", trio.lowlevel.current_root_task())
         self.guard = runtime.thread.shared(self._sender)
         self._no_copies = _NoCopies(runtime)
-        self._is_open = True
+        self._is_open = self._is_alone = True
         self.hurry: Callable[[], None] = lambda: None
         self._quick_call = runtime.call_for(self)
         thread.nursery.start_soon(self._watch_end)
@@ -233,7 +233,10 @@ class NearBridge(Bridge):
         future: Awaitable[None] = asyncio.get_running_loop().create_future()
         pending.future = future
         if pending.peer is pending.runtime.here and task is self._nobody:
-            self.hurry()
+            # Calls of many tasks are cheaper in one pass of trio.
+            was_alone, self._is_alone = self._is_alone, pending.peer.dependents == 1
+            if was_alone and self._is_alone:
+                self.hurry()
         return future
 
     async def call_generally(

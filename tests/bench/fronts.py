@@ -1,6 +1,6 @@
 """Measure the CPU time of calls from asyncio and from threads, beside those on trio.
 
-    .venv/bin/python tests/bench/fronts.py [--rounds 5] [--calls 4000] [--only guest]
+    .venv/bin/python tests/bench/fronts.py [--rounds 5] [--calls 4000] [--only uvloop]
 
 Every round measures each row once, so that whatever disturbs the machine disturbs all
 alike. The time is that of all threads of the caller's process. The tables have medians,
