@@ -35,7 +35,13 @@ def start(thread: NodeThread) -> Callable[[], None]:
     """
     started, ended, waiting = Request(), Request(), Lock()
     waiting.acquire()
-    started.tell = waiting.release
+
+    def on_start() -> None:  # in the node's thread, where an actor may start a loop
+        if started.error is None and thread.runtime.home is None:
+            thread.runtime.foreign = OnThreads(thread.runtime.thread)
+        waiting.release()
+
+    started.tell = on_start
     ended.tell = lambda: None
     thread.start(started, ended)
 
@@ -46,8 +52,6 @@ def start(thread: NodeThread) -> Callable[[], None]:
             thread.close()
             raise
         started.outcome()
-        if thread.runtime.home is None:
-            thread.runtime.foreign = OnThreads(thread.runtime.thread)
 
     return wait
 

@@ -12,6 +12,8 @@ import pytest
 import trio
 
 from clusterkit import Config, GenServer, Supervisor, aio, blocking, call, cast
+from clusterkit.blocking import creation
+from clusterkit.blocking.bridge import OnThreads
 from clusterkit.node.messaging import runtime_of
 from tests.aio.running import HERE
 
@@ -90,6 +92,28 @@ def test_the_node_has_no_loop_until_an_actor_needs_it():
         assert runtime_of(node._itself).home is None
         node.start("worker", Worker)
         assert works(node)
+
+
+def test_references_work_in_a_loop_that_starts_while_the_block_begins(monkeypatch):
+    found = []
+
+    class Starter(Plain):
+        async def init(self):
+            found.extend([self.node, trio.lowlevel.current_trio_token()])
+
+    class Asker(aio.GenServer):
+        @call
+        async def ask(self):
+            return await self.node.ref(Plain, "plain").call(Plain.word)
+
+    def after_a_switch_of_threads(guard):
+        if not guard.is_here:
+            trio.from_thread.run(found[0].start, None, Asker, trio_token=found[1])
+        return OnThreads(guard)
+
+    monkeypatch.setattr(creation, "OnThreads", after_a_switch_of_threads)
+    with blocking.create_cluster("a", actors={"plain": Starter}, **OPTIONS) as node:
+        assert node.start("asker", Asker).call(Asker.ask) == "trio"
 
 
 def test_the_end_of_the_node_ends_what_actors_have_left_in_the_loop(caplog):
