@@ -177,7 +177,7 @@ class OnAsyncio(ForeignThread):
         """Return a stream; see `ActorRef.stream`."""
         bridge = self._bridge
         bridge.mail()
-        args, kwargs = bridge.thread.copier.arguments(event, args, kwargs)
+        args, kwargs = bridge.copier.arguments(event, args, kwargs)
         stream = bridge.thread.runtime.stream
         return AioStream(
             bridge, partial(stream, node, actor, event, args, kwargs, timeout)

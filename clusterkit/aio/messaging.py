@@ -121,7 +121,7 @@ class AioMessaging(MessagingFacade[Bridge, M]):
         check_event(event)
         bridge = self._bridge
         bridge.mail()
-        copies, named = bridge.thread.copier.arguments(event, args, kwargs)
+        copies, named = bridge.copier.arguments(event, args, kwargs)
         stream = partial(self._itself.stream, target, event, *copies, timeout=timeout)
         return AioStream(bridge, partial(stream, **named))
 

@@ -28,7 +28,7 @@ class AioStream(Generic[R]):
 
     def __init__(self, bridge: Bridge, make: Callable[[], OpenStream[R]]) -> None:
         self._bridge = bridge
-        self._there = StreamHandle(make, bridge.thread.copier)
+        self._there = StreamHandle(make, bridge.copier)
 
     def __repr__(self) -> str:
         return f"<AioStream {self._there!r}>"

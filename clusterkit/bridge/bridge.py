@@ -16,6 +16,7 @@ from clusterkit.wire.encoded import EncodedArguments
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping, Sequence
 
+    from clusterkit.bridge.copies import Copier
     from clusterkit.bridge.requests import Target
     from clusterkit.bridge.thread import NodeThread
     from clusterkit.names import Duration
@@ -49,6 +50,11 @@ class BaseBridge(ABC, Generic[IsAsync]):
     def thread(self) -> NodeThread:
         """The node's thread."""
         return self._thread
+
+    @property
+    def copier(self) -> Copier:
+        """What copies the values of the caller's messages."""
+        return self.thread.copier
 
     @property
     def node(self) -> Any:

@@ -25,7 +25,7 @@ def multi_call(
     timeout: Duration | None,
 ) -> Any:
     """Run `ClusterNode.multi_call` in the node's thread; return what `carry` does."""
-    runtime, copier = bridge.thread.runtime, bridge.thread.copier
+    runtime, copier = bridge.thread.runtime, bridge.copier
     event: Any = getattr(handler, "event", handler)
     sent: tuple[Arguments, Mapping[str, Any]]
     try:

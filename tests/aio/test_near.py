@@ -6,7 +6,7 @@ import contextvars
 import pytest
 import trio
 
-from clusterkit import Entity, GenServer, aio, call, cast, shortcuts
+from clusterkit import Entity, GenServer, aio, call, cast, shortcuts, stream
 from clusterkit.bridge.copies import Copier
 from clusterkit.bridge.thread import NodeThread
 from clusterkit.errors import (
@@ -189,6 +189,29 @@ async def test_actors_share_their_values_as_on_trio():
     async with aio.create_cluster("a", **GUEST, actors=actors) as node:
         assert await node.call("tiny", "run") is True
         assert log.items == [thing] * 3
+
+
+@on_asyncio
+async def test_actors_share_the_values_of_streams_and_multi_calls_too():
+    thing, log = object(), Log()
+
+    class Echo(GenServer):
+        @stream
+        async def echo(self, out, first):
+            await out.send([first, await anext(out)])
+
+    async def work(self):
+        by_ref = self.node.ref(Echo, "echo").stream(Echo.echo, thing)
+        for opened in (by_ref, self.node.stream("echo", "echo", thing)):
+            async with opened as echoes:
+                await echoes.send(thing)
+                assert await anext(echoes) == [thing, thing]
+        (answer,) = await self.node.multi_call(["a"], "log", "add", thing)
+        return answer.value is log.items
+
+    actors = {"log": log, "echo": Echo, "tiny": Tiny(work)}
+    async with aio.create_cluster("a", **GUEST, actors=actors) as node:
+        assert await node.call("tiny", "run") is True
 
 
 @on_asyncio
