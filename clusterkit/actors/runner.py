@@ -25,7 +25,7 @@ class Runner:
     def check(self, cls: type[GenServer], runtime: Any) -> None:
         """Raise a `ConfigError` if the `Runtime` of a node cannot run the class."""
 
-    def creating(
+    def factory_for(
         self, cls: type[GenServer], factory: Callable[[], R], runtime: Any
     ) -> Callable[[], R]:
         """Return the factory with which a node makes the instances of the class."""
@@ -59,11 +59,11 @@ def class_of(factory: object) -> Any:
     return factory
 
 
-def creating(factory: Callable[[], R], runtime: Any) -> Callable[[], R]:
-    """Return a factory as `Runner.creating` does, if its class is known already."""
+def factory_for(factory: Callable[[], R], runtime: Any) -> Callable[[], R]:
+    """Return a factory as `Runner.factory_for` does, if its class is known already."""
     cls = class_of(factory)
     runner: Runner | None = getattr(cls, "_clusterkit_runner", None)
-    return runner.creating(cls, factory, runtime) if runner else factory
+    return runner.factory_for(cls, factory, runtime) if runner else factory
 
 
 def run_method(

@@ -26,7 +26,7 @@ _RUNTIME: Final = frozenset({"clusterkit", "trio", "asyncio", "contextlib"})
 """Packages that run the application's code, and are not a part of it."""
 
 
-class Elsewhere:
+class AsyncioWait:
     """The spot at which a trio task sleeps while a coroutine runs for it on asyncio."""
 
     __slots__ = ()
@@ -44,7 +44,7 @@ class Elsewhere:
 def awaitables(task: Task) -> Iterator[Any]:
     """Yield the coroutine of a task, what that awaits, and so on."""
     yield from chain(task.coro)
-    if isinstance(spot := task.custom_sleep_data, Elsewhere):
+    if isinstance(spot := task.custom_sleep_data, AsyncioWait):
         yield from chain(spot.coroutine)
 
 

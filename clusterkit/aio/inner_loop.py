@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.aio.home import attach
-from clusterkit.bridge.hosting import may_start_loop
+from clusterkit.bridge.loop_on_demand import may_start_loop
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import trio
 
-from clusterkit.actors.time_limits import Elsewhere
+from clusterkit.actors.time_limits import AsyncioWait
 from clusterkit.aio.awaited_tasks import waiter_of
 from clusterkit.bridge.requests import Task
 from clusterkit.trio_internals import can_hide_task, park, unpark, without_task
@@ -74,7 +74,7 @@ def _running_task() -> object:
     return loop and asyncio.current_task(loop)
 
 
-class MethodTask(Elsewhere):
+class MethodTask(AsyncioWait):
     """Runs an async function in an asyncio task, for the current trio task.
 
     Args:
@@ -122,7 +122,7 @@ class MethodTask(Elsewhere):
         return f"<MethodTask of {self._name}>"
 
     def all_awaited(self) -> dict[trio.lowlevel.Task, list[Any]]:
-        """Return the coroutines that each trio task waits for; see `Elsewhere`."""
+        """Return the coroutines that each trio task waits for; see `AsyncioWait`."""
         awaited: dict[trio.lowlevel.Task, list[Any]] = {}
         for task in asyncio.all_tasks(self._home.loop):
             if (waiting := waiter_of(task, self._home.acts_for)) is not None:

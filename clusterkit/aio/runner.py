@@ -46,7 +46,7 @@ class AioRunner(Runner):
                 'its thread; create the node with aio.create_cluster(…, run_in="loop")'
             )
 
-    def creating(
+    def factory_for(
         self, cls: type[GenServer], factory: Callable[[], R], runtime: Runtime
     ) -> Callable[[], R]:
         """Return a factory under which `__init__` sees the loop."""

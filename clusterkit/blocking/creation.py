@@ -11,7 +11,7 @@ from clusterkit.blocking.bridge import Bridge, OnThreads
 from clusterkit.blocking.client import BlockingClient
 from clusterkit.blocking.node import BlockingNode
 from clusterkit.bridge.creation import make_thread
-from clusterkit.bridge.hosting import with_loop_on_demand
+from clusterkit.bridge.loop_on_demand import with_loop_on_demand
 from clusterkit.bridge.requests import Request
 from clusterkit.client import creation as client_creation
 from clusterkit.node import creation

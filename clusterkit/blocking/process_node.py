@@ -13,7 +13,7 @@ from clusterkit.blocking.locks import BlockingJob
 from clusterkit.blocking.node import BlockingNode
 from clusterkit.blocking.setups import reusable
 from clusterkit.bridge.creation import make_thread
-from clusterkit.bridge.hosting import with_loop_on_demand
+from clusterkit.bridge.loop_on_demand import with_loop_on_demand
 from clusterkit.client.assembly import running_client
 from clusterkit.client.creation import create_client
 from clusterkit.cluster.ring.seeds import checked_seeds

@@ -14,7 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast as typed
 
 from clusterkit.actors.entity import Entity
-from clusterkit.actors.runner import call_method, creating, run_method
+from clusterkit.actors.runner import call_method, factory_for, run_method
 from clusterkit.actors.typecheck.handlers import check_arguments
 from clusterkit.entities.last_save import LastSave
 from clusterkit.entities.stored_value import StoredValue
@@ -126,7 +126,7 @@ class EntityProcess(Process):
 
     def create(self) -> Entity:
         """Return a new instance of the kind."""
-        return creating(self.kind.factory, self.runtime)()
+        return factory_for(self.kind.factory, self.runtime)()
 
     def _prepared(self, server: GenServer, runtime: Runtime) -> GenServer:
         if server is self.kind.placeholder:

@@ -16,7 +16,7 @@ import trio
 from clusterkit import shortcuts
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.ref import ActorRef
-from clusterkit.actors.runner import creating
+from clusterkit.actors.runner import factory_for
 from clusterkit.actors.server import GenServer
 from clusterkit.actors.stream import OpenStream
 from clusterkit.actors.supervisor import Supervisor
@@ -65,7 +65,7 @@ if TYPE_CHECKING:
     from clusterkit.net.kernel import Kernel
     from clusterkit.net.link import Link
     from clusterkit.net.peer import Peer
-    from clusterkit.runtime.fastpath.send import Waiting
+    from clusterkit.runtime.fastpath.send import Callers
     from clusterkit.runtime.process.restart_strategy import Children
     from clusterkit.runtime.send.envelope import Envelope, Resolver
 
@@ -215,7 +215,7 @@ class Runtime:
         self.cast, self.cast_nowait = casts.cast, casts.cast_nowait
         self.quick_casts = casts if isinstance(casts, QuickSender) else None
 
-    def call_for(self, callers: Waiting) -> Callable[..., Coroutine[Any, Any, Any]]:
+    def call_for(self, callers: Callers) -> Callable[..., Coroutine[Any, Any, Any]]:
         """Return what stands for `call` for callers in this thread outside of trio."""
         if shortcuts.is_on("call"):
             return QuickSender.call_for(self, callers)
@@ -288,7 +288,7 @@ class Runtime:
             raise NodeDown("this node has ended", "not sent")
         if self.ending is not None:
             self.ending.check(name, self.thread.task())
-        factory = creating(_factory(server, args, kwargs), self)
+        factory = factory_for(_factory(server, args, kwargs), self)
         if self.config.check_arguments and not reserved:
             factory = partial(_checked, factory)
         try:

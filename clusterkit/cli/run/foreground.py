@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 import trio
 
-from clusterkit.bridge.hosting import with_loop_on_demand
+from clusterkit.bridge.loop_on_demand import with_loop_on_demand
 from clusterkit.cli.destination import chosen_cookies
 from clusterkit.cli.errors import StartLater
 from clusterkit.cli.output.printer import OK

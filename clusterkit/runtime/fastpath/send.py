@@ -81,7 +81,7 @@ class OpenBurst:
         return None
 
 
-class Waiting(Protocol):
+class Callers(Protocol):
     """What the shortcut for calls needs to know of callers that are no trio tasks."""
 
     def ready_task(self) -> Task | None:
@@ -125,14 +125,14 @@ class QuickSender:
         self._bursts = shortcuts.is_on("burst")
         self._ref_bursts = shortcuts.is_on("ref_burst")
         self._takes_now = shortcuts.is_on("take_now")
-        self._callers: Run | Waiting = self._run
+        self._callers: Run | Callers = self._run
         self._call_generally: Callable[..., Awaitable[Any]] = runtime.outbound.call
         self._take_now: Callable[..., int] = take_now
         self._park = park
 
     @classmethod
     def call_for(
-        cls, runtime: Runtime, callers: Waiting
+        cls, runtime: Runtime, callers: Callers
     ) -> Callable[..., Coroutine[Any, Any, Any]]:
         """Return `call` for callers in the node's thread that are no trio tasks."""
         made = cls(runtime, callers.make)

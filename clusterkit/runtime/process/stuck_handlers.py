@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.actors.time_limits import (
-    Elsewhere,
+    AsyncioWait,
     application_coroutine,
     awaitables,
     chain,
@@ -125,7 +125,7 @@ class StuckHandlers:
     def _on_asyncio(self, task: Task) -> list[Any]:
         """Return the coroutines of the asyncio tasks that a handler waits for."""
         spot = task.custom_sleep_data
-        if isinstance(spot, Elsewhere) and task not in self._awaited:
+        if isinstance(spot, AsyncioWait) and task not in self._awaited:
             self._awaited = spot.all_awaited()
         return self._awaited.get(task, [])
 
