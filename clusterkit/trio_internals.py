@@ -188,14 +188,16 @@ def without_task(function: Callable[..., R], /, *args: Any) -> R:
 
 
 def can_hide_task() -> bool:
-    """Return whether `without_task` works with this trio."""
+    """Return whether `without_task` works with this trio, and note in `FAILED` if not."""
 
     async def probe() -> None:
         task = current_task()
         expect("a task is hidden", holds=not without_task(trio.lowlevel.in_trio_task))
         expect("it comes back", holds=current_task() is task)
 
-    return failure_of(partial(trio.run, probe)) is None
+    if (failure := failure_of(partial(trio.run, probe))) is not None:
+        FAILED["without_task"] = failure
+    return failure is None
 
 
 def failure_of(probe: Callable[[], object]) -> str | None:

@@ -1,6 +1,6 @@
 """`Runner`: how the node enters the code of an actor, and how that code gets back.
 
-This one does it on trio, where there is nothing to do. `aio.runner` has the other.
+On trio these are plain calls. `aio.runner` has the runner for asyncio.
 """
 
 from __future__ import annotations

@@ -3,30 +3,25 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
 from contextlib import asynccontextmanager
-from functools import partial
-from inspect import isroutine, unwrap
-from typing import TYPE_CHECKING, Any, Literal, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
-from clusterkit.aio.actors import GenServer
 from clusterkit.aio.bridge import Bridge, OnAsyncio
 from clusterkit.aio.client import AioClient
 from clusterkit.aio.guest import Guest, free_thread
 from clusterkit.aio.home import home_of
 from clusterkit.aio.loops import Mail, Waiter
 from clusterkit.aio.node import AioNode
+from clusterkit.aio.run_in import runs_in_loop
 from clusterkit.bridge.creation import make_thread
 from clusterkit.bridge.requests import Request
 from clusterkit.client import creation as client_creation
 from clusterkit.config import DEFAULT_PFACTOR, DEFAULT_WEIGHT
-from clusterkit.errors import ConfigError
-from clusterkit.introspection import signature_of
 from clusterkit.node import creation
 
 if TYPE_CHECKING:
     import os
-    from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+    from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
     from contextlib import AbstractAsyncContextManager
 
     from clusterkit.actors.middleware import Middleware
@@ -126,7 +121,7 @@ async def _running(
         options: The arguments of `create`.
     """
     thread: NodeThread
-    if _runs_in_loop(run_in, options):
+    if runs_in_loop(run_in, options):
         await free_thread()
         thread = Guest(create, options)
     else:
@@ -143,58 +138,6 @@ async def _running(
     finally:
         await block.end()
     block.check()
-
-
-def _runs_in_loop(run_in: object, options: Mapping[str, Any]) -> bool:
-    """Return whether a node or client is a guest of the loop.
-
-    Raises:
-        ConfigError: `run_in` is invalid, or does not suit the actors.
-    """
-    if run_in not in ("loop", "thread", None):
-        raise ConfigError(f'run_in must be "loop" or "thread", not {run_in!r:.100}')
-    for option in ("actors", "entities"):
-        given = options.get(option)
-        for name, factory in given.items() if isinstance(given, Mapping) else ():
-            if not _needs_loop(factory):
-                continue
-            if run_in == "thread":
-                raise ConfigError(
-                    f"{option}[{name!r}] runs on asyncio, which a node with "
-                    'run_in="thread" cannot do: pass run_in="loop", or leave it out'
-                )
-            return True
-    return run_in == "loop"
-
-
-def _needs_loop(factory: object) -> bool:
-    """Return whether an actor is known to run on asyncio before it is made.
-
-    A function is known by its return annotation.
-    """
-    while isinstance(factory, partial):
-        factory = factory.func
-    if isroutine(factory):
-        factory = _result_of(factory)
-    return issubclass(
-        factory if isinstance(factory, type) else type(factory), GenServer
-    )
-
-
-def _result_of(function: Callable[..., object]) -> object:
-    """Return the class that a function's annotation names, if that can be found."""
-    try:
-        result = signature_of(function).return_annotation
-    except ValueError:  # it is built in
-        return None
-    if result in (Self, "Self"):
-        return getattr(function, "__self__", None)
-    if isinstance(result, str):
-        first, *rest = result.split(".")
-        result = getattr(unwrap(function), "__globals__", {}).get(first)
-        for name in rest:
-            result = getattr(result, name, None)
-    return result
 
 
 class _Block:

@@ -87,9 +87,8 @@ class _Host:
             async with self._node() as node:
                 self._of_lifespan = scope.setdefault("state", {})["node"] = node
                 await lifespan.run(self._application, scope)
-                self._of_lifespan = (
-                    None  # after a failure it stays, and raises NodeDown
-                )
+                # After a failure the node stays, so that requests get `NodeDown`.
+                self._of_lifespan = None
         except Exception as error:
             await lifespan.report(error)
             raise

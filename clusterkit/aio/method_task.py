@@ -186,7 +186,7 @@ class MethodTask(AsyncioWait):
         while not self._is_over:
             with trio.move_on_after(CANCEL_AGAIN, shield=True):
                 await park(self._waiting, self)
-            if self._runtime._ended:  # noqa: SLF001
+            if self._runtime.nursery is None:  # the node has ended
                 self._task.cancel()  # which does nothing to one that has ended
 
     # On asyncio:

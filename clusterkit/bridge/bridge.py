@@ -83,8 +83,7 @@ class BaseBridge(ABC, Generic[IsAsync]):
         """Raise if this thread must not wait for the node's thread."""
 
     def _withdraw(self, request: Request) -> None:
-        request.is_withdrawn = True
-        self.thread.post(request)
+        self.thread.withdraw(request)
 
     def _give_up(self, request: Request, timeout: float) -> CallTimeout:
         """Withdraw a request that has outlasted its timeout, and return the error."""

@@ -147,6 +147,11 @@ class NodeThread:
         if self.is_over:
             self._refuse_all()
 
+    def withdraw(self, request: Request) -> None:
+        """Let the node's thread stop a request for which nobody waits any more."""
+        request.is_withdrawn = True
+        self.post(request)
+
     def _wake(self) -> None:
         if self._token is not None:  # else the thread looks when it starts
             # After trio's end `post` or `_run` refuses what was posted.

@@ -16,7 +16,7 @@ import trio
 from clusterkit import shortcuts
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.ref import ActorRef
-from clusterkit.actors.runner import factory_for
+from clusterkit.actors.runner import class_of, factory_for
 from clusterkit.actors.server import GenServer
 from clusterkit.actors.stream import OpenStream
 from clusterkit.actors.supervisor import Supervisor
@@ -294,7 +294,7 @@ class Runtime:
         try:
             first = factory()
         except Exception as error:
-            note_hint(error, server.func if isinstance(server, partial) else server)
+            note_hint(error, class_of(server))
             raise
         if isinstance(first, Entity):
             raise ConfigError(

@@ -221,5 +221,4 @@ def _posted(
         yield request
     finally:
         if not request.is_over:
-            request.is_withdrawn = True
-            thread.post(request)
+            thread.withdraw(request)
