@@ -62,8 +62,10 @@ def class_of(factory: object) -> Any:
 def factory_for(factory: Callable[[], R], runtime: Any) -> Callable[[], R]:
     """Return a factory as `Runner.factory_for` does, if its class is known already."""
     cls = class_of(factory)
-    runner: Runner | None = getattr(cls, "_clusterkit_runner", None)
-    return runner.factory_for(cls, factory, runtime) if runner else factory
+    runner = getattr(cls, "_clusterkit_runner", None)
+    if not isinstance(runner, Runner):  # a mock or a proxy has every attribute
+        return factory
+    return runner.factory_for(cls, factory, runtime)
 
 
 def run_method(

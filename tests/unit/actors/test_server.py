@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 import trio
 
@@ -288,6 +290,15 @@ async def test_an_actor_may_add_a_handler_to_itself():
 def test_on_call_refuses_private_names_and_those_of_genserver(event):
     with pytest.raises(ConfigError):
         GenServer().on_call(event)
+
+
+@virtual
+async def test_a_mock_can_be_the_factory_of_an_actor():
+    factory = Mock(side_effect=Slow)
+    async with alone() as node:
+        slow = await node.start("slow", factory)
+        assert await slow.call(Slow.read) == []
+    factory.assert_called_once_with()
 
 
 @virtual
