@@ -173,7 +173,7 @@ class NearBridge(Bridge):
         timeout: float | None,
     ) -> Coroutine[Any, Any, Any]:
         """Call an actor for a reference, which has seen that this is no task of trio."""
-        if asyncio._get_running_loop() is None:  # noqa: SLF001 - documented for loops
+        if asyncio._get_running_loop() is None:  # noqa: SLF001 - for authors of loops
             self.mail()  # raises
         if kwargs or not are_immutable(args):
             return self._call_copying((node, actor), event, args, kwargs, timeout)
@@ -207,7 +207,7 @@ class NearBridge(Bridge):
             return runtime.resolver.known_node(node, actor) in (None, runtime.name)
         return node == runtime.name
 
-    # The next four make this a `Waiting`, for the shortcut.
+    # The next four are the `Callers` of the shortcut.
 
     def ready_task(self) -> trio.lowlevel.Task | None:
         """Return for whom a call is made; None if it must not take the shortcut."""
