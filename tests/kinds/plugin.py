@@ -13,7 +13,6 @@ TESTS = Path(__file__).parents[1]
 
 IN_EVERY_RUN = [
     "kinds/test_twins.py",
-    "locks/test_locks.py",
     "sim/test_stored_entities.py",
     "telemetry/test_traces.py",
     "unit/actors/test_callers.py",
@@ -27,6 +26,7 @@ IN_EVERY_RUN = [
     "unit/runtime/test_ending.py",
 ]
 IN_THE_LONG_RUN = [
+    "locks/test_locks.py",
     "sim/test_autosave.py",
     "sim/test_entities.py",
     "sim/test_last_saves.py",
