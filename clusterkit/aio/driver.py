@@ -16,7 +16,8 @@ from contextlib import suppress
 from contextvars import Context
 from functools import cache
 from math import ceil, inf
-from time import monotonic
+from threading import get_ident
+from time import monotonic, perf_counter
 from typing import TYPE_CHECKING, Any, Final
 
 import trio
@@ -36,6 +37,38 @@ POLL_SECONDS: Final = 0.001
 answers that have arrived must be read before their deadlines are."""
 
 _NO_EVENTS: Final = ()
+
+
+class _StepClock(trio.abc.Clock):
+    """The clock for trio's own guest mode, which looks at its sockets before it is queued.
+
+    A step begins by expiring deadlines, and is told the time of that look. So what has
+    arrived while the loop was blocked is read first, in the next step.
+
+    Attributes:
+        offset: As in trio's own clock, it keeps the time from passing for another clock's.
+        looked: The time of the last look.
+        stepping: The thread that begins a step, until it has asked for the time.
+    """
+
+    def __init__(self) -> None:
+        self.offset = 100_000.0
+        self.looked = 0.0
+        self.stepping: int | None = None
+
+    def start_clock(self) -> None:
+        """Do nothing; it runs already."""
+
+    def current_time(self) -> float:
+        """Return the time, in any thread."""
+        if self.stepping is not None and self.stepping == get_ident():
+            self.stepping = None
+            return self.looked
+        return self.offset + perf_counter()
+
+    def deadline_to_sleep_time(self, deadline: float) -> float:
+        """Return the seconds until a deadline."""
+        return deadline - self.current_time()
 
 
 class Driver:
@@ -59,6 +92,7 @@ class Driver:
         self._context = Context()  # that of the first block would outlive the block
         self._step: Callable[[], object] | None = None
         self._is_over = False
+        self._clock = _StepClock()
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} in {self.loop!r}>"
@@ -74,6 +108,7 @@ class Driver:
             run_sync_soon_not_threadsafe=self._step_soon,
             done_callback=self._on_done,
             host_uses_signal_set_wakeup_fd=True,
+            clock=self._trio_clock(),
         )
         self._hooks = sys.get_asyncgen_hooks()
         # Signals are the program's. trio's handler would end the nodes, and not it.
@@ -100,12 +135,15 @@ class Driver:
         with suppress(AttributeError):  # then trio itself refuses another run
             run.GLOBAL_RUN_CONTEXT.__dict__.clear()
 
+    def _trio_clock(self) -> trio.abc.Clock | None:
+        return self._clock
+
     def _step_soon(self, step: Callable[[], object]) -> None:
-        self._step = step
+        self._clock.looked, self._step = self._clock.current_time(), step
         self.loop.call_soon(self._take_step, context=self._context)
 
     def _step_from_thread(self, step: Callable[[], object]) -> None:
-        self._step = step
+        self._clock.looked, self._step = self._clock.current_time(), step
         with suppress(RuntimeError):  # the loop is closed; `move_to` takes the step
             self.loop.call_soon_threadsafe(self._take_step, context=self._context)
 
@@ -114,6 +152,7 @@ class Driver:
         if step is not None and not self._is_over:
             self._step = None
             self._keep_hooks()
+            self._clock.stepping = get_ident()
             step()
 
     def _keep_hooks(self) -> None:
@@ -161,6 +200,9 @@ class EpollDriver(Driver):
         """Go on in another loop of this thread, since the last one is closed."""
         self.loop = loop
         self._watch()
+
+    def _trio_clock(self) -> None:
+        """Leave trio its own clock: this driver looks at the sockets as a pass begins."""
 
     def _watch(self) -> None:
         self._timer: asyncio.TimerHandle | None = None

@@ -277,6 +277,36 @@ def test_what_arrives_during_a_blocked_loop_is_read_before_deadlines_pass(new_ru
     assert read
 
 
+@pytest.mark.parametrize("kind", [driver.Driver, driver.EpollDriver])
+@on_asyncio
+async def test_what_arrives_while_trio_waits_for_its_turn_beats_a_deadline(kind):
+    def block(scope):
+        scope.deadline = trio.current_time() + 1000
+        far.send(b".")
+        time.sleep(2 * driver.POLL_SECONDS)
+        clock = trio.lowlevel.current_clock()
+        object.__setattr__(clock, "offset", clock.offset + 1000)
+
+    async def spin():
+        while True:
+            await trio.lowlevel.checkpoint()
+
+    async def guest():
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(spin)  # so a step of trio is always queued
+            loop.call_soon(block, nursery.cancel_scope)
+            await trio.lowlevel.wait_readable(near)
+            read.append(True)
+
+    loop, read = asyncio.get_running_loop(), []
+    ended = loop.create_future()
+    near, far = socket.socketpair()
+    with near, far:
+        kind(loop, ended.set_result).start(guest)
+        assert await ended is None
+    assert read
+
+
 @on_asyncio
 async def test_busy_actors_share_one_budget():
     class Busy(GenServer):
