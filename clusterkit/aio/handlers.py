@@ -55,13 +55,11 @@ async def run(
         Cancels the coroutine and waits for its end. If it returns a value all the same,
         this returns it.
     """
-    try:
-        trio.lowlevel.current_task()
-    except RuntimeError:
+    if not trio.lowlevel.in_trio_task():
         raise RuntimeError(
             "aio.run is for the handlers of actors that run on trio; elsewhere await "
             "the function itself"
-        ) from None
+        )
     result: R = await _run_in(await _loop(), partial(function, *args, **kwargs))
     return result
 
