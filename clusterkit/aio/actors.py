@@ -36,8 +36,8 @@ class GenServer(server.GenServer):
     Cancellation:
         Where a handler on trio is cancelled, this one gets `asyncio.CancelledError`,
         once. The actor waits for its end, so a `finally` block may await. Only a node
-        that has no time left for its shutdown cancels it again. Any other
-        `CancelledError` that leaves a handler crashes the actor.
+        that has no time left for its shutdown cancels it again, and after a second ends
+        without it. Any other `CancelledError` that leaves a handler crashes the actor.
     """
 
     _clusterkit_runner: ClassVar[Runner] = AioRunner()

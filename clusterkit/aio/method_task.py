@@ -34,6 +34,9 @@ CAN_HIDE_TRIO: Final = can_hide_task()
 CANCEL_AGAIN: Final = 0.25
 """Seconds after which a node that has ended cancels a method once more."""
 
+LAST_CANCELS: Final = 4
+"""How often it does that before it leaves the method's task to the loop."""
+
 _UNSET: Final = object()
 
 
@@ -178,15 +181,20 @@ class MethodTask(AsyncioWait):
         """Cancel the asyncio task and wait for its end.
 
         A further cancellation would cut its clean-up short. But it may swallow the first
-        one, and the node has to end.
+        one, or all of them, and the node has to end.
         """
         self._is_cancelled = True
         if self._has_begun and not self._is_over:
             self._task.cancel()
+        cancels = 0
         while not self._is_over:
+            if cancels == LAST_CANCELS:
+                self._error = asyncio.CancelledError()
+                return
             with trio.move_on_after(CANCEL_AGAIN, shield=True):
                 await park(self._waiting, self)
             if self._runtime.nursery is None:  # the node has ended
+                cancels += 1
                 self._task.cancel()  # which does nothing to one that has ended
 
     # On asyncio:

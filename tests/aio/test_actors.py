@@ -445,6 +445,39 @@ async def test_the_end_of_the_node_cancels_a_handler_until_it_ends(monkeypatch):
     await until(tasks[0].done)
 
 
+@on_asyncio
+async def test_a_node_ends_without_a_handler_that_never_gives_in(monkeypatch):
+    monkeypatch.setattr(method_task, "CANCEL_AGAIN", 0.001)
+    released, tasks = asyncio.Event(), []
+
+    class Deaf(aio.GenServer):
+        @cast
+        async def hold(self):
+            tasks.append(asyncio.current_task())
+            while not released.is_set():
+                with contextlib.suppress(asyncio.CancelledError):
+                    await released.wait()
+
+    try:
+        async with node_on_loop(drain_timeout=0.01) as node:
+            await (await node.start("d", Deaf)).cast(Deaf.hold)
+            await until(lambda: tasks)
+        await until(lambda: not trio.lowlevel.in_trio_run())
+    finally:
+        released.set()
+    await tasks[0]
+
+
+@on_asyncio
+async def test_aio_run_in_a_handler_on_asyncio_names_one_remedy():
+    async def bridged(_):
+        await aio.run(asyncio.sleep, 0)
+
+    async with node_on_loop() as node:
+        with pytest.raises(RemoteFault, match=r"await the function itself$"):
+            await (await node.start("r", Runs, bridged)).call(Runs.serial)
+
+
 @pytest.mark.parametrize("seed", [0, 1])
 @on_asyncio
 async def test_cancellations_at_any_step_leave_no_task(seed):

@@ -25,6 +25,15 @@ class Stubborn(aio.GenServer):
         print("in terminate", flush=True)
         await asyncio.Future()
 
+class Deaf(aio.GenServer):
+    async def terminate(self, reason):
+        print("in terminate", flush=True)
+        while True:
+            try:
+                await asyncio.Future()
+            except asyncio.CancelledError:
+                pass
+
 class Late(aio.GenServer):
     async def init(self):
         await asyncio.sleep(0)
@@ -50,8 +59,9 @@ def test_sigterm_cancels_an_init(run):
     assert "Traceback" not in ran.err
 
 
-def test_ctrl_c_runs_terminate_and_a_second_one_ends_it(run):
-    with run("Stubborn") as foo:
+@pytest.mark.parametrize("actor", ["Stubborn", "Deaf"])
+def test_ctrl_c_runs_terminate_and_a_second_one_ends_it(run, actor):
+    with run(actor) as foo:
         assert foo.read_line().startswith("ready")
         foo.signal(signal.SIGINT)
         assert foo.read_line() == "in terminate"
