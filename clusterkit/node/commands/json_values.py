@@ -20,6 +20,7 @@ from uuid import UUID
 from clusterkit.actors.ref import ActorRef
 from clusterkit.core import HashRing
 from clusterkit.errors import EncodeError
+from clusterkit.wire.registration import record_parts
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -28,6 +29,8 @@ if TYPE_CHECKING:
 
 MAX_DEPTH: Final = 64
 """Deepest nesting, as for messages. It also ends a local value that contains itself."""
+
+_HIDDEN: Final = "**********"
 
 # The first row that matches counts. `Enum` comes first: a member may also be text or
 # a number.
@@ -53,6 +56,9 @@ def json_value(value: Any, room: int = MAX_DEPTH) -> Any:
     | timedelta | its seconds |
     | UUID, Decimal, actor reference | text |
     | dataclass | an object |
+    | pydantic model | an object, without private attributes and fields with `exclude=True` or `repr=False` |
+    | pydantic's `SecretStr` and other secrets | asterisks, also if their class is registered |
+    | another registered class | what its `encode` returns |
     | NaN and infinity | text |
 
         >>> json_value({"at": (b"hi", {3, 1})})
@@ -65,6 +71,8 @@ def json_value(value: Any, room: int = MAX_DEPTH) -> Any:
     Raises:
         EncodeError: It has a value of another type, or is nested too deeply.
     """
+    if hasattr(type(value), "get_secret_value"):
+        return _HIDDEN
     for kind, shown in _SCALARS:
         if isinstance(value, kind):
             return shown(value)
@@ -82,8 +90,34 @@ def _container(value: Any, room: int) -> Any:
         return _in_order([json_value(item, room) for item in value])
     if is_dataclass(value) and not isinstance(value, type):
         return {f.name: json_value(getattr(value, f.name), room) for f in fields(value)}
-    kind = type(value).__qualname__
-    raise EncodeError(f"the reply has a value of type {kind}, unknown to JSON")
+    # pydantic is not imported: only a program that uses it has it.
+    if hasattr(type(value), "__pydantic_root_model__"):
+        return json_value(_public_content(value), room)
+    return json_value(_encoded(value), room)
+
+
+def _public_content(model: Any) -> Any:
+    # Not `model_dump`: a serializer may reveal a secret, and has other forms for scalars.
+    shown = {
+        name: getattr(model, name)
+        for name, field in type(model).model_fields.items()
+        if field.repr and not field.exclude and hasattr(model, name)
+    }
+    if model.__pydantic_root_model__:
+        return shown.get("root", _HIDDEN)
+    extra = model.model_extra or {}
+    return shown | {name: extra[name] for name in extra if name not in shown}
+
+
+def _encoded(value: object) -> Any:
+    try:
+        parts = record_parts(value)
+    except ValueError as error:
+        raise EncodeError(str(error)) from error
+    if parts is None:
+        kind = type(value).__qualname__
+        raise EncodeError(f"the reply has a value of type {kind}, unknown to JSON")
+    return parts[1]
 
 
 def _in_order(items: list[Any]) -> list[Any]:

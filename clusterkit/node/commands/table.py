@@ -412,7 +412,9 @@ OPERATIONS: Final = (
         name="call",
         help="Call an actor and show its reply.",
         data='the reply; bytes as `{"base64": …}`, dates as ISO 8601, tuples and sets '
-        "as lists, dataclasses as objects",
+        "as lists, dataclasses and pydantic models as objects, other registered "
+        "classes as their `encode` returns them. A model shows no secrets, private "
+        "attributes, or fields with `exclude=True` or `repr=False`",
         example=("call counter@bar add 5", "5"),
         arguments=(_TARGET, _EVENT, _JSON),
         details="Write `--` before arguments that begin with a dash.",
