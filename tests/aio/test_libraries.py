@@ -120,7 +120,9 @@ def test_under_cluster_cli(shop):
 
 
 @on_asyncio
-async def test_the_example_keeps_a_cart_from_one_run_to_the_next(shop):
+async def test_the_example_keeps_a_cart_from_one_run_to_the_next(shop, monkeypatch):
+    monkeypatch.setenv("CLUSTERKIT_NAME", "one")
+    monkeypatch.setenv("CLUSTERKIT_PORT", "0")
     with psycopg.connect(os.environ["DATABASE"]) as connection:
         connection.execute("create table prices as select 'tea' as item, 3 as price")
     app = load("shop").app
@@ -134,4 +136,8 @@ async def test_the_example_keeps_a_cart_from_one_run_to_the_next(shop):
     for total in (3, 6):
         async with app.router.lifespan_context(app) as state:
             assert (await http.post("/carts/ann/tea")).json() == total
+            refused = await http.post("/carts/ann/gold")
+            assert refused.status_code == 409
+            assert refused.json() == {"detail": "cart/ann add: we have no gold"}
             assert (await http.get("/cluster/readyz")).status_code == 200
+    assert (await http.post("/carts/ann/tea")).status_code == 503  # the node has ended

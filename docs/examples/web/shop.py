@@ -1,9 +1,12 @@
 """Shopping carts in the processes of a FastAPI application, with prices from asyncpg.
 
-psql $DATABASE -c "create table prices as select 'tea' as item, 3 as price"
-uvicorn shop:app
+It needs clusterkit[web,metrics,postgres], fastapi, uvicorn, asyncpg and a cookie.
 
-Further processes join the first if SEEDS names it, as `name@host:port`.
+psql $DATABASE -c "create table prices as select 'tea' as item, 3 as price"
+CLUSTERKIT_NAME=one uvicorn shop:app
+
+Each process is a node with a name and port of its own, so do not use `--workers`.
+For more processes, see "Several processes and machines" in how-to/web-frameworks.md.
 """
 
 import asyncio
@@ -14,12 +17,12 @@ from functools import partial
 
 import asyncpg  # type: ignore[import-untyped]
 from fastapi import FastAPI, Request
+from fastapi.responses import JSONResponse
 
-from clusterkit import aio, call, web
-from clusterkit.errors import Rejected
+from clusterkit import aio, call, load_settings, web
+from clusterkit.errors import CallTimeout, NodeDown, NotSaved, Rejected
 
 DATABASE = os.environ["DATABASE"]
-SEEDS = os.environ.get("SEEDS", "").split()
 PRICE = "select price from prices where item = $1"
 
 
@@ -46,15 +49,10 @@ class Cart(aio.Entity):
 
 @asynccontextmanager
 async def lifespan(_: FastAPI) -> AsyncIterator[dict[str, aio.AioNode]]:
+    options = load_settings(store=DATABASE).options
     async with (
         asyncpg.create_pool(DATABASE) as pool,
-        aio.create_cluster(
-            "shop-{host}-{pid}",
-            port=0,
-            seeds=SEEDS,
-            entities={"cart": partial(Cart, pool)},
-            store=DATABASE,
-        ) as node,
+        aio.create_cluster(**options, entities={"cart": partial(Cart, pool)}) as node,
     ):
         yield {"node": node}
 
@@ -67,3 +65,15 @@ app.mount("/cluster", web.app())
 async def add(request: Request, user: str, item: str) -> int:
     node: aio.AioNode = request.state.node
     return await node.ref(Cart, "cart", key=user).call(Cart.add, item)
+
+
+@app.exception_handler(Rejected)
+async def refused(_: Request, error: Exception) -> JSONResponse:
+    return JSONResponse({"detail": str(error)}, status_code=409)
+
+
+@app.exception_handler(NodeDown)
+@app.exception_handler(NotSaved)
+@app.exception_handler(CallTimeout)
+async def unavailable(_: Request, error: Exception) -> JSONResponse:
+    return JSONResponse({"detail": type(error).__name__}, status_code=503)
