@@ -334,6 +334,15 @@ class NotSaved(CallError):
         self.outcome = outcome
 
 
+class NewerState(CallError):
+    """The stored state has a higher `version` than the host's class; deploy that version.
+
+    The handler has not run, and the row is unchanged.
+    """
+
+    code = "newer_state"
+
+
 class ChildGaveUp(ClusterError):
     """A supervisor has crashed because a child is not restarted any more.
 
