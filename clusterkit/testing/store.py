@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import sqlite3
 from contextlib import suppress
+from math import inf
 from typing import TYPE_CHECKING, Final, TypeVar
 
 import trio
@@ -46,6 +47,7 @@ class MemoryStore:
         self._trace = trace
         self._latency = self._spread = LATENCY
         self._failures = self._losses = self._ahead = 0.0
+        self._late = self._most_late = 0.0
         self._is_full = False
         # By host, and under None for all others: whether the outage is silent, or None.
         self._outages: dict[str | None, bool | None] = {}
@@ -94,6 +96,23 @@ class MemoryStore:
         self._losses = _probability(p)
         self._trace(f"the store loses {p:g} of its answers")
 
+    def delay_commits(self, p: float, *, up_to: Duration = 30.0) -> None:
+        """Hold each commit back with probability `p`, while its node sees a failure.
+
+        The commit arrives all the same, perhaps after its node has tried again, given up
+        or crashed. A statement in the queue of a proxy can do that. This applies to saves
+        of values and to the turns of durable entities, which are one statement each.
+
+        Args:
+            p: The probability.
+            up_to: Most seconds until the commit arrives. `heal` does not shorten them.
+        """
+        seconds = to_seconds(up_to)
+        if not 0 <= seconds < inf:
+            raise ConfigError(f"a delay must be 0 or more and finite, not {seconds}")
+        self._late, self._most_late = _probability(p), seconds
+        self._trace(f"the store gets {p:g} of its commits up to {seconds:g} s late")
+
     def fill(self) -> None:
         """Fill the disk: writes raise `StoreFull` until `heal`, and reads go on."""
         self._is_full = True
@@ -105,8 +124,8 @@ class MemoryStore:
         self._trace(f"the clock of the store is {ahead:+g} s off")
 
     def heal(self) -> None:
-        """End all outages, failures and losses, and make room; the latency stays."""
-        self._failures = self._losses = 0.0
+        """End all faults of requests and make room; the latency and the clock stay."""
+        self._failures = self._losses = self._late = 0.0
         self._is_full = False
         self._set_outage(None, silent=None)
         self._trace("the store is healed")
@@ -151,10 +170,14 @@ class MemoryStore:
         except trio.Cancelled:
             attempt.in_doubt = mode != "read"
             if attempt.in_doubt and self._rng.random() < 0.5:
-                with suppress(Exception):  # as from a thread that was given up
-                    self._commit(engine, work, mode, Attempt())
+                self._commit_unseen(engine, work, mode)
             raise
         await self._reach(engine.host)
+        if mode == "save" and self._late and self._rng.random() < self._late:
+            attempt.in_doubt = True
+            seconds = self._rng.uniform(0, self._most_late)
+            trio.lowlevel.spawn_system_task(self._commit_late, engine, work, seconds)
+            raise Unavailable("the simulated connection has ended during a commit")
         if self._rng.random() < self._failures:
             raise Unavailable("the simulated request has failed")
         result = self._commit(engine, work, mode, attempt)
@@ -164,6 +187,22 @@ class MemoryStore:
         if is_lost:
             raise Unavailable("the simulated answer was lost")
         return result
+
+    async def _commit_late(
+        self,
+        engine: MemoryEngine,
+        work: Callable[[Transaction], object],
+        seconds: float,
+    ) -> None:
+        await trio.sleep(seconds)
+        self._trace(f"a commit of {engine.host.name} arrives {seconds:.3f} s late")
+        self._commit_unseen(engine, work, "save")
+
+    def _commit_unseen(
+        self, engine: MemoryEngine, work: Callable[[Transaction], object], mode: Mode
+    ) -> None:
+        with suppress(Exception):  # nobody waits for the outcome
+            self._commit(engine, work, mode, Attempt())
 
     def _commit(
         self,

@@ -3,7 +3,8 @@
 import pytest
 import trio
 
-from clusterkit.errors import Stale, StoreDown, StoreFull
+from clusterkit import Config
+from clusterkit.errors import ConfigError, Stale, StoreDown, StoreFull
 from clusterkit.store import batch
 from clusterkit.testing import simulate
 from tests.marks import few_seeds
@@ -65,6 +66,29 @@ async def test_a_lost_answer_is_never_stale_and_never_applied_twice(sim):
     assert (error.outcome, await a.get("n")) == ("unknown", 3)
     error = await losing_the_answer(sim, count(a, "new"), lambda: b.pop("new"))
     assert (error.outcome, await a.contains("new")) == ("unknown", False)
+
+
+@few_seeds
+async def test_a_late_commit_arrives_after_its_node_has_given_up_and_crashed(sim):
+    a = await sim.start("a", store="app.db", config=Config(store_timeout=0.1))
+    b, database = await sim.start("b", store="app.db"), sim.store("app.db")
+    database.delay_commits(1, up_to=300)
+    errors = await together(*(a.store.save("k", key, 0, "late") for key in "xy"))
+    assert {error.outcome for error in errors} == {"unknown"}
+    await sim.crash("a")
+    database.heal()
+    assert await b.store.load("k", "x") == (0, None)
+    version = await b.store.save("k", "y", 0, "first")
+    await trio.sleep(300)
+    assert (await b.store.load("k", "x"))[1] == "late"
+    assert await b.store.load("k", "y") == (version, "first")
+
+
+@pytest.mark.parametrize("fault", [(1.5, 1), (0.5, -1), (0.5, float("inf"))])
+@few_seeds
+async def test_a_late_commit_needs_a_probability_and_a_finite_delay(sim, fault):
+    with pytest.raises(ConfigError, match="must be 0"):
+        sim.store("app.db").delay_commits(fault[0], up_to=fault[1])
 
 
 @few_seeds
@@ -195,6 +219,7 @@ async def appends_under_faults(sim):
             database.latency(0.001, spread=0.03)
             database.lose_answers(0.25)
             database.fail_requests(0.1)
+            database.delay_commits(0.1, up_to=0.5)
             await trio.sleep(0.4)
             database.down(rng.choice([None, *"abc"]), silent=rng.random() < 0.5)
             await trio.sleep(rng.choice([0.1, 0.1, 6]))
