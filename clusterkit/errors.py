@@ -343,6 +343,15 @@ class NewerState(CallError):
     code = "newer_state"
 
 
+class KeyReused(CallError):
+    """The idempotency key was used for another handler or other arguments; use a new key.
+
+    The handler has not run.
+    """
+
+    code = "key_reused"
+
+
 class ChildGaveUp(ClusterError):
     """A supervisor has crashed because a child is not restarted any more.
 

@@ -23,6 +23,7 @@ from clusterkit.runtime.crash_barrier import is_crash, leaves
 from clusterkit.text.tracebacks import MAX_TRACEBACK
 from clusterkit.wire import messages as m
 from clusterkit.wire.registration import same_source
+from clusterkit.wire.turn import Answered, WrongTime
 from clusterkit.wire.validation import MAX_DEPTH, holds_undecodable, too_deep
 
 if TYPE_CHECKING:
@@ -110,6 +111,8 @@ def to_fault(error: BaseException, *, most: int | None = None) -> tuple[str, lis
         if most is not None:
             args = [text_of(arg, most) for arg in args[:most]]
         return Rejected.code, [text_of(error.code), args]
+    if isinstance(error, WrongTime):
+        return error.code, [error.now]
     if isinstance(error, CallError):
         text = text_of(error.args[0], cut) if error.args else ""
         return error.code, [text, error.outcome] if type(error) is NotSaved else [text]
@@ -128,6 +131,9 @@ def fault_forms(
         error: The error.
         attempt: Raises `EncodeError` or `MessageTooLarge` if a record cannot be sent.
     """
+    if isinstance(error, Answered):
+        yield from ([error.code, form] for form in fault_forms(error.error, attempt))
+        return
     attributes = _attributes_of(error) if isinstance(error, Rejected) else {}
     if attributes:
         yield [*to_fault(error), attributes]
@@ -181,6 +187,8 @@ def from_fault(
     if code == RemoteFault.code:
         name, message = [*map(text_of, details), "", ""][:2]
         return RemoteFault(name, message, **where)
+    if code in (Answered.code, WrongTime.code):
+        return _from_turn(code, details, where)
     cls = subclasses(CallError).get(code)
     text = text_of(details[0]) if details else code
     if cls is None or issubclass(cls, (Rejected, RemoteFault)):
@@ -189,6 +197,16 @@ def from_fault(
         outcome = "stale" if details[1:2] == ["stale"] else "unknown"
         return NotSaved(text, outcome=outcome, **where)
     return rebuilt(cls, [text], where)
+
+
+def _from_turn(code: str, details: list[Any], where: dict[str, Any]) -> CallError:
+    """Return one of the two faults that only answer a `_turn`."""
+    match code, details:
+        case WrongTime.code, [int(now), *_]:
+            return WrongTime(now, **where)
+        case Answered.code, [str(inner), list(fields), *beside] if inner != code:
+            return Answered(from_fault(inner, fields, where, beside), **where)
+    return RemoteFault(code, "its details are not valid", **where)
 
 
 def _set_attributes(error: CallError, attributes: dict[Any, Any]) -> None:
