@@ -38,6 +38,7 @@ import clusterkit.cli.startup as _startup  # noqa: F401
 
 # isort: split
 from clusterkit.actors.down import Down as Down
+from clusterkit.actors.durable import DurableEntity as DurableEntity
 from clusterkit.actors.entity import Entity as Entity, Reminder as Reminder
 from clusterkit.actors.handlers import call as call, cast as cast, later as later
 from clusterkit.actors.middleware import Message as Message, Middleware as Middleware

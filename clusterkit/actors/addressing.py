@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from clusterkit.actors.class_keywords import kind_of
 from clusterkit.actors.entity import Entity
 from clusterkit.errors import ConfigError
 from clusterkit.names import (
@@ -53,6 +54,21 @@ def name_and_node(
             f"ref({what}, {str(name).partition('/')[0]!r}, key=…)"
         )
     return entity_name(name, key), OWNER
+
+
+def kind_and_key(cls: object, key: object) -> tuple[str, str]:
+    """Return the kind and the key for the arguments of `ClusterNode.entity`.
+
+    Raises:
+        ConfigError: The class is no `Entity` or has no kind, or the key is no text.
+    """
+    if not (isinstance(cls, type) and issubclass(cls, Entity)):
+        raise ConfigError(
+            f"entity() takes a subclass of clusterkit.Entity and a key, not {cls!r:.100}"
+        )
+    if not isinstance(key, str):
+        raise ConfigError(f"the key of {cls.__name__} must be a str, not {key!r:.100}")
+    return kind_of(cls), key
 
 
 def node_name(kernel: Kernel, node: str | None) -> str:

@@ -10,6 +10,7 @@ from datetime import datetime, timedelta  # noqa: TC003 - for `get_type_hints`
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Protocol, cast as typed
 
 from clusterkit.actors.callables import is_async
+from clusterkit.actors.class_keywords import take_kind
 from clusterkit.actors.server import GenServer, reserve
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
@@ -74,7 +75,7 @@ register_conversion(
 class Entity(GenServer):
     """An actor that exists once for each key, on the node that owns the key.
 
-        class Cart(Entity):
+        class Cart(Entity, kind="cart"):
             def __init__(self) -> None:
                 self.items: dict[str, int] = {}
 
@@ -84,9 +85,10 @@ class Entity(GenServer):
             def load(self, value: dict[str, int]) -> None:
                 self.items = value
 
-    Name the class in `create_cluster(entities={"cart": Cart})`, and call it through
-    `node.ref(Cart, "cart", key="alice")`. The first message starts it. It moves with
-    its value when the owner changes, and ends when it is idle.
+    Name the class in `create_cluster(entities=[Cart])`, and call it through
+    `node.entity(Cart, "alice")`. The first message starts it. It moves with its value
+    when the owner changes, and ends when it is idle. `kind` names it in the cluster and
+    in the store; a subclass inherits it.
 
     After a crash or `exit`, the next message starts it anew, with the value in the store
     or without one. So `restart` and `intensity` do not apply. `terminate` gets the
@@ -107,7 +109,10 @@ class Entity(GenServer):
     idle: ClassVar[Duration | None] = None
 
     def __init_subclass__(cls, **kwargs: Any) -> None:
-        super().__init_subclass__(**kwargs)
+        if "kind" in kwargs:
+            take_kind(cls, kwargs.pop("kind"), super().__init_subclass__, kwargs)
+        else:
+            super().__init_subclass__(**kwargs)
         for name in sorted(_OWN.intersection(cls._clusterkit_handlers)):
             raise ConfigError(
                 f"a handler of {cls.__qualname__} cannot have the name {name!r}: it is "

@@ -14,6 +14,7 @@ unless `run_in` says otherwise. A program without actors of its own uses
 """
 
 from clusterkit.aio.actors import (
+    DurableEntity as DurableEntity,
     Entity as Entity,
     GenServer as GenServer,
     Supervisor as Supervisor,

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, ClassVar
+from typing import TYPE_CHECKING, ClassVar, TypeVar
 
-from clusterkit.actors import entity, server, supervisor
+from clusterkit.actors import durable, entity, server, supervisor
 from clusterkit.aio.runner import AioRunner, home_for
 
 if TYPE_CHECKING:
     from clusterkit.actors.runner import Runner
     from clusterkit.aio.node import AioNode
+
+S = TypeVar("S")
 
 
 class GenServer(server.GenServer):
@@ -56,6 +58,13 @@ class Entity(GenServer, entity.Entity):
     """An entity whose methods run on asyncio.
 
     See `clusterkit.Entity` for what it does, and `aio.GenServer` for how it runs.
+    """
+
+
+class DurableEntity(Entity, durable.DurableEntity[S]):
+    """A durable entity whose methods run on asyncio.
+
+    See `clusterkit.DurableEntity` for what it does, and `aio.GenServer` for how it runs.
     """
 
 

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from clusterkit.cluster.platform import Platform
     from clusterkit.config import Config
     from clusterkit.discovery.source import Source
-    from clusterkit.entities.kind import EntityFactory
+    from clusterkit.entities.kind import Entities
     from clusterkit.net.tls.config import Tls, TlsContexts
     from clusterkit.node.creation import ActorFactory
     from clusterkit.node.messaging import Messaging
@@ -45,7 +45,7 @@ def create_cluster(
     cookie: str | bytes | os.PathLike[str] | Sequence[str | bytes] | None = None,
     ring: str = "ring",
     actors: Mapping[str, ActorFactory] | None = None,
-    entities: Mapping[str, EntityFactory] | None = None,
+    entities: Entities | None = None,
     seeds: Iterable[str] = (),
     discover: bool | Source | Iterable[Source] = False,
     state: str | os.PathLike[str] | None = None,

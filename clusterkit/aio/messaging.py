@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
+from clusterkit.actors.addressing import kind_and_key
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.server import GenServer
 from clusterkit.aio import facades as parts
@@ -68,6 +69,11 @@ class AioMessaging(MessagingFacade[Bridge, M]):
         """
         ref: Callable[..., ActorRef[S]] = self._itself.ref  # any of its overloads
         return ref(cls, name, at=at, key=key)
+
+    def entity(self, cls: type[K], key: str, /) -> ActorRef[K]:
+        """Return a typed reference to an entity; see `ClusterNode.entity`."""
+        kind, key = kind_and_key(cls, key)
+        return self.ref(cls, kind, key=key)
 
     @overload
     def proxy(

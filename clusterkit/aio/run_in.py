@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from inspect import isroutine, unwrap
 from typing import TYPE_CHECKING, Any, Self
 
@@ -12,7 +12,7 @@ from clusterkit.errors import ConfigError
 from clusterkit.introspection import signature_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
 
 def runs_in_loop(run_in: object, options: Mapping[str, Any]) -> bool:
@@ -24,8 +24,7 @@ def runs_in_loop(run_in: object, options: Mapping[str, Any]) -> bool:
     if run_in not in ("loop", "thread", None):
         raise ConfigError(f'run_in must be "loop" or "thread", not {run_in!r:.100}')
     for option in ("actors", "entities"):
-        given = options.get(option)
-        for name, factory in given.items() if isinstance(given, Mapping) else ():
+        for name, factory in _items(options.get(option)):
             if not _needs_loop(factory):
                 continue
             if run_in == "thread":
@@ -35,6 +34,12 @@ def runs_in_loop(run_in: object, options: Mapping[str, Any]) -> bool:
                 )
             return True
     return run_in == "loop"
+
+
+def _items(given: object) -> Iterable[tuple[object, object]]:
+    if isinstance(given, Mapping):
+        return given.items()
+    return enumerate(given) if isinstance(given, Collection) else ()
 
 
 def _needs_loop(factory: object) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from clusterkit.actors.addressing import name_and_node
+from clusterkit.actors.addressing import kind_and_key, name_and_node
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.proxy import check_alone
 from clusterkit.actors.ref import ActorRef
@@ -69,6 +69,11 @@ class BlockingMessaging(MessagingFacade[Bridge, M]):
     ) -> BlockingRef[S]:
         """Return a typed reference to an actor; see `ClusterNode.ref`."""
         return BlockingRef(self._bridge, *name_and_node(cls, name, at, key))
+
+    def entity(self, cls: type[K], key: str, /) -> BlockingRef[K]:
+        """Return a typed reference to an entity; see `ClusterNode.entity`."""
+        kind, key = kind_and_key(cls, key)
+        return self.ref(cls, kind, key=key)
 
     @overload
     def proxy(

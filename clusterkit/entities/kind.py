@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from math import inf
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
+from clusterkit.actors.class_keywords import kind_of
+from clusterkit.actors.durable import DurableEntity, state_codec
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.runner import class_of
 from clusterkit.actors.server import GenServer
@@ -23,6 +25,9 @@ if TYPE_CHECKING:
 
 EntityFactory: TypeAlias = "Callable[[], Entity]"
 """A value in `entities=`: an `Entity` class, or a `partial` of one."""
+
+Entities: TypeAlias = "Collection[EntityFactory] | Mapping[str, EntityFactory]"
+"""The option `entities=`: classes that name their kinds, or a map from kinds to classes."""
 
 IDLE: Final = 300.0
 """Seconds after which an idle entity ends, unless its class says otherwise."""
@@ -119,15 +124,12 @@ def checked_entities(entities: object) -> dict[str, EntityFactory]:
     """Return the kinds to host, by name.
 
     Raises:
-        ConfigError: The option does not map names to classes of entities.
+        ConfigError: The option neither lists classes of entities nor maps names to them.
     """
     if entities is None:
         return {}
     if not isinstance(entities, Mapping):
-        raise ConfigError(
-            f"entities must map kinds to classes, as in {{'cart': Cart}}, not be "
-            f"{entities!r:.100}"
-        )
+        entities = _by_kind(entities)
     if len(entities) > MAX_KINDS:
         raise ConfigError(f"a node can host {MAX_KINDS} kinds, not {len(entities)}")
     for kind, factory in entities.items():
@@ -135,14 +137,50 @@ def checked_entities(entities: object) -> dict[str, EntityFactory]:
     return dict(entities)
 
 
-def _check_factory(kind: str, factory: Any) -> None:
-    """Find at the start what would make each entity of a kind fail."""
+def require_store(entities: Mapping[str, EntityFactory]) -> None:
+    """Raise a `ConfigError` if one of the kinds needs the store that the node lacks."""
+    for cls in map(class_of, entities.values()):
+        if issubclass(cls, DurableEntity):
+            raise ConfigError(
+                f"{cls.__name__} is a DurableEntity, which needs a store; give the node "
+                'one, as in store="app.db" or store="postgresql://…"'
+            )
+
+
+def _by_kind(entities: object) -> dict[str, Any]:
+    if not isinstance(entities, Collection) or isinstance(entities, str | bytes):
+        raise ConfigError(
+            "entities must be a list of classes, as in [Cart], or map kinds to classes, "
+            f"not be {entities!r:.100}"
+        )
+    found: dict[str, Any] = {}
+    for factory in entities:
+        cls = _entity_class("each of the entities", factory)
+        kind = kind_of(cls)
+        if kind in found:
+            raise ConfigError(
+                f"{class_of(found[kind]).__name__} and {cls.__name__} both have the kind "
+                f"{kind!r}; list one of them, or give each its own kind="
+            )
+        found[kind] = factory
+    return found
+
+
+def _entity_class(what: str, factory: Any) -> type[Entity]:
     cls = class_of(factory)
     if not (isinstance(cls, type) and issubclass(cls, Entity)):
         raise ConfigError(
-            f"kind {kind!r} must be a subclass of clusterkit.Entity, or a partial of one, "
+            f"{what} must be a subclass of clusterkit.Entity, or a partial of one, "
             f"not {factory!r:.100}"
         )
+    return cls
+
+
+def _check_factory(kind: str, factory: Any) -> None:
+    """Find at the start what would make each entity of a kind fail."""
+    cls = _entity_class(f"kind {kind!r}", factory)
+    if issubclass(cls, DurableEntity):
+        state_codec(cls)
     if (cls.dump is Entity.dump) != (cls.load is Entity.load):
         raise ConfigError(f"{cls.__name__} needs both dump and load, or neither")
     if inspect.isabstract(cls):

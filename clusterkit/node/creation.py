@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from clusterkit.cluster.platform import Platform
     from clusterkit.config import Config
     from clusterkit.discovery.source import Source
-    from clusterkit.entities.kind import EntityFactory
+    from clusterkit.entities.kind import Entities
     from clusterkit.net.tls.config import Tls, TlsContexts
     from clusterkit.node.node import ClusterNode
 
@@ -37,7 +37,7 @@ async def create_cluster(
     cookie: str | bytes | os.PathLike[str] | Sequence[str | bytes] | None = None,
     ring: str = "ring",
     actors: Mapping[str, ActorFactory] | None = None,
-    entities: Mapping[str, EntityFactory] | None = None,
+    entities: Entities | None = None,
     seeds: Iterable[str] = (),
     discover: bool | Source | Iterable[Source] = False,
     state: str | os.PathLike[str] | None = None,
@@ -81,8 +81,9 @@ async def create_cluster(
             `~/.clusterkit.cookie`.
         ring: Name of the ring. Nodes whose rings have different names do not connect.
         actors: Actors to start, as a map from names to classes or instances.
-        entities: Kinds of entities to host, as a map from their names to `Entity` classes,
-            or `partial`s of them. A node that only calls entities leaves it out.
+        entities: Kinds of entities to host, as a list of `Entity` classes or `partial`s
+            of them. A map gives each the name of its kind, in place of the class's
+            `kind=`. A node that only calls entities leaves it out.
         seeds: Other nodes of the cluster, each as `name@host:port`. The node tries each
             of them until it has joined it, so nodes can start in any order.
         discover: How to find other nodes: True for beacons on the local network, or

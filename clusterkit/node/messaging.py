@@ -8,7 +8,12 @@ from contextlib import suppress
 from inspect import iscoroutinefunction
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from clusterkit.actors.addressing import name_and_node, node_name, parse_target
+from clusterkit.actors.addressing import (
+    kind_and_key,
+    name_and_node,
+    node_name,
+    parse_target,
+)
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.handlers import no_event
 from clusterkit.actors.proxy import check_alone, proxy_for
@@ -87,6 +92,21 @@ class Messaging(ABC):
         """
         name, at = name_and_node(cls, name, at, key)
         return ActorRef(self._runtime, name, self._node_name(at))
+
+    def entity(self, cls: type[K], key: str, /) -> ActorRef[K]:
+        """Return a typed reference to an entity, without contacting it.
+
+            await node.entity(Cart, "alice").call(Cart.add, "tea")
+
+        Args:
+            cls: Its class, which names the kind: `class Cart(Entity, kind="cart")`.
+            key: Text of 1 to 128 bytes of UTF-8, without control characters.
+
+        Raises:
+            ConfigError: The class has no kind, or the key is invalid.
+        """
+        kind, key = kind_and_key(cls, key)
+        return self.ref(cls, kind, key=key)
 
     @overload
     def proxy(

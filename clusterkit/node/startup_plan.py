@@ -18,7 +18,7 @@ from clusterkit.cluster.joining.listen_address import (
 )
 from clusterkit.cluster.ring.seeds import checked_seeds
 from clusterkit.config import DEFAULT_PFACTOR, DEFAULT_WEIGHT
-from clusterkit.entities.kind import checked_entities
+from clusterkit.entities.kind import checked_entities, require_store
 from clusterkit.frozen import frozen
 from clusterkit.names import Address, check_host, check_name, check_port
 from clusterkit.net.tls.transport import TlsTransport
@@ -124,6 +124,8 @@ async def planned(
         middleware=checked_middleware(middleware),
         sources=placed(sources, host),
     )
+    if plan.store is None:
+        require_store(plan.entities or {})
     meetings = checked_seeds(seeds)
     return Planned(plan, meetings, options.checked_actors(actors))
 

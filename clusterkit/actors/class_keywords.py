@@ -1,0 +1,129 @@
+"""What the class statement of an entity says: `kind=`, and the type of its state."""
+
+from __future__ import annotations
+
+import sys
+from types import SimpleNamespace
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Final,
+    TypeVar,
+    get_args,
+    get_origin,
+    get_type_hints,
+)
+
+from clusterkit.errors import ConfigError
+from clusterkit.names import check_name
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+_KIND: Final = "_clusterkit_kind"
+
+_UNWANTED: Final = (
+    "__init_subclass__() takes no keyword arguments",
+    "__init_subclass__() got an unexpected keyword argument 'kind'",
+)
+"""How Python says that no base class takes `kind`."""
+
+
+def take_kind(
+    cls: type, kind: object, pass_on: Callable[..., None], others: Mapping[str, Any]
+) -> None:
+    """Note the kind of a class, and offer it to the mixins that follow `Entity`.
+
+    Args:
+        cls: The new class.
+        kind: The value of its keyword.
+        pass_on: The next `__init_subclass__`.
+        others: Its other keywords.
+
+    Raises:
+        ConfigError: The kind is not a valid name, and no mixin has taken it.
+    """
+    try:
+        pass_on(kind=kind, **others)
+    except TypeError as error:
+        if not any(text in str(error) for text in _UNWANTED):
+            raise
+    else:  # for the mixin it may be anything, so `kind_of` checks it
+        setattr(cls, _KIND, kind)
+        return
+    pass_on(**others)
+    setattr(cls, _KIND, kind)
+    kind_of(cls)
+
+
+def kind_of(cls: type) -> str:
+    """Return the kind that a class of entities or one of its bases names.
+
+    Raises:
+        ConfigError: It names none, or one that is not valid.
+    """
+    kind: Any = getattr(cls, _KIND, None)
+    if kind is None:
+        bases = ", ".join(base.__name__ for base in cls.__bases__)
+        raise ConfigError(
+            f"{cls.__name__} has no kind; name one in its class statement: "
+            f'class {cls.__name__}({bases}, kind="{cls.__name__.lower()}")'
+        )
+    return check_name(kind, "kind")
+
+
+def type_argument(cls: type, generic: type) -> Any:
+    """Return what a class has put in for the one type parameter of a base class.
+
+    It follows generic classes in between. Names in quotes are looked up in the module of
+    the class that gives them. A parameter that nobody has filled in stays a `TypeVar`.
+
+    Raises:
+        NameError: A name in quotes is not defined, or not yet.
+    """
+    if cls is generic:
+        return _parameters(generic)[0]
+    found = [
+        _through(base, cls, generic)
+        for base in vars(cls).get("__orig_bases__", cls.__bases__)
+        if isinstance(origin := get_origin(base) or base, type)
+        and issubclass(origin, generic)
+    ]
+    return next((one for one in found if not is_open(one)), found[0])
+
+
+def is_open(annotation: Any) -> bool:
+    """Return whether an annotation has a type parameter that is not filled in."""
+    return isinstance(annotation, TypeVar) or any(
+        map(is_open, _parameters_in(annotation))
+    )
+
+
+def _through(base: Any, cls: type, generic: type) -> Any:
+    origin = get_origin(base) or base
+    inner = type_argument(origin, generic)
+    if origin is base or not is_open(inner):
+        return inner
+    arguments = (_resolved(argument, cls) for argument in get_args(base))
+    given = dict(zip(_parameters(origin), arguments, strict=False))
+    if isinstance(inner, TypeVar):
+        return given.get(inner, inner)
+    return inner[tuple(given.get(one, one) for one in _parameters_in(inner))]
+
+
+def _resolved(annotation: Any, cls: type) -> Any:
+    names = getattr(sys.modules.get(cls.__module__), "__dict__", {})
+    holder = SimpleNamespace(__annotations__={"it": annotation})
+    return get_type_hints(holder, names, {}, include_extras=True)["it"]
+
+
+def _parameters(generic: Any) -> tuple[Any, ...]:
+    return tuple(getattr(generic, "__parameters__", ()))
+
+
+def _parameters_in(annotation: Any) -> tuple[Any, ...]:
+    """Return the type parameters in `list[T]` or `Model[T]`, but none for a bare `Box`."""
+    if get_origin(annotation) is not None:
+        return _parameters(annotation)
+    model = getattr(annotation, "__pydantic_generic_metadata__", None)  # a real class
+    return tuple(model["parameters"]) if model else ()

@@ -1,0 +1,303 @@
+"""`DurableEntity`, an entity whose every turn is a transaction.
+
+This is only what users write. `entities.durable` runs it, as its `DurableKeeper`.
+"""
+
+from __future__ import annotations
+
+from inspect import getattr_static
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    ClassVar,
+    Final,
+    Generic,
+    Protocol,
+    TypeVar,
+    cast as typed,
+)
+
+from clusterkit.actors.callables import is_async
+from clusterkit.actors.class_keywords import is_open, type_argument
+from clusterkit.actors.entity import Entity
+from clusterkit.actors.server import reserve
+from clusterkit.errors import ConfigError
+
+if TYPE_CHECKING:
+    from clusterkit.wire.state.row import StateCodec
+
+S = TypeVar("S")
+
+_OWN: Final = ("state", "delete", "committed", "message_id")
+"""Names that a subclass cannot use for anything of its own."""
+
+_HOOKS: Final = ("initial", "migrate")
+
+_BY_HAND: Final = {
+    "dump": "keep the value in self.state, which each turn commits",
+    "load": "read what dump has stored in migrate(old, version), as version 0",
+    "merge": "the store keeps one state for each key, so remove it",
+}
+"""The methods of `Entity` that are refused, each with what to do instead."""
+
+MAX_VERSION: Final = 1_000_000
+
+
+class DurableEntity(Entity, Generic[S]):
+    """An entity whose every turn is a transaction in the node's store.
+
+        @dataclass
+        class Wallet:
+            cents: int = 0
+
+        class Account(DurableEntity[Wallet], kind="account"):
+            @call
+            def deposit(self, cents: int) -> int:
+                self.state.cents += cents
+                return self.state.cents
+
+    A turn handles one message. Its changes of `state`, its answer, its posts and its
+    reminders are committed together, before anybody sees them. If it raises, they are
+    undone. Other attributes are neither stored nor undone.
+
+    The state may be a dataclass, a pydantic model, a `TypedDict` or an attrs class, or one
+    of them `| None`. The class keyword `version` numbers its form, from 1; see `migrate`.
+    A subclass inherits the type of the state, `kind` and `version`.
+
+    It needs a node with a store. It cannot have concurrent or cancellable handlers,
+    streams, `dump`, `load` or `merge`, and it cannot use `save` or `later`.
+
+    Guarantees:
+        An answer means that the turn is committed. `Rejected` and `RemoteFault` mean that
+        it has changed nothing. After a timeout it has taken effect once or never. A
+        handler may run more than once, and so may its requests to the outside.
+    """
+
+    _clusterkit_version: ClassVar[int] = 1
+    _clusterkit_codec: ClassVar[StateCodec | None] = None
+
+    def __init_subclass__(cls, *, version: int | None = None, **kwargs: Any) -> None:
+        super().__init_subclass__(**kwargs)
+        if version is not None:
+            cls._clusterkit_version = _checked_version(cls, version)
+        _check_names(cls)
+        _check_handlers(cls)
+        cls._clusterkit_codec = None
+        _check_state_early(cls)
+
+    @property
+    def state(self) -> S:
+        """The state of this key. Change it in place, or assign a new one.
+
+        Only a turn may use it: a handler, `init`, `handle_info` or `handle_reminder`.
+        Keep no part of it in another attribute, because an undo replaces the object.
+        """
+        return typed("S", _keeper(self, "state").get_state(self))
+
+    @state.setter
+    def state(self, value: S) -> None:
+        _keeper(self, "state").set_state(self, value)
+
+    def initial(self) -> S:
+        """Return the state of a key that has none: `S()`, or None for `S | None`.
+
+        Write your own if the state needs arguments. It may read `self.key`.
+        """
+        return typed("S", state_codec(type(self)).initial())
+
+    @staticmethod
+    def migrate(old: Any, version: int) -> Any:  # noqa: ARG004
+        """Return a stored state in the form of the next version.
+
+        A load calls it once for each step from the stored version to that of the class.
+        The store gets the new form with the next change. By default it changes nothing.
+
+        Args:
+            old: The state as plain data: dicts, lists, text and numbers.
+            version: The version of `old`. 0 is what the `dump` of an `Entity` has returned.
+        """
+        return old
+
+    def delete(self) -> None:
+        """Remove the state and the reminders of this key, with the commit of this turn.
+
+        From here on `state` is `initial()` again.
+        """
+        _keeper(self, "delete").delete_state(self)
+
+    async def committed(self) -> None:
+        """Wait until the turns before this one are committed.
+
+        A turn may begin before that, and may see a state that never counts. So await this
+        before a request to the outside, such as a payment or a mail.
+
+        Raises:
+            NotSaved: One of them was not committed. This turn is undone, too.
+
+        Cancellation:
+            Ends the wait.
+        """
+        keeper = _keeper(self, "committed")
+        await self._clusterkit_runner.ask(self, keeper.wait_committed, self)
+
+    @property
+    def message_id(self) -> str:
+        """An id of the message that is being handled; the same if its handler runs again.
+
+        Pass it to `idempotent`, or to a service that takes an idempotency key.
+        """
+        return _keeper(self, "message_id").message_id(self)
+
+    async def save(self) -> None:
+        """Raise a `ConfigError`: each turn of a durable entity commits by itself."""
+        raise ConfigError(
+            f"{type(self).__name__} cannot use save(): its turn commits when the handler "
+            "returns. For a step that must follow the commit, post to self.ref"
+        )
+
+
+reserve(DurableEntity, "message_id")
+
+
+class DurableKeeper(Protocol):
+    """What a durable entity needs of the process that runs it, beyond a `Keeper`.
+
+    The plain methods run in the entity's own code, which may be on asyncio.
+    """
+
+    def get_state(self, entity: DurableEntity[Any]) -> Any:
+        """Return the state; raise outside of a turn."""
+
+    def set_state(self, entity: DurableEntity[Any], value: Any) -> None:
+        """Replace the state; raise outside of a turn."""
+
+    def delete_state(self, entity: DurableEntity[Any]) -> None:
+        """Reset the state, and let the commit remove the row and the reminders."""
+
+    async def wait_committed(self, entity: DurableEntity[Any]) -> None:
+        """Wait until the earlier turns are committed."""
+
+    def message_id(self, entity: DurableEntity[Any]) -> str:
+        """Return the id of the message of this turn."""
+
+
+def state_codec(cls: type[DurableEntity[Any]]) -> StateCodec:
+    """Return the codec of the states of a class, with its `version` and `migrate`.
+
+    Raises:
+        ConfigError: The class names no type of a state, or one that cannot be stored.
+    """
+    if cls._clusterkit_codec is None:
+        codec = _new_codec(cls, _state_type(cls))
+        codec.check()
+        cls._clusterkit_codec = codec
+    return cls._clusterkit_codec
+
+
+def later_refused(entity: DurableEntity[Any]) -> ConfigError:
+    """Return the error for a handler that returns `later()`, or replies by hand."""
+    return ConfigError(
+        f"{type(entity).__name__} cannot use later() or caller.reply(): an answer leaves "
+        "with the commit of its turn. Return it, and go on with a post or a reminder"
+    )
+
+
+def _keeper(entity: DurableEntity[Any], name: str) -> DurableKeeper:
+    if "_clusterkit_process" not in vars(entity):
+        raise AttributeError(
+            f"{type(entity).__name__}.{name} exists only in a turn on a node, not in "
+            "__init__; return the first state from initial(), and test in a Simulation"
+        )
+    return typed("DurableKeeper", entity._clusterkit_process)  # noqa: SLF001
+
+
+def _state_type(cls: type[DurableEntity[Any]]) -> Any:
+    try:
+        annotation = type_argument(cls, DurableEntity)
+    except NameError as error:
+        raise ConfigError(
+            f"the type of the state of {cls.__name__} is unknown: {error}"
+        ) from None
+    if is_open(annotation):
+        raise ConfigError(
+            f"{cls.__name__} does not name the type of its state; give it to the base "
+            f"class, as in class {cls.__name__}({cls.__bases__[0].__name__}[MyState])"
+        )
+    return annotation
+
+
+def _new_codec(cls: type[DurableEntity[Any]], annotation: Any) -> StateCodec:
+    from clusterkit.wire.state.row import StateCodec  # noqa: PLC0415 - slow to import
+
+    migrate = None if cls.migrate is DurableEntity.migrate else cls.migrate
+    return StateCodec(annotation, cls, cls._clusterkit_version, migrate)
+
+
+def _check_state_early(cls: type[DurableEntity[Any]]) -> None:
+    """Check as much of the type of the state as the class statement can know."""
+    try:
+        annotation = type_argument(cls, DurableEntity)
+    except NameError:  # it may follow in the module; a node checks it at its start
+        return
+    if not is_open(annotation):
+        _new_codec(cls, annotation).check(is_early=True)
+
+
+def _checked_version(cls: type, version: object) -> int:
+    if type(version) is not int or not 1 <= version <= MAX_VERSION:
+        raise ConfigError(
+            f"the version of {cls.__qualname__} must be a whole number from 1 to "
+            f"{MAX_VERSION:,}, not {version!r:.100}"
+        )
+    return version
+
+
+def _check_names(cls: type[DurableEntity[Any]]) -> None:
+    """Refuse a class that hides a name of `DurableEntity`, or keeps its value by hand."""
+    for name in (*_OWN, *_HOOKS):
+        is_hidden = name in _OWN and getattr(cls, name) is not getattr(
+            DurableEntity, name
+        )
+        if is_hidden or name in cls._clusterkit_handlers:
+            raise ConfigError(
+                f"{cls.__qualname__} cannot use the name {name!r}: it is DurableEntity's; "
+                + (
+                    "return the first state from initial()"
+                    if name == "state"
+                    else "rename it"
+                )
+            )
+    for name in _HOOKS:
+        if is_async(getattr(cls, name)):
+            raise ConfigError(
+                f"{cls.__qualname__}.{name} must be a plain def, not async"
+            )
+    if not isinstance(getattr_static(cls, "migrate"), staticmethod | classmethod):
+        raise ConfigError(
+            f"{cls.__qualname__}.migrate(old, version) must be a @staticmethod"
+        )
+    for name, instead in _BY_HAND.items():
+        if getattr(cls, name) is not getattr(Entity, name):
+            raise ConfigError(
+                f"{cls.__qualname__} is durable, so it cannot have {name}: {instead}"
+            )
+
+
+def _check_handlers(cls: type[DurableEntity[Any]]) -> None:
+    """Refuse handlers that would split a turn."""
+    for name, handler in cls._clusterkit_handlers.items():
+        if handler.is_stream:
+            what, instead = "a stream", "return pages from a @call, or use an Entity"
+        elif handler.concurrent:
+            what, instead = (
+                "concurrent",
+                "do slow work in a GenServer that posts its result",
+            )
+        elif handler.cancellable:
+            what, instead = "cancellable", "limit it with time_limit="
+        else:
+            continue
+        raise ConfigError(
+            f"{cls.__qualname__}.{name} cannot be {what}: each turn of a DurableEntity is "
+            f"one transaction; {instead}"
+        )
