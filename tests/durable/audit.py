@@ -1,0 +1,284 @@
+"""What must hold between the answers that a bank has given and its books at the end.
+
+Every turn that changes an account adds one line to its journal, and every answer is the
+journal. So the last journal gives the order of all turns, and no search is needed.
+This module does no I/O: the simulator and real processes share it.
+
+| line | meaning |
+|---|---|
+| `HANDLER ID` | the operation with this id has taken effect here |
+| `hold ID NAME`, `cancel ID NAME` | it has set or cancelled the reminder `NAME` |
+| `due NAME` | the reminder was handled |
+| `got ID.N` | the operation's post number `N` was handled |
+| `saw ACCOUNT LENGTH CHECKSUM` | a direct call from a turn has shown this journal |
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections import Counter, defaultdict
+from dataclasses import dataclass, field
+from math import inf
+from typing import NamedTuple
+
+VAULT = "vault"
+"""The account that gets the journal and the money of each deleted account."""
+
+WITNESS = "witness"
+"""The account that gets the direct calls from turns."""
+
+DONE, REJECTED, NOT_DONE, UNKNOWN = "done", "rejected", "not done", "unknown"
+
+
+class View(NamedTuple):
+    """A journal, in short."""
+
+    length: int
+    checksum: int
+
+    @classmethod
+    def of(cls, journal):
+        return cls(
+            len(journal), zlib.crc32("".join(f"{x}\n" for x in journal).encode())
+        )
+
+
+@dataclass
+class Request:
+    """One call or post, as its caller saw it. All callers need the same clock."""
+
+    caller: str
+    began: float
+    ended: float = inf
+    outcome: str = UNKNOWN
+    view: View | None = None
+    error: str = ""
+
+    def __str__(self):
+        told = self.error or (self.view and f"{self.view.length} lines") or ""
+        return (
+            f"{self.caller} {self.began:.3f} to {self.ended:.3f} {self.outcome} {told}"
+        )
+
+
+@dataclass
+class Operation:
+    """What a caller wants once. With an idempotency key it can have several requests."""
+
+    id: int
+    handler: str
+    account: str
+    is_post: bool = False
+    key: str | None = None
+    posts: list[tuple[str, str]] = field(default_factory=list)
+    """The receiver of each post of its turn, and what the receiver does with it."""
+    requests: list[Request] = field(default_factory=list)
+
+    def __str__(self):
+        how = "post" if self.is_post else "call"
+        key, posts = " with a key" * bool(self.key), f" {self.posts}" * bool(self.posts)
+        requests = "; ".join(map(str, self.requests))
+        return (
+            f"{how} {self.handler} {self.id} at {self.account}{key}{posts}: {requests}"
+        )
+
+    @property
+    def answers(self):
+        return [r for r in self.requests if r.outcome in {DONE, REJECTED}]
+
+    @property
+    def allowed(self):
+        """How often it may have taken effect."""
+        outcomes = {request.outcome for request in self.requests}
+        if self.handler == "read":
+            return {0}
+        if DONE in outcomes:
+            return {1}
+        return {0, 1} if UNKNOWN in outcomes and REJECTED not in outcomes else {0}
+
+
+class Violation(NamedTuple):
+    """A broken promise, and the account whose journal shows it."""
+
+    promise: str
+    account: str
+    text: str
+
+
+@dataclass
+class Books:
+    """The bank after all posts and reminders were handled."""
+
+    journals: dict[str, list[str]]
+    """By account; with the lines from before its deletions."""
+    cents: dict[str, int]
+    set_aside: Counter[str]
+    """The number of posts that wait for an operator, by receiver."""
+
+
+class Audit:
+    """Compares operations with the books; `violations` has the result."""
+
+    def __init__(self, operations, books):
+        self.operations, self.books = operations, books
+        self.by_id = {str(operation.id): operation for operation in operations}
+        self.places = defaultdict(list)  # of lines, by account and first two words
+        self.views = defaultdict(list)  # the places at which a journal looked so
+        for account, journal in books.journals.items():
+            self._index(account, journal)
+        self.violations = [
+            *self._total(),
+            *self._effects(),
+            *self._posts(),
+            *self._order_of_posts(),
+            *self._order_of_outside_posts(),
+            *self._reminders(),
+            *self._direct_calls(),
+            *self._same_answers(),
+            *self._linearizable(),
+        ]
+
+    def report(self, most=4):
+        """Return the first violations, and the journal of the first one's account."""
+        lines = [f"{v.promise}: {v.text}" for v in self.violations[:most]]
+        lines.append(f"in all: {dict(Counter(v.promise for v in self.violations))}")
+        for account in [v.account for v in self.violations if v.account][:1]:
+            journal = enumerate(self.books.journals[account], 1)
+            lines.append(f"{account}: " + ", ".join(f"[{n}] {x}" for n, x in journal))
+        return "\n".join(lines)
+
+    def _index(self, account, journal):
+        """A line's place is the number of lines up to it."""
+        view = View(0, 0)
+        self.views[account, view].append(0)
+        for place, line in enumerate(journal, 1):
+            self.places[account, *line.split()[:2]].append(place)
+            view = View(
+                view.length + 1, zlib.crc32(f"{line}\n".encode(), view.checksum)
+            )
+            self.views[account, view].append(place)
+            if line.startswith("close "):
+                view = View(0, 0)
+                self.views[account, view].append(place)
+
+    def _places(self, operation):
+        return self.places[operation.account, operation.handler, str(operation.id)]
+
+    def _total(self):
+        if sum(self.books.cents.values()):
+            yield Violation("total", "", f"the sum of {self.books.cents} is not 0")
+
+    def _effects(self):
+        for operation in self.operations:
+            if len(places := self._places(operation)) not in operation.allowed:
+                text = f"{operation}\n  has taken effect at the lines {places}"
+                yield Violation("once", operation.account, text)
+
+    def _posts(self):
+        """A post counts as often as its turn; a rejected one waits for the operator."""
+        set_aside = Counter()
+        for operation in self.operations:
+            turns = len(self._places(operation))
+            for n, (to, fate) in enumerate(operation.posts):
+                places = self.places[to, "got", f"{operation.id}.{n}"]
+                set_aside[to] += turns * (fate == "rejects")
+                if len(places) != turns * (fate != "rejects"):
+                    text = f"{operation}\n  counts {turns} times; post {n} at {places}"
+                    yield Violation("posts", to, text)
+        if set_aside != self.books.set_aside:
+            text = f"{self.books.set_aside} are set aside instead of {+set_aside}"
+            yield Violation("posts", "", text)
+
+    def _order_of_posts(self):
+        for account, journal in self.books.journals.items():
+            latest = {}
+            for line in journal:
+                if line.startswith("got "):
+                    number, n = line[4:].split(".")
+                    operation = self.by_id[number]
+                    sent = self._places(operation)[:1], int(n)
+                    before, earlier = latest.get(operation.account, (sent, line))
+                    if sent < before:
+                        text = f"{operation.account} sent '{line}' before '{earlier}'"
+                        yield Violation("order", account, text)
+                    latest[operation.account] = sent, line
+
+    def _order_of_outside_posts(self):
+        sent = defaultdict(list)
+        for operation in self.operations:
+            if operation.is_post and self._places(operation):
+                first = operation.requests[0]
+                earlier = sent[first.caller, operation.account]
+                for other in earlier[-5:]:
+                    was_stored = any(r.ended < first.began for r in other.answers)
+                    if was_stored and self._places(other) > self._places(operation):
+                        text = f"{other}\n  was handled after {operation}"
+                        yield Violation("order", operation.account, text)
+                earlier.append(operation)
+
+    def _reminders(self):
+        """Each comes once, unless it was replaced, cancelled or deleted before."""
+        for account, journal in self.books.journals.items():
+            waiting = set()
+            for place, line in enumerate(journal, 1):
+                what, *_, name = line.split()
+                if what == "due" and name not in waiting:
+                    text = f"{name} came at line {place}, but was not set"
+                    yield Violation("reminders", account, text)
+                if what == "hold":
+                    waiting.add(name)
+                elif what in {"due", "cancel"}:
+                    waiting.discard(name)
+                elif what == "close":
+                    waiting.clear()
+            if waiting:
+                yield Violation("reminders", account, f"{sorted(waiting)} never came")
+
+    def _direct_calls(self):
+        """They show only committed turns, and `message_id` makes them count once."""
+        for line in self.books.journals[WITNESS]:
+            if line.startswith("saw "):
+                _, account, *view = line.split()
+                if not self.views[account, View(*map(int, view))]:
+                    text = f"a direct call showed {view[0]} lines that never counted"
+                    yield Violation("direct calls", account, text)
+        for operation in self.operations:
+            if operation.handler == "report":
+                places = self.places[WITNESS, "note", str(operation.id)]
+                if not len(self._places(operation)) <= len(places) <= 1:
+                    text = f"{operation}\n  has told the witness at the lines {places}"
+                    yield Violation("direct calls", WITNESS, text)
+
+    def _same_answers(self):
+        for operation in self.operations:
+            if len({(r.outcome, r.view) for r in operation.answers}) > 1:
+                yield Violation("keys", operation.account, f"{operation}")
+
+    def _linearizable(self):
+        """An answer shows a journal that counted, with all that was answered before."""
+        moments = []
+        for operation in self.operations:
+            if answers := [r for r in operation.answers if r.view is not None]:
+                first = min(answers, key=lambda request: request.ended)
+                began = min(request.began for request in operation.requests)
+                moments.append((began, 0, operation.id, operation, first))
+                moments.append((first.ended, 1, operation.id, operation, first))
+        seen, found = defaultdict(lambda: (0, None)), {}
+        for _, is_end, _, operation, answer in sorted(moments, key=lambda m: m[:3]):
+            account = operation.account
+            least, by = seen[account]
+            if is_end:
+                if found.get(operation.id, 0) > least:
+                    seen[account] = found[operation.id], operation
+                continue
+            places = self.views[account, answer.view]
+            if operation.allowed == {1}:
+                places = [place for place in places if place in self._places(operation)]
+            if not places:
+                text = f"{operation}\n  shows a journal that never counted"
+                yield Violation("answers", account, text)
+            elif places[-1] < least:
+                text = f"{operation}\n  misses line {least}, known since {by}"
+                yield Violation("linearizable", account, text)
+            else:
+                found[operation.id] = next(place for place in places if place >= least)

@@ -1,0 +1,319 @@
+"""A bank of durable entities, and tellers who use it at random and note each answer.
+
+It runs in the simulator and on real processes:
+
+    hosts:    create_cluster(..., entities=[release(1)], store=...)
+    callers:  bank = Bank(); await bank.operate(client, "a name", rng), again and again
+    the end:  wait until UNFINISHED counts 0; then `await bank.audit(client, set_aside)`
+"""
+
+from __future__ import annotations
+
+import asyncio  # noqa: TID251
+from collections import Counter
+from dataclasses import dataclass, field
+from functools import cache
+from math import inf
+
+import trio
+
+from clusterkit import DurableEntity, aio, call
+from clusterkit.errors import (
+    ActorDown,
+    CallTimeout,
+    ClusterError,
+    MailboxFull,
+    NewerState,
+    NodeDown,
+    NotSaved,
+    Rejected,
+    RemoteFault,
+)
+
+from .audit import (
+    DONE,
+    NOT_DONE,
+    REJECTED,
+    UNKNOWN,
+    VAULT,
+    WITNESS,
+    Audit,
+    Books,
+    Operation,
+    Request,
+    View,
+    Violation,
+)
+
+CREDIT = 60
+"""Cents by which an account may be overdrawn. All start at 0, so the total stays 0."""
+
+UNFINISHED = f"""
+select (select count(*) from ck_post where due < {2**62})
+  + (select count(*) from ck_reminder)"""
+
+SET_ASIDE = f"select key, count(*) from ck_post where due >= {2**62} group by key"
+
+MIX = {
+    "read": 8,
+    "note": 3,
+    "transfer": 8,
+    "refuse": 1,
+    "crash": 1,
+    "hold": 2,
+    "cancel": 1,
+    "report": 1,
+    "close": 0.5,
+    "post": 2,
+}
+"""What tellers do, with weights."""
+
+RUNS = Counter()
+"""How often this process has run each post that fails at first."""
+
+
+class Refused(Rejected):
+    """Has the journal from before its turn."""
+
+    code = "bank_refused"
+
+
+class Broken(Exception):
+    """A handler crashes on purpose."""
+
+
+@dataclass
+class Book:
+    units: int = 0
+    held: dict[str, int] = field(default_factory=dict)
+    journal: list[str] = field(default_factory=list)
+    archive: dict[str, list[str]] = field(default_factory=dict)
+
+
+@cache
+def release(version, *, on_asyncio=False):
+    """Return the class of the accounts. Each version counts in a ten times smaller unit."""
+    base = aio.DurableEntity if on_asyncio else DurableEntity
+    sleep = asyncio.sleep if on_asyncio else trio.sleep
+    per_cent = 10 ** (version - 1)
+
+    class Account(base[Book], kind="account", version=version):
+        idle = 3.0
+
+        @staticmethod
+        def migrate(old, version):
+            return {**old, "units": old["units"] * 10}
+
+        def write(self, line, cents=0):
+            self.state.units += cents * per_cent
+            self.state.journal.append(line)
+            return self.state.journal
+
+        def account(self, key):
+            return self.node.entity(Account, key)
+
+        async def pay(self, number, posts, cents):
+            for n, (to, fate) in enumerate(posts):
+                share = 0 if fate == "rejects" else cents
+                self.state.units -= share * per_cent
+                await self.account(to).post(Account.got, f"{number}.{n}", share, fate)
+
+        async def spoil(self, number, posts):
+            """Do all that an undo has to take back."""
+            self.write(f"spoilt {number}", 1)
+            await self.pay(number, posts, 1)
+            await self.remind("spoilt", after=0.1)
+            await self.cancel_reminder("x")
+
+        @call
+        def read(self):
+            return self.state.journal
+
+        @call
+        def statement(self):
+            book = self.state
+            cents = book.units / per_cent + sum(book.held.values())
+            return cents, book.journal, book.archive
+
+        @call
+        def note(self, number):
+            return self.write(f"note {number}")
+
+        @call
+        async def transfer(self, number, posts, cents, seconds):
+            before = list(self.state.journal)
+            await self.pay(number, posts, cents)
+            if seconds:
+                await sleep(seconds)
+            if self.state.units < -CREDIT * per_cent:
+                raise Refused(before)
+            return self.write(f"transfer {number}")
+
+        @call
+        def got(self, post, cents, fate):
+            self.write(f"got {post}", cents)
+            if fate == "rejects":
+                raise Refused([])
+            if fate == "fails":
+                RUNS[post] += 1
+                if RUNS[post] <= 2:
+                    raise Broken(post)
+
+        @call
+        async def refuse(self, number, posts):
+            before = list(self.state.journal)
+            await self.spoil(number, posts)
+            raise Refused(before)
+
+        @call
+        async def crash(self, number, posts):
+            await self.spoil(number, posts)
+            raise Broken(number)
+
+        @call
+        async def hold(self, number, name, seconds):
+            self.state.held[name] = self.state.held.get(name, 0) + 5
+            await self.remind(name, after=seconds)
+            return self.write(f"hold {number} {name}", -5)
+
+        @call
+        async def cancel(self, number, name):
+            await self.cancel_reminder(name)
+            return self.write(f"cancel {number} {name}", self.state.held.pop(name, 0))
+
+        async def handle_reminder(self, reminder):
+            self.write(f"due {reminder.name}", self.state.held.pop(reminder.name, 0))
+
+        @call
+        async def report(self, number):
+            witness, view = self.account(WITNESS).within(5), View.of(self.state.journal)
+            await witness.call(Account.saw, self.key, *view)
+            await witness.idempotent(self.message_id).call(Account.note, number)
+            return self.write(f"report {number}")
+
+        @call
+        def saw(self, account, length, checksum):
+            self.write(f"saw {account} {length} {checksum}")
+
+        @call
+        async def close(self, number):
+            journal = list(self.write(f"close {number}"))
+            cents = self.state.units // per_cent + sum(self.state.held.values())
+            await self.account(VAULT).post(Account.keep, self.key, journal, cents)
+            self.delete()
+            return journal
+
+        @call
+        def keep(self, account, journal, cents):
+            self.state.units += cents * per_cent
+            self.state.archive.setdefault(account, []).extend(journal)
+
+    return Account
+
+
+class Bank:
+    """The operations of all tellers, who run on trio in one process."""
+
+    def __init__(self, accounts=4, mix=MIX):
+        self.accounts = [f"a{n}" for n in range(accounts)]
+        self.mix = mix
+        self.operations = []
+        self.surprises = []
+        self._keyed = []
+
+    async def operate(self, node, caller, rng):
+        """Make one random request through a node or client; return its `Request`."""
+        if self._keyed and rng.random() < 0.12:  # as a browser repeats its request
+            operation, arguments = rng.choice(self._keyed[-8:])
+        else:
+            operation, arguments = self._draw(rng)
+        ref = node.entity(release(1), operation.account)
+        if rng.random() < 0.1:
+            ref = ref.within(rng.choice([0.01, 0.3, 6]))
+        if operation.key is not None:
+            ref = ref.idempotent(operation.key)
+        send = ref.post if operation.is_post else ref.call
+        request = Request(caller, trio.current_time())
+        operation.requests.append(request)
+        with trio.move_on_after(rng.choice([0.003, 0.1, *[inf] * 38])):
+            try:
+                journal = await send(getattr(release(1), operation.handler), *arguments)
+            except Refused as error:
+                request.outcome, request.view = REJECTED, View.of(error.args[0])
+            except ClusterError as error:
+                request.outcome, request.error = _outcome(error), repr(error)
+                if not _may_fail(operation, error):
+                    self.surprises.append(operation)
+            else:
+                request.outcome = DONE
+                request.view = None if operation.is_post else View.of(journal)
+        request.ended = trio.current_time()
+        return request
+
+    def _draw(self, rng):
+        number = len(self.operations)
+        [what] = rng.choices(list(self.mix), list(self.mix.values()))
+        handler = "note" if what == "post" else what
+        operation = Operation(
+            number, handler, rng.choice(self.accounts), what == "post"
+        )
+        self.operations.append(operation)
+        if what in {"transfer", "refuse", "crash"}:
+            fates = rng.choices(["takes", "fails", "rejects"], [40, 2, 1], k=3)
+            operation.posts = [
+                (rng.choice(self.accounts), fate) for fate in fates[: rng.randint(1, 3)]
+            ]
+        arguments = {
+            "read": (),
+            "transfer": (
+                number,
+                operation.posts,
+                rng.randint(1, 40),
+                rng.choice([0, 0, 0, 0.02]),
+            ),
+            "refuse": (number, operation.posts),
+            "crash": (number, operation.posts),
+            "hold": (number, rng.choice("xy"), rng.choice([0, 0.1, 1, 3])),
+            "cancel": (number, rng.choice("xy")),
+        }.get(what, (number,))
+        if what != "read" and rng.random() < 0.3:
+            operation.key = f"request {number}"
+            self._keyed.append((operation, arguments))
+        return operation, arguments
+
+    async def audit(self, node, set_aside):
+        """Read all accounts, and return the `Audit`.
+
+        Args:
+            node: A node or client.
+            set_aside: The rows of the query `SET_ASIDE`.
+        """
+        books, archive = Books({}, {}, Counter(dict(set_aside))), {}
+        for key in (VAULT, WITNESS, *self.accounts):
+            statement = await node.entity(release(1), key).call(release(1).statement)
+            books.cents[key], journal, kept = statement
+            archive |= kept
+            books.journals[key] = [*archive.get(key, ()), *journal]
+        audit = Audit(self.operations, books)
+        audit.violations += [Violation("errors", "", str(o)) for o in self.surprises]
+        return audit
+
+
+def _outcome(error):
+    """Return what an error promises its caller."""
+    is_certain = getattr(error, "outcome", "") in {"not sent", "not done", "stale"}
+    return (
+        NOT_DONE
+        if is_certain or isinstance(error, RemoteFault | Rejected | MailboxFull)
+        else UNKNOWN
+    )
+
+
+def _may_fail(operation, error):
+    """Return whether faults or the handler explain an error."""
+    passing = CallTimeout, NodeDown, NotSaved, NewerState, ActorDown
+    if not isinstance(error, RemoteFault):
+        return isinstance(error, passing)
+    if operation.handler == "report":
+        return error.type in {kind.__name__ for kind in passing}
+    return (operation.handler, error.type) == ("crash", "Broken")

@@ -1,0 +1,379 @@
+"""The bank on three simulated hosts with two clients, under a random schedule of faults.
+
+Each seed has only some kinds of faults and of operations: many bugs show much sooner
+without the others. To play seeds and count what they have checked:
+
+    python -m tests.durable.bank_world 0 500
+"""
+
+from __future__ import annotations
+
+import logging
+import sys
+from collections import Counter
+from contextlib import AsyncExitStack, contextmanager, suppress
+from dataclasses import dataclass
+from functools import partial
+from itertools import count
+from random import Random
+
+import trio
+
+from clusterkit import GenServer, cast, create_client
+from clusterkit.errors import NodeDown, StoreDown
+from clusterkit.testing import simulate
+from clusterkit.testing.sim import PORT
+
+from .bank import MIX, RUNS, SET_ASIDE, UNFINISHED, Bank, release
+
+STORE = "bank.db"
+HOSTS = ("h0", "h1", "h2")
+CLIENTS = ("c0", "c1")
+
+FAULTS = (
+    "crash", "restart", "pause", "partition", "cut", "slow", "move", "join", "deploy",
+    "outage", "lost_answers", "late_commits", "slow_store", "clock", "store_clock",
+)  # fmt: skip
+
+LATE = 8.0
+"""Most seconds that a commit is late."""
+
+SETTLED = 400.0
+"""Seconds after the last fault in which all posts and reminders must be handled."""
+
+
+@dataclass(frozen=True)
+class Schedule:
+    """What a seed decides in advance."""
+
+    seed: int
+    faults: tuple[str, ...]
+    mix: dict[str, float]
+    on_asyncio: bool
+    accounts: int
+    think: float
+    """The mean pause of a teller."""
+    latency: float
+    seconds: float = 15.0
+
+    @classmethod
+    def draw(cls, seed):
+        rng = Random(f"{seed}/bank")
+        faults = rng.sample(FAULTS, rng.choice([2, 3, 5, 8, len(FAULTS)]))
+        left_out = rng.sample(list(MIX), rng.choice([0, 0, 3, 6]))
+        return cls(
+            seed,
+            faults=tuple(sorted(faults)),
+            mix={what: weight for what, weight in MIX.items() if what not in left_out},
+            on_asyncio=seed % 2 == 1,
+            accounts=rng.choice([1, 2, 4, 6]),
+            think=rng.choice([0.15, 0.4]),
+            latency=rng.choice([0.002, 0.02, 0.1]),
+        )
+
+
+class Teller(GenServer):
+    """Calls from a host, and so pauses and crashes with it."""
+
+    def __init__(self, world):
+        self.world = world
+        self.name_in_bank = f"teller {next(world.numbers)}"
+        self.rng = world.sim.generator(self.name_in_bank)
+
+    @cast
+    async def work(self):
+        await self.world.operate(self.node, self.name_in_bank, self.rng)
+        if not self.world.is_over and self.node.name not in self.world.stopping:
+            await self.node.cast("teller", "work")
+
+
+class BankWorld:
+    """Plays one schedule."""
+
+    def __init__(self, sim, schedule):
+        self.sim, self.schedule = sim, schedule
+        self.rng, self.numbers = sim.generator("faults"), count()
+        self.store = sim.store(STORE)
+        self.bank = Bank(schedule.accounts, schedule.mix)
+        self.story = []
+        self.version, self.versions = 1, {}
+        self.free = []  # the hosts that no fault has taken
+        self.stopping, self.lasting = set(), set()
+        self.store_ahead = 0.0
+        self.is_over = False
+
+    def tell(self, text):
+        self.story.append(f"{self.sim.now:8.3f} {text}")
+
+    async def run(self):
+        """Return the `Audit`."""
+        RUNS.clear()
+        for host in HOSTS:
+            await self.start(host)
+        await self.sim.converged()
+        self.store.latency(self.schedule.latency / 2, spread=self.schedule.latency)
+        async with AsyncExitStack() as stack:
+            clients = [await stack.enter_async_context(self.client(c)) for c in CLIENTS]
+            async with trio.open_nursery() as nursery:
+                for name, client in zip(CLIENTS, clients, strict=True):
+                    for n in range(3):
+                        nursery.start_soon(self.work, client, f"{name}.{n}")
+                await self.disturb(nursery)
+                self.is_over = True
+            await self.settle()
+            return await self.bank.audit(clients[0], self.store.execute(SET_ASIDE))
+
+    def client(self, name):
+        nodes = [f"{host}@{host}:{PORT}" for host in HOSTS]
+        platform = self.sim.platform(name)
+        return create_client(name, nodes=nodes, cookie="simulated", platform=platform)
+
+    async def start(self, host):
+        """Start a host with the newest release, as soon as it reaches the store."""
+        self.versions[host] = self.version
+        kind = release(self.version, on_asyncio=self.schedule.on_asyncio)
+        while host not in self.sim.nodes:
+            with suppress(StoreDown):
+                node = await self.sim.start(
+                    host,
+                    seeds=[f"{h}@{h}:{PORT}" for h in HOSTS if h != host],
+                    actors={"teller": partial(Teller, self)},
+                    entities=[kind],
+                    store=STORE,
+                )
+        self.tell(f"{host} runs version {self.versions[host]}")
+        await node.cast("teller", "work")
+        self.free.append(host)
+
+    async def stop(self, host):
+        self.stopping.add(host)
+        await self.sim.stop(host)
+        self.stopping.remove(host)
+        self.tell(f"{host} has stopped")
+
+    async def work(self, client, name):
+        rng = self.sim.generator(name)
+        while not self.is_over:
+            await self.operate(client, name, rng)
+
+    async def operate(self, node, name, rng):
+        """Make a request. Half of them come in bursts, so that turns share commits."""
+        think = self.schedule.think
+        await trio.sleep(rng.choice([0, 2 * think - self.sim.now % (2 * think)]))
+        if not self.is_over:
+            await self.bank.operate(node, name, rng)
+
+    async def disturb(self, nursery):
+        ends = self.sim.now + self.schedule.seconds
+        while self.sim.now < ends and self.schedule.faults:
+            await trio.sleep(self.rng.choice([0.01, 0.3, 1, 2]) * self.rng.random() * 2)
+            nursery.start_soon(self.fault, self.rng.choice(self.schedule.faults))
+        await trio.sleep_until(ends)
+
+    async def fault(self, name):
+        """Run a fault, unless one of its kind still lasts."""
+        if name not in self.lasting:
+            self.lasting.add(name)
+            await getattr(self, name)()
+            self.lasting.remove(name)
+
+    async def settle(self):
+        self.tell("the faults are over")
+        await self.replace_old_hosts()
+        self.store.set_clock(self.store_ahead)
+        await trio.sleep(LATE)
+        with trio.move_on_after(SETTLED):  # the audit names what is missing then
+            while self.store.execute(UNFINISHED) != [(0,)]:
+                await trio.sleep(1)
+
+    async def last(self, text, *seconds):
+        """Let a fault last for one of these times."""
+        lasts = self.rng.choice(seconds) * self.rng.uniform(0.5, 1)
+        self.tell(f"{text} for {lasts:.3f} s")
+        await trio.sleep(lasts)
+
+    def take(self):
+        """Return a host that no other fault has, or None."""
+        return self.free.pop(self.rng.randrange(len(self.free))) if self.free else None
+
+    def pair(self):
+        host = self.rng.choice(HOSTS)
+        return host, self.rng.choice([h for h in (*HOSTS, *CLIENTS) if h != host])
+
+    # The faults.
+
+    async def crash(self):
+        if host := self.take():
+            silent = self.rng.random() < 0.5
+            await self.sim.crash(host, silent=silent)
+            await self.last(f"{host} is dead{', silently,' * silent}", 0.01, 1, 8)
+            await self.start(host)
+
+    async def restart(self):
+        if host := self.take():
+            self.tell(f"{host} stops")
+            await self.stop(host)
+            await self.last(f"{host} is away", 0.3, 2)
+            await self.start(host)
+
+    async def pause(self):
+        if host := self.take():
+            self.sim.pause(host)
+            await self.last(f"{host} is paused", 1, 7, 12)
+            self.sim.resume(host)
+            self.free.append(host)
+
+    async def partition(self):
+        side = [
+            self.rng.choice(HOSTS),
+            *self.rng.sample(CLIENTS, self.rng.randint(0, 1)),
+        ]
+        self.sim.partition(side)
+        await self.last(f"{side} are cut off", 1, 9, 14)
+        self.sim.heal()
+
+    async def cut(self):
+        pair, half_open = self.pair(), self.rng.random() < 0.3
+        self.tell(f"the link of {pair} is {'half open' if half_open else 'cut'}")
+        self.sim.cut(*pair, half_open=half_open)
+
+    async def slow(self):
+        pair, seconds = self.pair(), self.rng.choice([0.05, 0.4, 1.2])
+        self.sim.delay(*pair, seconds)
+        await self.last(f"{pair} are {seconds} s apart", 2, 6)
+        self.sim.delay(*pair, 0.001)
+
+    async def move(self):
+        if host := self.take():
+            node = self.sim.nodes[host]
+            if self.rng.random() < 0.5:
+                node.set_online(False)
+                await self.last(f"{host} is offline", 0.005, 0.3, 2)
+                node.set_online(True)
+            elif node.gossip.is_member(host):
+                weight = self.rng.choice([8, 128, 400])
+                self.tell(f"{host} weighs {weight}")
+                with trio.move_on_after(1), suppress(NodeDown):
+                    await node.gossip.update(node.info, weight)
+            self.free.append(host)
+
+    async def join(self):
+        host = f"guest{next(self.numbers)}"
+        await self.start(host)
+        self.free.remove(host)
+        await self.last(f"{host} stays", 0.5, 4)
+        await self.stop(host)
+
+    async def deploy(self):
+        self.version += 1
+        self.tell(f"version {self.version} is deployed")
+        await self.replace_old_hosts()
+
+    async def replace_old_hosts(self):
+        for host in HOSTS:
+            while self.versions[host] < self.version:
+                if host in self.free:
+                    self.free.remove(host)
+                    await self.stop(host)
+                    await self.start(host)
+                await trio.sleep(self.rng.choice([0.1, 1.5]))
+
+    async def outage(self):
+        host, silent = self.rng.choice([None, *HOSTS]), self.rng.random() < 0.5
+        self.store.down(host, silent=silent)
+        how = "silent" if silent else "down"
+        await self.last(f"the store is {how} for {host or 'all'}", 0.3, 7, 12)
+        self.store.up()
+
+    async def lost_answers(self):
+        share = self.rng.choice([0.2, 0.6, 1])
+        self.store.lose_answers(share)
+        await self.last(f"the store loses {share} of its answers", 1, 7)
+        self.store.lose_answers(0)
+
+    async def late_commits(self):
+        share, seconds = self.rng.choice([0.3, 1, 1]), self.rng.choice([0.5, LATE])
+        self.store.delay_commits(share, up_to=seconds)
+        await self.last(f"{share} of the commits are up to {seconds} s late", 1, 7)
+        self.store.delay_commits(0)
+
+    async def slow_store(self):
+        self.store.latency(0.01, spread=self.rng.choice([0.5, 3]))
+        await self.last("the store is slow", 2, 6)
+        self.store.latency(self.schedule.latency / 2, spread=self.schedule.latency)
+
+    async def clock(self):
+        name = self.rng.choice([*HOSTS, *CLIENTS])
+        ahead = self.rng.choice([-86_400, -900, -5, 0, 5, 900, 86_400])
+        self.tell(f"the clock of {name} is {ahead:+} s off")
+        self.sim.set_clock(name, ahead)
+
+    async def store_clock(self):
+        """All jumps stay far below the day for which an idempotency key counts."""
+        ahead = self.store_ahead + self.rng.choice([-900, -5, 5, 900])
+        self.store_ahead = max(ahead, self.store_ahead)
+        self.tell(f"the clock of the store is {ahead:+} s off")
+        self.store.set_clock(ahead)
+
+
+class _Story(logging.Handler):
+    """Adds the nodes' warnings to a world's story."""
+
+    def __init__(self, world):
+        super().__init__(logging.WARNING)
+        self.world = world
+
+    def emit(self, record):
+        text = record.getMessage()
+        if "Broken" not in text:
+            self.world.tell(f"    {text:.220}")
+
+
+@contextmanager
+def _logged_to(world):
+    logger, handler = logging.getLogger("clusterkit"), _Story(world)
+    logger.addHandler(handler)
+    before, logger.propagate = logger.propagate, False
+    try:
+        yield
+    finally:
+        logger.propagate = before
+        logger.removeHandler(handler)
+
+
+def play(schedule):
+    """Return the audit of a schedule, and a text that explains its violations."""
+    results = []
+
+    async def main(sim):
+        world = BankWorld(sim, schedule)
+        try:
+            with _logged_to(world):
+                audit = await world.run()
+        except Exception as error:
+            error.add_note("\n".join([str(schedule), *world.story]))
+            raise
+        repeat = f"repeat it: python -m {__spec__.name} {schedule.seed}"
+        lines = [str(schedule), *world.story, audit.report(), repeat]
+        results.extend([audit, "\n".join(lines)])
+
+    simulate(main, seed=schedule.seed)
+    return results
+
+
+def main(first, end=None):
+    """Play the seeds from `first` to before `end`; return whether one has failed."""
+    outcomes, failed = Counter(), []
+    for seed in range(first, end or first + 1):
+        audit, text = play(Schedule.draw(seed))
+        outcomes.update(r.outcome for o in audit.operations for r in o.requests)
+        if audit.violations:
+            failed.append(seed)
+            print(text, end="\n\n", flush=True)  # noqa: T201
+    requests = f"{outcomes.total()} requests: {dict(outcomes)}"
+    print(f"{requests}; failed seeds: {failed}")  # noqa: T201
+    return bool(failed)
+
+
+if __name__ == "__main__":
+    sys.exit(main(*map(int, sys.argv[1:])))
