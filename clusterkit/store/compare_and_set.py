@@ -1,7 +1,10 @@
 """The statements that load and save a batch of rows of `ck_state`.
 
 A save takes effect if the row has the expected version, where 0 means that there is no
-row. If the row has the save's stamp, an earlier attempt has written it.
+row. If the row has the save's stamp, an earlier attempt has written it, with its parts.
+
+A version below 0 means that there has been no row since minus that time. The sweep may
+remove a tombstone after `KEPT_US`, so such a version holds only for that long.
 
 SQLite gets and returns a whole batch as one JSON value. Its driver gives up the
 interpreter lock for each row, and beside a busy event loop waits 5 ms to get it back.
@@ -10,24 +13,43 @@ interpreter lock for each row, and beside a busy event loop waits 5 ms to get it
 from __future__ import annotations
 
 import json
+from functools import lru_cache
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+from clusterkit.store.parts import to_json
 
-    from clusterkit.store.engine import Transaction
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Mapping, Sequence
+
+    from clusterkit.store.engine import Row, Transaction
+    from clusterkit.store.parts import Part
+
+KEPT_US: Final = 86_400_000_000
+"""Microseconds for which an unused row stays."""
 
 Versioned: TypeAlias = "tuple[int, bytes | None]"
 
 
 class Save(NamedTuple):
-    """One save; `data` is None to delete."""
+    """One save.
+
+    Attributes:
+        kind: The kind of the row.
+        key: Its key.
+        version: The version that the row must have.
+        stamp: A random number that tells this save from all others.
+        data: The new value; None to delete.
+        keeps: Whether the value stays as it is; `data` is None then.
+        parts: The rows that are written with it, by their part.
+    """
 
     kind: str
     key: str
     version: int
     stamp: int
     data: bytes | None
+    keeps: bool = False
+    parts: Mapping[Part, Sequence[Row]] | None = None
 
 
 _POSTGRES_LOAD: Final = """
@@ -35,31 +57,32 @@ select n - 1, version, value
 from unnest(:kinds::text[], :keys::text[]) with ordinality wanted (kind, key, n)
 join ck_state found on found.kind = wanted.kind and found.key = wanted.key"""
 
-# Rows are locked in the order of their keys, so that two batches do not deadlock.
-_POSTGRES_SAVE: Final = """
-with given as materialized (
-  select kind, key, version, stamp, case when not deletes then data end as value
-  from unnest(:kinds::text[], :keys::text[], :versions::bigint[], :stamps::bigint[],
-    :values::bytea[], :deletes::boolean[]) n (kind, key, version, stamp, data, deletes)),
-created as (
+# One pass locks the rows in the order of their keys, so two batches do not deadlock. It
+# also locks the row of a retry: only a commit that has written waits for the standby.
+_POSTGRES_SAVE: Final = f"""
+with saves as materialized (
+  select * from unnest(:kinds::text[], :keys::text[], :versions::bigint[],
+    :stamps::bigint[], :values::bytea[], :nulls::boolean[], :keeps::boolean[])
+    n (kind, key, version, stamp, data, is_null, keeps)),
+won as (
   insert into ck_state as kept (kind, key, version, stamp, value)
-  select kind, key, {wall}, stamp, value from given where version = 0 order by kind, key
-  on conflict (kind, key) do update set stamp = excluded.stamp
-  where kept.stamp = excluded.stamp returning stamp, version),
-locked as materialized (
-  select given.* from given
-  join ck_state kept on kept.kind = given.kind and kept.key = given.key
-  where given.version <> 0
-    and (kept.version = given.version or kept.stamp = given.stamp)
-  order by kept.kind, kept.key for update of kept),
-saved as (
-  update ck_state kept set stamp = locked.stamp, value = locked.value,
-    version = case when kept.stamp = locked.stamp then kept.version
-      else greatest(kept.version + 1, {wall}) end
-  from locked where kept.kind = locked.kind and kept.key = locked.key
-    and (kept.version = locked.version or kept.stamp = locked.stamp)
-  returning kept.stamp, kept.version)
-select * from created union all select * from saved"""
+  select kind, key, greatest(version + 1, {{wall}}), stamp,
+    case when not is_null then data end
+  from saves where coalesce(
+    (select found.version = saves.version or found.stamp = saves.stamp
+      from ck_state found where found.kind = saves.kind and found.key = saves.key),
+    version = 0 or (version < 0 and {{wall}} + version < {KEPT_US}))
+  order by kind, key, saves.version
+  on conflict (kind, key) do update set version = excluded.version, stamp = excluded.stamp,
+    value = case when excluded.stamp in (select stamp from saves where keeps)
+      then kept.value else excluded.value end
+  where (excluded.stamp, kept.version) in (select stamp, version from saves)
+  returning kind, key, stamp, version)"""  # noqa: S608
+
+_POSTGRES_STAMPS: Final = """
+select found.stamp, found.version
+from unnest(:kinds::text[], :keys::text[], :stamps::bigint[]) wanted (kind, key, stamp)
+join ck_state found using (kind, key, stamp)"""
 
 _SQLITE_WANTED: Final = """
 from json_each(:keys) wanted cross join ck_state found
@@ -90,7 +113,12 @@ select json_extract(value, '$[0]'), json_extract(value, '$[1]'),
   substr(:data, json_extract(value, '$[4]'), json_extract(value, '$[5]'))
 from json_each(:rows)"""
 
-_to_json: Final = json.JSONEncoder(ensure_ascii=False).encode
+_SQLITE_KEEP: Final = """
+insert into ck_state (kind, key, version, stamp)
+select json_extract(value, '$[0]'), json_extract(value, '$[1]'),
+  json_extract(value, '$[2]'), json_extract(value, '$[3]')
+from json_each(:rows) where true
+on conflict (kind, key) do update set version = excluded.version, stamp = excluded.stamp"""
 
 
 def load_all(
@@ -107,7 +135,7 @@ def load_all(
         ):
             found[n] = version, data
         return found
-    [(rows,)] = transaction.execute(_SQLITE_LOAD, keys=_to_json(keys))
+    [(rows,)] = transaction.execute(_SQLITE_LOAD, keys=to_json(keys))
     for n, version, text in json.loads(rows):
         if text == 0:
             kind, key = keys[n]
@@ -117,30 +145,60 @@ def load_all(
     return found
 
 
-def save_all(saves: Sequence[Save], transaction: Transaction) -> dict[int, int]:
-    """Return the new versions of the saves that took effect, by their stamps.
+def holds(expected: int, found: int | None, now: int) -> bool:
+    """Return whether a row has the expected version; `found` is None without a row."""
+    if found is not None:
+        return found == expected
+    return expected == 0 or (expected < 0 and now + expected < KEPT_US)
 
-    No two saves may have the same kind, key and version.
+
+def save_all(saves: Sequence[Save], transaction: Transaction) -> dict[int, int]:
+    """Return the new versions of the saves that took effect now, by their stamps.
+
+    Of the saves with one kind and key, no two may have the same version, and only one a
+    version below 1. `find_saved` finds those that an earlier attempt has written.
     """
     if transaction.dialect.engine == "sqlite":
         return _save_in_sqlite(saves, transaction)
-    names = ("kinds", "keys", "versions", "stamps", "values")
-    columns = dict(zip(names, map(list, zip(*saves, strict=True)), strict=True))
-    columns["deletes"] = [save.data is None for save in saves]
-    columns["values"] = [save.data or b"" for save in saves]
-    return dict(transaction.execute(_POSTGRES_SAVE, **columns))
+    kinds, keys, versions, stamps, values, keeps, _ = zip(*saves, strict=True)
+    parts = _rows_by_part((save, (save.stamp,)) for save in saves)
+    arrays = {
+        k: v for part, rows in parts.items() for k, v in part.arrays(rows).items()
+    }
+    saved = transaction.execute(
+        _postgres_save(tuple(parts)),
+        kinds=list(kinds),
+        keys=list(keys),
+        versions=list(versions),
+        stamps=list(stamps),
+        values=[value or b"" for value in values],
+        nulls=[value is None for value in values],
+        keeps=list(keeps),
+        **arrays,
+    )
+    return dict(saved)
+
+
+def find_saved(saves: Sequence[Save], transaction: Transaction) -> dict[int, int]:
+    """Return the versions of the rows that have the stamps of these saves, by stamp."""
+    if transaction.dialect.engine == "sqlite":
+        return {}  # `save_all` has read the stamps, and counts these saves as its own
+    kinds, keys, _, stamps, *_ = map(list, zip(*saves, strict=True))
+    found = transaction.execute(_POSTGRES_STAMPS, kinds=kinds, keys=keys, stamps=stamps)
+    return dict(found)
 
 
 def save_with(
     save: Save, also: Callable[[Transaction], object], transaction: Transaction
 ) -> int | None:
     """Save one row and run `also`, both once or not at all; return the new version."""
-    kind, key, _, stamp, _ = save
+    kind, key, stamp = save.kind, save.key, save.stamp
     if earlier := transaction.execute(_SAVED, kind=kind, key=key, stamp=stamp):
         return int(earlier[0][0])
     version = save_all([save], transaction).get(stamp)
-    if version is not None:
-        also(transaction)
+    if version is None:  # an earlier attempt may have committed meanwhile
+        return find_saved([save], transaction).get(stamp)
+    also(transaction)
     return version
 
 
@@ -149,22 +207,67 @@ def _load_one(kind: str, key: str, transaction: Transaction) -> Versioned:
     return rows[0] if rows else (0, None)
 
 
+def _rows_by_part(saves: Iterable[tuple[Save, Row]]) -> dict[Part, list[Row]]:
+    """Return the rows of the saves' parts, each after the columns given with its save."""
+    found: dict[Part, list[Row]] = {}
+    for save, owner in saves:
+        for part, rows in (save.parts or {}).items():
+            if rows:
+                found.setdefault(part, []).extend(
+                    owner + r for r in part.distinct(rows)
+                )
+    return dict(sorted(found.items(), key=lambda item: item[0].name))
+
+
+@lru_cache(maxsize=256)
+def _postgres_save(parts: tuple[Part, ...]) -> str:
+    """Return the statement. The server runs its final query first, and then the parts."""
+    locks = sorted({part.lock for part in parts if part.lock})
+    steps = [f"locked_{n} as materialized ({lock})" for n, lock in enumerate(locks)]
+    steps += [f"part_{part.name} as ({part.postgres})" for part in parts]
+    waits = [f"(select count(*) from locked_{n}) >= 0" for n in range(len(locks))]  # noqa: S608
+    where = f" where {' and '.join(waits)}" if waits else ""
+    return (
+        ",\n".join([_POSTGRES_SAVE, *steps])
+        + f"\nselect stamp, version from won{where}"
+    )  # noqa: S608
+
+
 def _save_in_sqlite(saves: Sequence[Save], transaction: Transaction) -> dict[int, int]:
     """Compare and then write: no other writer runs during a transaction."""
-    keys = _to_json([save[:2] for save in saves])
+    keys = to_json([save[:2] for save in saves])
     [(wall, found)] = transaction.execute(_SQLITE_VERSIONS, keys=keys)
     kept = {n: (version, stamp) for n, version, stamp in json.loads(found)}
-    saved, rows = {}, []
-    data = bytearray(1)  # not empty, because any part of an empty blob is null
+    saved, won = {}, []
     for n, save in enumerate(saves):
-        version, stamp = kept.get(n, (0, None))
-        if stamp == save.stamp:
+        version, stamp = kept.get(n, (None, None))
+        if is_retry(save, stamp):
             saved[save.stamp] = version
-        elif version == save.version:
-            version = saved[save.stamp] = max(version + 1, wall)
+        elif holds(save.version, version, wall):
+            version = saved[save.stamp] = max((version or 0) + 1, wall)
+            won.append((save, (save.kind, save.key, version)))
+    _write_in_sqlite(won, transaction)
+    for part, rows in _rows_by_part(won).items():
+        part.run_in_sqlite(rows, transaction)
+    return saved
+
+
+def is_retry(save: Save, stamp: int | None) -> bool:
+    """Return whether an earlier attempt at a save has written the row with this stamp."""
+    return stamp == save.stamp
+
+
+def _write_in_sqlite(won: list[tuple[Save, Row]], transaction: Transaction) -> None:
+    rows, kept = [], []
+    data = bytearray(1)  # not empty, because any part of an empty blob is null
+    for save, row in won:
+        if save.keeps:
+            kept.append((*row, save.stamp))
+        else:
             size = None if save.data is None else len(save.data)
-            rows.append((save.kind, save.key, version, save.stamp, len(data) + 1, size))
+            rows.append((*row, save.stamp, len(data) + 1, size))
             data += save.data or b""
     if rows:
-        transaction.execute(_SQLITE_WRITE, rows=_to_json(rows), data=data)
-    return saved
+        transaction.execute(_SQLITE_WRITE, rows=to_json(rows), data=data)
+    if kept:
+        transaction.execute(_SQLITE_KEEP, rows=to_json(kept))

@@ -7,12 +7,19 @@ take effect a second time, after another writer has deleted the value.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.errors import ConfigError, Stale, StoreDown, StoreError
 from clusterkit.store.batch import BatchQueue
-from clusterkit.store.compare_and_set import Save, load_all, save_all, save_with
+from clusterkit.store.compare_and_set import (
+    Save,
+    find_saved,
+    load_all,
+    save_all,
+    save_with,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -65,7 +72,7 @@ class Rows:
         self._database = database
         self.loads: BatchQueue[tuple[str, str], Versioned]
         self.loads = BatchQueue(database, self._load_batch)
-        self.saves: BatchQueue[Save, int] = BatchQueue(database, self._save_batch)
+        self.saves: BatchQueue[Save, int] = BatchQueue(database, self.save_batch)
 
     def __repr__(self) -> str:
         return f"<Rows of {self._database.location}>"
@@ -109,16 +116,22 @@ class Rows:
         found, _ = await self._database.request(partial(load_all, keys), "read")
         return found
 
-    async def _save_batch(self, saves: list[Save]) -> list[int | StoreError]:
+    async def save_batch(self, saves: list[Save]) -> list[int | StoreError]:
+        """Run saves as one transaction; return the new version or the refusal of each."""
         # Of several saves with one key and version, all but the first are stale.
         first: dict[tuple[str, str, int], Save] = {}
         for save in saves:
-            first.setdefault(save[:3], save)
-        work = partial(save_all, list(first.values()))
-        saved, in_doubt = await self._database.request(work, "save")
+            first.setdefault((save.kind, save.key, max(save.version, 0)), save)
+        tried = list(first.values())
+        saved, in_doubt = await self._database.request(partial(save_all, tried), "save")
+        doubtful = [save for save in tried if in_doubt and save.stamp not in saved]
+        if doubtful:
+            with suppress(StoreError):  # they stay in doubt
+                work = partial(find_saved, doubtful)
+                saved |= (await self._database.request(work, "read"))[0]
+        stamps = {save.stamp for save in doubtful}
         return [
-            saved.get(save.stamp)
-            or _refusal(save, in_doubt=in_doubt and first[save[:3]] is save)
+            saved.get(save.stamp) or _refusal(save, in_doubt=save.stamp in stamps)
             for save in saves
         ]
 
@@ -128,8 +141,9 @@ def _refusal(save: Save, *, in_doubt: bool) -> StoreError:
     if in_doubt:
         return StoreDown(
             f"it is unknown whether {row} was saved: the store's answer was lost, and "
-            "the row now has the version of another save; load it again"
+            "the row may have the version of another save; load it again"
         )
     return Stale(
-        f"another writer has changed {row} since version {save.version}; load it again"
+        f"another writer has changed {row} since version {max(save.version, 0)}; "
+        "load it again"
     )

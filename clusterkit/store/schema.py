@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Final
 
-from clusterkit.errors import StoreError
-from clusterkit.store.dialect import TABLES
+from clusterkit.errors import StoreError, StoreReadOnly
+from clusterkit.store.dialect import DURABLE_TABLES, TABLES
 
 if TYPE_CHECKING:
     from clusterkit.store.dialect import Dialect
@@ -13,6 +14,10 @@ if TYPE_CHECKING:
 
 FORMAT: Final = 1
 """The version of the tables and of the values in them."""
+
+DURABLE: Final = 1
+"""The version of what durable entities add to the format. It has a row in `ck_state`,
+because releases without them refuse a store with another row in `ck_format`."""
 
 _CREATE: Final = """\
 create table ck_format (
@@ -54,6 +59,37 @@ create table ck_reminder (
 ){strict};
 create index ck_reminder_retry on ck_reminder (kind, retry)"""
 
+# An index on `expires` would keep PostgreSQL from updating a caller's row in place. That
+# on `due` is an expression, so that only a query that asks for it uses it.
+_CREATE_DURABLE: Final = f"""\
+create table ck_answer (
+  kind {{t}} not null,
+  key {{t}} not null,
+  id {{t}} not null,
+  expires {{i}} not null,
+  data {{b}} not null,
+  primary key (kind, key, id)
+){{large}};
+create table ck_post (
+  kind {{t}} not null,
+  key {{t}} not null,
+  due {{i}} not null,
+  id {{serial}},
+  sender {{t}} not null,
+  posted {{i}} not null,
+  tries {{i}} not null,
+  error {{t}},
+  data {{b}} not null,
+  {{second_key}} (kind, key, due, id)
+){{large}};
+create index ck_post_due on ck_post ((due + 0));
+insert into ck_state (kind, key, version, stamp, value)
+  values ('_format', 'durable', {DURABLE}, 0, cast('1' as {{b}})) on conflict do nothing"""
+
+_DURABLE_VERSION: Final = (
+    "select version from ck_state where kind = '_format' and key = 'durable'"
+)
+
 CRON: Final = "/cron"
 NEXT: Final = "/next"
 """Follow an entity's kind in the extra rows of its reminders. No kind of an entity has a
@@ -67,19 +103,21 @@ _RANDOM_ID: Final = {
     "postgresql": "md5(gen_random_uuid()::text)",
 }
 _EXISTS: Final = {
-    "sqlite": "select 1 from sqlite_schema where name = 'ck_format'",
+    "sqlite": "select 1 from sqlite_schema where name = :table",
     # Not to_regclass: its cache may miss what was created while this one waited.
     "postgresql": """
         select 1 from pg_tables where tablename = :table and case when :schema = ''
         then schemaname = any(current_schemas(false)) else schemaname = :schema end""",
 }
+_MAY_CREATE: Final = """
+select has_schema_privilege(coalesce(nullif(:schema, ''), current_schema()), 'create')"""
 _CREATION_LOCK: Final = int.from_bytes(b"clustkit")
 
 
 def script(dialect: Dialect) -> str:
-    """Return the SQL that creates a store, for an administrator."""
+    """Return the SQL that creates a store or adds what it lacks, for an administrator."""
     schema = [f'create schema if not exists "{dialect.schema}"'] * bool(dialect.schema)
-    tables = map(dialect.render, _statements(dialect))
+    tables = map(dialect.render, [*_statements(dialect), *_durable_statements()])
     return "\n".join(f"{text};" for text in ("begin", *schema, *tables, "commit"))
 
 
@@ -109,31 +147,91 @@ def prepare(transaction: Transaction, store: str) -> str:
             f"the store {store} has format {found[0][0]}, and this release reads format "
             f"{FORMAT}; upgrade clusterkit on this node"
         )
-    _check_rights(transaction)
+    _check_rights(transaction, TABLES[1:])
     return str(found[0][1])
 
 
-def exists(transaction: Transaction) -> bool:
-    """Return whether the tables have been created."""
+def prepare_durable(transaction: Transaction, store: str) -> None:
+    """Add the tables of durable entities if the store lacks them, and check them.
+
+    Raises:
+        StoreError: They have a newer format, or this user cannot create or write them.
+    """
+    if not has_durable(transaction):
+        _lock_creation(transaction)
+        if not has_durable(transaction):
+            _check_may_create(transaction, store)
+            for statement in _durable_statements():
+                transaction.execute(statement)
+    [(version,)] = transaction.execute(_DURABLE_VERSION)
+    if version > DURABLE:
+        raise StoreError(
+            f"the durable entities in the store {store} have format {version}, and this "
+            f"release reads format {DURABLE}; upgrade clusterkit on this node"
+        )
+    _check_rights(transaction, DURABLE_TABLES)
+
+
+def exists(transaction: Transaction, table: str = "format") -> bool:
+    """Return whether a table has been created; by default, whether the store has."""
     dialect = transaction.dialect
-    names = {"table": f"{dialect.prefix}format", "schema": dialect.schema}
+    names = {"table": f"{dialect.prefix}{table}", "schema": dialect.schema}
     return bool(transaction.execute(_EXISTS[dialect.engine], **names))
 
 
+def has_durable(transaction: Transaction) -> bool:
+    """Return whether a store has all that durable entities add."""
+    return all(exists(transaction, name) for name in DURABLE_TABLES) and bool(
+        transaction.execute(_DURABLE_VERSION)
+    )
+
+
+def _split(text: str) -> list[str]:
+    """Return the statements of a text, each so that it skips what exists."""
+    return re.sub(r"create (table|index)", r"\g<0> if not exists", text).split(";\n")
+
+
+def _durable_statements() -> list[str]:
+    return _split(_CREATE_DURABLE)
+
+
 def _statements(dialect: Dialect) -> list[str]:
-    statements = _CREATE.split(";\n")
+    statements = _split(_CREATE)
     if dialect.engine == "postgresql":
         # An index that depends on `value` would make each save write to all indexes.
         # SQLite needs it, because a sweep that scans the table holds up all writers.
         statements = [text for text in statements if "ck_state_deleted" not in text]
-    row = f"({FORMAT}, {_RANDOM_ID[dialect.engine]})"
-    return [*statements, f"insert into ck_format (version, id) values {row}"]  # noqa: S608
+    row = (
+        f"insert into ck_format (version, id)\n  select {FORMAT}, "  # noqa: S608
+        f"{_RANDOM_ID[dialect.engine]} where not exists (select 1 from ck_format)"
+    )
+    return [*statements, row]
+
+
+def _lock_creation(transaction: Transaction) -> None:
+    if transaction.dialect.engine == "postgresql":
+        lock = "select pg_advisory_xact_lock(:number)"
+        transaction.execute(lock, number=_CREATION_LOCK)
+
+
+def _check_may_create(transaction: Transaction, store: str) -> None:
+    dialect = transaction.dialect
+    if dialect.engine != "postgresql":
+        return
+    [(may_create,)] = transaction.execute(_MAY_CREATE, schema=dialect.schema)
+    if not may_create:
+        tables = " and ".join(dialect.prefix + name for name in DURABLE_TABLES)
+        raise StoreReadOnly(
+            f"durable entities need the tables {tables} in the store {store}, and this "
+            "user may not create them; let an administrator run what `cluster-cli store "
+            "sql` prints, and grant this user select, insert, update and delete on them"
+        )
 
 
 def _create(transaction: Transaction) -> None:
     dialect, execute = transaction.dialect, transaction.execute
     if dialect.engine == "postgresql":
-        execute("select pg_advisory_xact_lock(:number)", number=_CREATION_LOCK)
+        _lock_creation(transaction)
         if exists(transaction):
             return
         # "if not exists" needs the right to create, even if there is nothing to do.
@@ -153,10 +251,10 @@ def _check_encoding(transaction: Transaction, store: str) -> None:
         )
 
 
-def _check_rights(transaction: Transaction) -> None:
+def _check_rights(transaction: Transaction, tables: tuple[str, ...]) -> None:
     """Write nothing to each table, so that a refusal comes now and not at a save."""
-    for name in TABLES[1:]:
-        column = "key" if name == "state" else "name"
+    for name in tables:
+        column = "name" if name in {"lock", "claim"} else "key"
         for statement in (
             "insert into ck_{0} select * from ck_{0} where false",
             "update ck_{0} set {1} = {1} where false",

@@ -14,6 +14,7 @@ import trio
 
 from clusterkit.errors import StoreError
 from clusterkit.logs import log
+from clusterkit.store.compare_and_set import KEPT_US
 from clusterkit.store.lease_clock import adopt_clock
 
 if TYPE_CHECKING:
@@ -24,9 +25,6 @@ logger = logging.getLogger("clusterkit.store")
 
 INTERVAL: Final = 3_600.0
 """Seconds between two sweeps of a node."""
-
-KEPT_US: Final = 86_400_000_000
-"""Microseconds for which an unused row stays."""
 
 STEP: Final = 1_000
 """Most rows that one transaction removes, so that it holds up no save for long."""

@@ -1,0 +1,1 @@
+"""Durable entities at their host: turns, commits, answers and posts."""

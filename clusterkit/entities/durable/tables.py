@@ -1,0 +1,268 @@
+"""`Tables`: how a host loads, commits and checks its durable entities, in batches."""
+
+from __future__ import annotations
+
+import logging
+from enum import Enum
+from functools import partial
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple
+
+import trio
+
+from clusterkit.entities.durable.parts import CALLERS, KEYS
+from clusterkit.errors import StoreError
+from clusterkit.logs import log
+from clusterkit.store.batch import BatchQueue
+from clusterkit.store.compare_and_set import Save, holds
+from clusterkit.store.parts import to_json
+from clusterkit.store.rows import MAX_KIND, check_text
+from clusterkit.store.schema import prepare_durable
+from clusterkit.store.snapshots import read_snapshots, read_versions
+from clusterkit.store.sweep import STEP, TIMEOUT
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from clusterkit.store.engine import Row, Transaction
+    from clusterkit.store.parts import Branch, Part
+    from clusterkit.store.store import Store
+
+logger = logging.getLogger("clusterkit.store")
+
+PRUNE_INTERVAL: Final = 300.0
+"""Seconds between two removals of expired answers by a host."""
+
+_ANSWERS: Final = {
+    "postgresql": """
+select n - 1, id, expires, data from unnest(:kinds::text[], :keys::text[], :ids::text[])
+  with ordinality wanted (kind, key, name, n),
+lateral (select id, expires, data from ck_answer
+  where kind = wanted.kind and key = wanted.key and id = wanted.name offset 0) found""",
+    "sqlite": """
+select wanted.key, found.id, expires, data from json_each(:wanted) wanted
+cross join ck_answer found on found.kind = json_extract(value, '$[0]')
+and found.key = json_extract(value, '$[1]') and found.id = json_extract(value, '$[2]')""",
+}
+
+# Each step goes on after the last one: without an index on `expires`, steps from the
+# beginning would read the rows that stay again and again.
+_NEXT_EXPIRED: Final = """
+select kind, key, id from ck_answer where (kind, key, id) > (:kind, :key, :id)
+and expires <= (select {wall}) order by kind, key, id limit :step"""
+
+_PRUNE: Final = {
+    "postgresql": """
+delete from ck_answer where ctid = any(array(select found.ctid
+  from unnest(:kinds::text[], :keys::text[], :ids::text[]) wanted (kind, key, id)
+  join ck_answer found using (kind, key, id) where expires <= (select {wall})
+  for update of found skip locked))""",
+    "sqlite": """
+delete from ck_answer where rowid in (select found.rowid from json_each(:wanted)
+cross join ck_answer found on found.kind = json_extract(value, '$[0]')
+and found.key = json_extract(value, '$[1]') and found.id = json_extract(value, '$[2]')
+where expires <= (select {wall}))""",
+}
+
+
+class _Keep(Enum):
+    KEEP = "keep"
+
+
+KEEP: Final = _Keep.KEEP
+"""In place of a value: the commit leaves the column `value` alone."""
+
+
+class Commit(NamedTuple):
+    """What the waiting turns of one entity write, all or nothing.
+
+    Attributes:
+        kind: The entity's kind.
+        key: Its key.
+        version: What its load or its last commit returned.
+        value: The new value, None to delete it, or `KEEP`.
+        rows: The rows for each part.
+    """
+
+    kind: str
+    key: str
+    version: int
+    value: bytes | Literal[_Keep.KEEP] | None
+    rows: Mapping[Part, Sequence[Row]] | None = None
+
+    @property
+    def size(self) -> int:
+        """About how many bytes it writes."""
+        parts = sum(part.size(rows) for part, rows in (self.rows or {}).items())
+        return parts + (len(self.value) if isinstance(self.value, bytes) else 0)
+
+
+class Loaded(NamedTuple):
+    """An entity as the store had it at one moment.
+
+    Attributes:
+        version: For `Commit` and `check`. It is below 0 for a key without a row.
+        data: Its value; None without one.
+        rows: The rows of each branch.
+        now: The store's time in microseconds.
+    """
+
+    version: int
+    data: bytes | None
+    rows: dict[Branch, list[Row]]
+    now: int
+
+
+class Tables:
+    """One host's use of the tables of durable entities.
+
+    Args:
+        store: The node's store.
+        branches: What a load reads beside the value.
+    """
+
+    def __init__(
+        self, store: Store, branches: tuple[Branch, ...] = (CALLERS, KEYS)
+    ) -> None:
+        self._database = database = store.database()
+        self._rows = store.rows()
+        self._branches = branches
+        self._loads = BatchQueue(database, self._load_batch)
+        self._look_ups = BatchQueue(database, self._look_up_batch)
+        self._ahead = 0.0
+        self._is_prepared = False
+
+    def __repr__(self) -> str:
+        return f"<Tables of {self._database.location}>"
+
+    async def prepare(self) -> None:
+        """Create or check the tables, and begin to prune them; once is enough.
+
+        Raises:
+            StoreError: The store is down, or this user cannot create or write the tables.
+        """
+        if not self._is_prepared:
+            database = self._database
+            await database.transact(
+                partial(prepare_durable, store=str(database.location))
+            )
+            if not self._is_prepared:
+                database.spawn(self._prune_regularly)
+            self._is_prepared = True
+
+    def now(self) -> int:
+        """Return the store's time in microseconds, counted on from the last load or check."""
+        return round(trio.current_time() * 1e6 + self._ahead)
+
+    async def load(self, kind: str, key: str) -> Loaded:
+        """Return the value of an entity and the rows of the branches.
+
+        Raises:
+            StoreError: The store does not answer, or refuses.
+        """
+        names = check_text(kind, "kind", MAX_KIND), check_text(key, "key")
+        return await self._loads.submit(names)
+
+    async def commit(self, commits: Sequence[Commit]) -> list[int | StoreError]:
+        """Run commits as one transaction, each at most once.
+
+        Returns:
+            For each its new version, or `Stale` if it has not taken effect because the row
+            has another version, or `StoreDown` if it may have taken effect before that.
+
+        Raises:
+            StoreDown: The store does not answer; `outcome` says whether they may count.
+            StoreError: The store refuses the batch, perhaps for one of them.
+
+        Cancellation:
+            They may still take effect.
+        """
+        bits = self._database.rng.getrandbits
+        return await self._rows.save_batch([
+            Save(kind, key, version, bits(62), None, keeps=True, parts=rows)
+            if value is KEEP
+            else Save(kind, key, version, bits(62), value, parts=rows)
+            for kind, key, version, value, rows in commits
+        ])  # fmt: skip
+
+    async def check(self, expected: Sequence[tuple[str, str, int]]) -> list[bool]:
+        """Return for each kind, key and version whether the row still has that version.
+
+        Raises:
+            StoreError: As for `load`.
+        """
+        work = partial(read_versions, [one[:2] for one in expected])
+        found, _ = await self._database.request(work, "read")
+        self._set_clock(found[0][0])
+        return [
+            holds(one[2], version, now)
+            for one, (now, version) in zip(expected, found, strict=True)
+        ]
+
+    async def read_keys(self, kind: str, key: str, ids: Sequence[str]) -> list[Row]:
+        """Return the `id`, `expires` and `data` of those answers that the store has.
+
+        Raises:
+            StoreError: As for `load`.
+        """
+        wanted = [(kind, key, one) for one in ids]
+        return await self._look_ups.submit(wanted) if wanted else []
+
+    async def prune(self) -> None:
+        """Remove the answers that have expired, except those that a commit has locked."""
+        database, after = self._database, ("", "", "")
+        while True:
+            # A read, so that the search holds up no writer of SQLite.
+            work = partial(_next_expired, after)
+            expired, _ = await database.request(work, "read", TIMEOUT)
+            if expired:
+                await database.transact(partial(_execute_for, _PRUNE, expired))
+            if len(expired) < STEP:
+                return
+            after = expired[-1]
+
+    async def _prune_regularly(self) -> None:
+        while True:
+            await trio.sleep(PRUNE_INTERVAL * self._database.rng.uniform(0.9, 1.1))
+            try:
+                await self.prune()
+            except StoreError as error:
+                log(logger, logging.WARNING, "store_not_swept", error=error)
+
+    async def _load_batch(self, keys: list[tuple[str, str]]) -> list[Loaded]:
+        work = partial(read_snapshots, keys, self._branches)
+        found, _ = await self._database.request(work, "read")
+        self._set_clock(found[0].now)
+        return [
+            Loaded(-now if version is None else version, data, rows, now)
+            for now, version, data, rows in found
+        ]
+
+    async def _look_up_batch(
+        self, requests: list[list[tuple[str, str, str]]]
+    ) -> list[list[Row]]:
+        owners = [n for n, wanted in enumerate(requests) for _ in wanted]
+        work = partial(_execute_for, _ANSWERS, [one for r in requests for one in r])
+        rows, _ = await self._database.request(work, "read")
+        answers: list[list[Row]] = [[] for _ in requests]
+        for row in rows:
+            answers[owners[row[0]]].append(row[1:])
+        return answers
+
+    def _set_clock(self, now: int) -> None:
+        self._ahead = now - trio.current_time() * 1e6
+
+
+def _next_expired(after: Row, transaction: Transaction) -> list[Row]:
+    kind, key, id_ = after
+    return transaction.execute(_NEXT_EXPIRED, kind=kind, key=key, id=id_, step=STEP)
+
+
+def _execute_for(
+    templates: Mapping[str, str], wanted: Sequence[Row], transaction: Transaction
+) -> list[Row]:
+    """Run a statement for answers, each given by its kind, key and id."""
+    template = templates[transaction.dialect.engine]
+    if transaction.dialect.engine == "sqlite":
+        return transaction.execute(template, wanted=to_json(wanted))
+    kinds, keys, ids = map(list, zip(*wanted, strict=True))
+    return transaction.execute(template, kinds=kinds, keys=keys, ids=ids)

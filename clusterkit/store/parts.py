@@ -1,0 +1,141 @@
+"""`Part` and `Branch`: what other tables add to the save and the load of a row.
+
+SQLite gets all rows of a part as one JSON value; `compare_and_set` says why.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING, Any, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from clusterkit.store.engine import Row, Transaction
+
+_POSTGRES_TYPES: Final = {int: "bigint", str: "text", bytes: "bytea"}
+_OWNER: Final[dict[str, type]] = {"kind": str, "key": str, "version": int}
+
+to_json: Final = json.JSONEncoder(ensure_ascii=False).encode
+
+
+class Part:
+    """A statement that runs with the saves that take effect, and only with those.
+
+    The statement reads the table `given`. That has the `kind`, `key` and new `version` of
+    a save, the part's own columns, and `place`, which rises from row to row. It may change only rows that belong to that
+    key, or insert new ones. On PostgreSQL all parts of a batch share one snapshot, so no
+    two of them may change the same row.
+
+    Args:
+        name: One word that no other part has.
+        columns: The type of each column: `int`, `str` or `bytes`. No value may be None,
+            and no text may have a NUL or a surrogate.
+        sql: The template of the statement; see `dialect`.
+        sqlite: The template for SQLite, if it is another one.
+        lock: A query that locks rows on PostgreSQL before any part runs. It may read the
+            `kind` and `key` of the saves from the table `won`.
+        unique: The number of leading columns that identify a row. Of one save's rows that
+            agree in them, the last counts. 0 keeps all rows.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        columns: Mapping[str, type],
+        sql: str,
+        *,
+        sqlite: str = "",
+        lock: str = "",
+        unique: int = 0,
+    ) -> None:
+        self.name = name
+        self.lock = lock
+        self._unique = unique
+        self._arrays = [f"{name}_of", *(f"{name}_{column}" for column in columns)]
+        self._blobs = [n for n, cls in enumerate(columns.values()) if cls is bytes]
+        types = ["bigint", *(_POSTGRES_TYPES[cls] for cls in columns.values())]
+        arrays = ", ".join(map(":{}::{}[]".format, self._arrays, types))
+        self.postgres = (
+            "with given as (select won.kind, won.key, won.version, part.* "  # noqa: S608
+            f"from unnest({arrays}) with ordinality "
+            f"part (owner, {', '.join(columns)}, place) "
+            f"join won on won.stamp = part.owner) {sql}"
+        )
+        every = {**_OWNER, **columns}
+        fields = ", ".join(map(_sqlite_field, range(len(every)), every.values()))
+        self._sqlite = (
+            f"with given ({', '.join(every)}, place) as "  # noqa: S608
+            f"(select {fields}, key from json_each(:rows)) {sqlite or sql}"
+        )
+
+    def __repr__(self) -> str:
+        return f"<Part {self.name}>"
+
+    def distinct(self, rows: Sequence[Row]) -> Sequence[Row]:
+        """Return the rows of one save that count."""
+        if not self._unique or len(rows) == 1:
+            return rows
+        return list({row[: self._unique]: row for row in rows}.values())
+
+    def size(self, rows: Sequence[Row]) -> int:
+        """Return how many bytes the rows have in the columns of that type."""
+        return sum(len(row[n]) for n in self._blobs for row in rows)
+
+    def arrays(self, rows: Sequence[Row]) -> dict[str, list[Any]]:
+        """Return the parameters of `postgres`, for rows that begin with a save's stamp."""
+        return dict(zip(self._arrays, map(list, zip(*rows, strict=True)), strict=True))
+
+    def run_in_sqlite(self, rows: Sequence[Row], transaction: Transaction) -> None:
+        """Run the statement, for rows that begin with a save's kind, key and version."""
+        data = bytearray(1)  # not empty, because any part of an empty blob is null
+        listed = [list(row) for row in rows]
+        for column in self._blobs:
+            n = column + len(_OWNER)
+            for row in listed:
+                blob = row[n]
+                row[n] = len(data) + 1, len(blob)
+                data += blob
+        transaction.execute(self._sqlite, rows=to_json(listed), data=data)
+
+
+class Branch:
+    """A query whose rows a load returns with the value, as of the same moment.
+
+    Args:
+        columns: The name and type of each column of the query, as for a `Part`.
+        sql: The template of the query. `wanted.kind` and `wanted.key` name the row that
+            is loaded, and `wanted.now` is the store's time. The rows come back in no certain order.
+    """
+
+    def __init__(self, columns: Mapping[str, type], sql: str) -> None:
+        self._blobs = [n for n, cls in enumerate(columns.values()) if cls is bytes]
+
+        def fields(as_hex: str) -> str:
+            return ", ".join(
+                as_hex.format(name) if cls is bytes else name
+                for name, cls in columns.items()
+            )
+
+        postgres, sqlite = fields("encode({}, 'hex')"), fields("hex({})")
+        self.as_json = {
+            "postgresql": f"(select json_agg(json_build_array({postgres}))::text "  # noqa: S608
+            f"from ({sql}) branch)",
+            "sqlite": f"json((select json_group_array(json_array({sqlite})) "  # noqa: S608
+            f"from ({sql})))",
+        }
+
+    def rows(self, found: list[list[Any]]) -> list[Row]:
+        """Return the rows in the parsed result of `as_json`."""
+        for row in found:
+            for n in self._blobs:
+                row[n] = bytes.fromhex(row[n])
+        return list(map(tuple, found))
+
+
+def _sqlite_field(n: int, cls: type) -> str:
+    if cls is bytes:
+        start, size = (f"json_extract(value, '$[{n}][{i}]')" for i in (0, 1))
+        return f"substr(:data, {start}, {size})"
+    # Without the type of its column, a comparison of row values uses no index.
+    return f"cast(json_extract(value, '$[{n}]') as {'{i}' if cls is int else '{t}'})"
