@@ -227,10 +227,8 @@ def _postgres_save(parts: tuple[Part, ...]) -> str:
     steps += [f"part_{part.name} as ({part.postgres})" for part in parts]
     waits = [f"(select count(*) from locked_{n}) >= 0" for n in range(len(locks))]  # noqa: S608
     where = f" where {' and '.join(waits)}" if waits else ""
-    return (
-        ",\n".join([_POSTGRES_SAVE, *steps])
-        + f"\nselect stamp, version from won{where}"
-    )  # noqa: S608
+    query = f"select stamp, version from won{where}"  # noqa: S608
+    return ",\n".join([_POSTGRES_SAVE, *steps]) + f"\n{query}"
 
 
 def _save_in_sqlite(saves: Sequence[Save], transaction: Transaction) -> dict[int, int]:

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 R = TypeVar("R")
 
 Row: TypeAlias = "tuple[Any, ...]"
+_Execute: TypeAlias = "Callable[[str, dict[str, Any]], list[Row]]"
 
 Mode: TypeAlias = Literal["read", "save", "transaction"]
 """How work runs. Each mode has its own connections, so that none holds up another.
@@ -74,15 +75,24 @@ class Transaction:
     """
 
     def __init__(
-        self, dialect: Dialect, execute: Callable[[str, dict[str, Any]], list[Row]]
+        self, dialect: Dialect, execute: _Execute, by_index: _Execute | None = None
     ) -> None:
         self.dialect = dialect
         self.notices: list[str] = []
         self._execute = execute
+        self._by_index = by_index or execute
 
     def execute(self, template: str, /, **parameters: Any) -> list[Row]:
         """Run one statement, and return all its rows; `dialect` describes templates."""
         return self._execute(self.dialect.render(template), parameters)
+
+    def execute_by_index(self, template: str, /, **parameters: Any) -> list[Row]:
+        """Run a statement like `execute`, with plain index scans where they are possible.
+
+        That is for a table whose rows live briefly. PostgreSQL's other scans visit dead
+        rows until the next vacuum; an index scan marks them, and then skips them.
+        """
+        return self._by_index(self.dialect.render(template), parameters)
 
     def notify(self, topic: str, payload: str) -> None:
         """Tell the listeners of a topic, after the commit; see `Database.listen`.

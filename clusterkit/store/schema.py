@@ -84,7 +84,7 @@ create table ck_post (
 ){{large}};
 create index ck_post_due on ck_post ((due + 0));
 insert into ck_state (kind, key, version, stamp, value)
-  values ('_format', 'durable', {DURABLE}, 0, cast('1' as {{b}})) on conflict do nothing"""
+  values ('_format', 'durable', {DURABLE}, 0, cast('1' as {{b}})) on conflict do nothing"""  # noqa: S608
 
 _DURABLE_VERSION: Final = (
     "select version from ck_state where kind = '_format' and key = 'durable'"

@@ -2,6 +2,7 @@
 
 from contextlib import asynccontextmanager
 from functools import partial
+from operator import methodcaller
 
 import pytest
 
@@ -151,7 +152,7 @@ async def test_a_part_that_fails_undoes_the_commit(url):
         "broken", {"n": int}, "insert into ck_lock (size) select n from given"
     )
     async with opened(url) as (tables, _):
-        with pytest.raises(StoreError, match="(?i)not.null"):
+        with pytest.raises(StoreError, match=r"(?i)not.null"):
             await commit(tables, "a", b"v", {broken: [(1,)]})
         assert (await tables.load("k", "a")).version < 0
 
@@ -206,3 +207,12 @@ async def test_a_commit_replaces_all_rows_of_a_reminder(store_url):
         await change("a", x=rows("a", "x", 3, "hourly"))
         await change("a", cleared=True, xy=rows("a", "xy", 4, "daily"))
         await change("ab", cleared=True)
+
+
+@pytest.mark.parametrize("url", ["postgres", "pgbouncer"], indirect=True)
+async def test_scans_are_off_only_for_the_statement_that_asks(url):
+    query = "select current_setting(:name)"
+    async with node_with(url) as node:
+        for method, value in ("execute_by_index", "off"), ("execute", "on"):
+            work = methodcaller(method, query, name="enable_bitmapscan")
+            assert (await node.store.database().request(work, "read"))[0] == [(value,)]

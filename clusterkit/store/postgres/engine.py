@@ -105,7 +105,9 @@ class _Connection:
     def run(self, work: Callable[[Transaction], R], mode: Mode, attempt: Attempt) -> R:
         session = self._connected()
         session.attempt = attempt
-        transaction = Transaction(self._dialect, partial(_execute, session))
+        transaction = Transaction(
+            self._dialect, partial(_execute, session), partial(_by_index, session)
+        )
         try:
             # Only a transaction has its limits and its checked server behind a pooler.
             if mode == "transaction" or session.is_pooled:
@@ -209,3 +211,8 @@ def _transact(
 def _execute(session: Session, text: str, parameters: dict[str, Any]) -> list[Row]:
     session.attempt.check()
     return session.rows(text, parameters)
+
+
+def _by_index(session: Session, text: str, parameters: dict[str, Any]) -> list[Row]:
+    session.attempt.check()
+    return session.rows_by_index(text, parameters)

@@ -55,6 +55,11 @@ _TIMELINE: Final = """
 select system_identifier::text, left(pg_walfile_name(pg_current_wal_lsn()), 8)
 from pg_control_system()"""
 
+# A scan that is off only costs much, and a high cost would start the compiler.
+_BY_INDEX: Final = """
+select set_config('enable_bitmapscan', 'off', true),
+  set_config('enable_seqscan', 'off', true), set_config('jit', 'off', true)"""
+
 _AT_WORK: Final = f"""
 select objid::bigint, coalesce(wait_event_type, '')
 from pg_locks join pg_stat_activity using (pid)
@@ -149,6 +154,13 @@ class Session(psycopg.Connection["Row"]):
     def rows(self, text: str, parameters: dict[str, Any] | None = None) -> list[Row]:
         """Run statements, and return the rows of the first."""
         cursor = self.execute(text, parameters)
+        return [] if cursor.rownumber is None else cursor.fetchall()
+
+    def rows_by_index(self, text: str, parameters: dict[str, Any]) -> list[Row]:
+        """Run a statement, with other scans off for the rest of its transaction."""
+        with self.pipeline():  # one round trip, and without `begin` one transaction
+            self.execute(_BY_INDEX)
+            cursor = self.execute(text, parameters)
         return [] if cursor.rownumber is None else cursor.fetchall()
 
     def begin(self) -> None:
