@@ -51,7 +51,7 @@ def name_and_node(
     if key is None or at is not None:
         raise ConfigError(
             f"{what} is an Entity, which has a key and no fixed node; write "
-            f"ref({what}, {str(name).partition('/')[0]!r}, key=…)"
+            f"entity({what}, key), or ref({what}, {str(name).partition('/')[0]!r}, key=…)"
         )
     return entity_name(name, key), OWNER
 

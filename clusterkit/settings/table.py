@@ -153,10 +153,12 @@ def _middleware(places: tuple[str, ...]) -> tuple[str, ...]:
 
 def _classes(word: Kind, what: str, places: dict[str, str]) -> dict[str, str]:
     for name, place in places.items():
-        if not _is_place(place):
-            typed = f"{name}={place}" if place else name
+        needs_name = name == place and word is Kind.CLASS
+        if needs_name or not _is_place(place):
+            typed = name if place in ("", name) else f"{name}={place}"
             raise ConfigError(f"{typed!r} is not {word}")
-        check_name(name, what)
+        if name != place:
+            check_name(name, what)
     return places
 
 
@@ -401,8 +403,9 @@ _OWN: Final = (
     Row(
         name="entities",
         kind=PLACES,
-        help="Kinds of entities to host, each as `kind=module:Class`; in the file a table "
-        "`[entities]` of kinds and `module:Class`. Modules are found as for actors.",
+        help="Classes of entities to host, each as `module:Class`; it may be a `partial` "
+        "of one. `kind=module:Class` names the kind in place of the class statement, and "
+        "so does a table `[entities]` in the file. Modules are found as for actors.",
         default={},
         flags=("--entity",),
         word=Kind.ENTITY_CLASS,

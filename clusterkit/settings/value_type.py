@@ -89,9 +89,12 @@ def _texts(value: object) -> tuple[str, ...]:
 
 
 def _places(value: object) -> dict[str, str]:
-    """Return places by name, from a table or from a list of `name=place`."""
+    """Return places by name, from a table or from a list of `name=place`.
+
+    A place in the list that has no name is its own name.
+    """
     if isinstance(value, (list, tuple)) and all(isinstance(v, str) for v in value):
-        pairs = [text.partition("=")[::2] for text in value]
+        pairs = [t.partition("=")[::2] if "=" in t else (t, t) for t in value]
         if len({name for name, _ in pairs}) < len(pairs):
             raise ConfigError("two classes have one name")
         value = dict(pairs)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 from dataclasses import field
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
@@ -16,6 +17,7 @@ from clusterkit.config import Config
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
 from clusterkit.net.tls.config import Tls
+from clusterkit.settings.entities import hosted_kinds
 from clusterkit.settings.middleware import named_middleware
 from clusterkit.settings.suggestions import ways
 from clusterkit.settings.table import CONFIG, ROWS
@@ -101,13 +103,15 @@ class Settings:
         Raises:
             ConfigError: TLS is incomplete, or a class that is named does not exist.
         """
-        options = self.plain_options | {
-            table: {
-                n: self._factory(table, n, place) for n, place in self[table].items()
+        options = self.plain_options
+        if named := self["actors"]:
+            options["actors"] = {
+                n: self._factory("actors", n, p) for n, p in named.items()
             }
-            for table in ("actors", "entities")
-            if self[table]
-        }
+        if named := self["entities"]:
+            options["entities"] = hosted_kinds(
+                named, partial(self._factory, "entities")
+            )
         if places := self["middleware"]:
             origin = self._all["middleware"].origin
             options["middleware"] = [named_middleware(p, origin) for p in places]
@@ -229,4 +233,5 @@ class Settings:
         except (ModuleNotFoundError, AttributeError) as error:
             origin = self._all[table].origin
             what = "actor" if table == "actors" else "entity"
-            raise ConfigError(f"{origin}: {what} {name} ({place}): {error}") from error
+            what += "" if name == place else f" {name}"
+            raise ConfigError(f"{origin}: {what} ({place}): {error}") from error

@@ -1,5 +1,7 @@
 """Entities on the command line: `entities`, `call`, `cast`, completion and settings."""
 
+import re
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -8,7 +10,7 @@ import trio
 from clusterkit import Entity, call, cast, load_settings
 from clusterkit.cli.prompt.completion import offers
 from clusterkit.cli.prompt.known_names import KnownNames
-from clusterkit.errors import BadArguments
+from clusterkit.errors import BadArguments, ConfigError
 from clusterkit.node import assembly
 from tests.waiting import until
 
@@ -121,7 +123,7 @@ async def test_kinds_and_their_handlers_are_completed(client, bar):
         ("entities", CART, ""),
         ("entities", f"{CART}s", "did you mean"),
         ("entities", "clusterkit:GenServer", "subclass of clusterkit.Entity"),
-        ("entities", "shop", "is not kind=module:Class"),
+        ("entities", "shop", "is not [kind=]module:Class"),
         ("actors", CART, "under [entities]"),
     ],
 )
@@ -141,6 +143,56 @@ def test_a_program_gets_the_classes_from_the_environment(monkeypatch):
 
 @pytest.mark.long
 async def test_run_hosts_entities(process, cli):
-    with process("run", "a", "--port", 0, "--entity", f"cart={CART}") as node:
+    entities = ["--entity", f"cart={CART}", "--entity", f"{HERE}:Named"]
+    with process("run", "a", "--port", 0, *entities) as node:
         node.read_line()
+        assert (await cli("-p", node.port, "call", "named/y", "add", 2)).data == [
+            "y",
+            2,
+        ]
         assert (await cli("-p", node.port, "call", "cart/x", "add", 1)).data == ["x", 1]
+
+
+class Named(Cart, kind="named"):
+    pass
+
+
+class Twin(Named):
+    pass
+
+
+PARTIAL = partial(Named)
+HERE = "tests.cli.test_entities_command"
+
+
+@pytest.mark.parametrize(
+    ("places", "text"),
+    [
+        ([f"{HERE}:Named", f"{HERE}:Twin"], "both have the kind 'named'"),
+        ([f"named={CART}", f"{HERE}:Named"], "both have the kind 'named'"),
+        ([CART], 'Cart(Entity, kind="cart")'),
+        ([f"{HERE}:Name"], f"entity ({HERE}:Name): "),
+        (["clusterkit:GenServer"], "subclass of clusterkit.Entity"),
+        (["shop"], "'shop' is not [kind=]module:Class"),
+    ],
+)
+async def test_list_of_classes_with_a_mistake(cli, tmp_path, places, text):
+    file = tmp_path / "node.toml"
+    file.write_text(f'name = "a"\nentities = {places}\n')
+    ran = await cli("config", "check", file)
+    assert (ran.status, text in ran.err) == (2, True), ran.err
+    with pytest.raises(ConfigError, match=re.escape(text)):
+        _ = load_settings(file).options
+
+
+async def test_classes_name_their_kinds_in_settings(cli, monkeypatch):
+    places = f"{HERE}:PARTIAL, other={HERE}:Twin"
+    monkeypatch.setenv("CLUSTERKIT_NAME", "a")
+    monkeypatch.setenv("CLUSTERKIT_ENTITIES", places)
+    assert load_settings().options["entities"] == {"named": PARTIAL, "other": Twin}
+    assert places in (await cli("config", "show", terminal=True)).out
+
+
+def test_an_actor_still_needs_its_name():
+    with pytest.raises(ConfigError, match="'shop:Cart' is not name=module:Class"):
+        load_settings(name="a", actors=["shop:Cart"])

@@ -81,6 +81,14 @@ PRINTED = {
         killed \w+
         {'tea': 1, 'milk': 1, 'sugar': 1}
     """,
+    "bank.py": "",
+    "bank_day.py": """
+        ann has 70
+        refused: .*cannot take 500 of 70 cents
+        bob has 50
+        the milk is refunded
+        ann has 50
+    """,
     "nightly.py": r"""
         (foo|bar|baz) sends the mail of [-\d]{10}, with token \d+
         all 3 nodes know that it is sent
@@ -131,6 +139,8 @@ PRINTED = {
 CRASH = {"counter.py", "supervisor.py", "workers.py"}
 """Examples in which actors crash, to show what happens then. The log is on stderr."""
 
+STORED = ["bank_day.py", "cart.py"]
+
 SLOW = [
     EXAMPLES / f"{name}.py"
     for name in ("cart", "master", "pressure", "simulate", "workers")
@@ -145,9 +155,13 @@ def test_example_prints_what_it_should(example) -> None:
 
 
 @pytest.mark.long_cases
-@pytest.mark.parametrize("name", some_long(["limiter.py", "cart.py"], "cart.py"))
+@pytest.mark.parametrize("name", some_long(["limiter.py", *STORED], *STORED))
 def test_example_runs_on_each_store(name, store_url) -> None:
     check_printed(EXAMPLES / name, store_url)
+
+
+def test_bank_fits_in_eighty_lines() -> None:
+    assert len((EXAMPLES / "bank.py").read_text().splitlines()) <= 80
 
 
 def check_printed(example, *arguments) -> None:

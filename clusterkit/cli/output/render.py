@@ -333,7 +333,7 @@ def _settings(result: Result) -> str:
 
 def _setting(value: Any) -> str:
     if isinstance(value, dict):
-        return _setting([f"{name}={place}" for name, place in value.items()])
+        return _setting([p if n == p else f"{n}={p}" for n, p in value.items()])
     if isinstance(value, list):
         return ", ".join(value) or NOTHING
     return NOTHING if value is None else str(value)

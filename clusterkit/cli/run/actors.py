@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import importlib
 import sys
-from functools import partial, reduce
+from functools import reduce
 from pathlib import Path
 from traceback import TracebackException
 from typing import TYPE_CHECKING, Any, Final
@@ -23,6 +23,7 @@ from clusterkit.entities.kind import checked_entities
 from clusterkit.errors import ClusterError, ConfigError
 from clusterkit.introspection import signature_of
 from clusterkit.names import check_name
+from clusterkit.settings.entities import hosted_kinds
 from clusterkit.settings.middleware import made_middleware
 from clusterkit.text.escapes import continued
 from clusterkit.text.spelling import did_you_mean
@@ -89,10 +90,7 @@ def load_actors(named: Mapping[str, str]) -> dict[str, ActorFactory]:
 def load_entities(named: Mapping[str, str]) -> dict[str, EntityFactory]:
     """Import the class of each kind of entities; see `load_actors`."""
     _look_here_first()
-    return {
-        kind: _load(f"entity {kind}", place, partial(_check_entity, kind))
-        for kind, place in named.items()
-    }
+    return hosted_kinds(named, _load_entity)
 
 
 def load_middleware(named: Iterable[str]) -> list[Middleware]:
@@ -127,7 +125,7 @@ def _error(what: str, place: str, error: BaseException) -> HintedError:
     return kind(f"{what} ({place}): {text}", "\n".join(_lines(error)))
 
 
-def _load(what: str, place: str, check: Callable[[Any], None]) -> Any:
+def _load(what: str, place: str, check: Callable[[Any], object]) -> Any:
     try:
         factory = _find(*place.split(":"))
         check(factory)
@@ -167,8 +165,10 @@ def _find(module: str, path: str) -> Any:
         raise ConfigError(f"module {module} has no {path}{near}") from None
 
 
-def _check_entity(kind: str, factory: Any) -> None:
-    checked_entities({kind: factory})
+def _load_entity(name: str, place: str) -> Any:
+    if name == place:
+        return _load("entity", place, lambda found: checked_entities([found]))
+    return _load(f"entity {name}", place, lambda found: checked_entities({name: found}))
 
 
 def _check(factory: Any) -> None:
