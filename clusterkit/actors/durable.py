@@ -20,6 +20,7 @@ from typing import (
 from clusterkit.actors.callables import is_async
 from clusterkit.actors.class_keywords import is_open, type_argument
 from clusterkit.actors.entity import Entity
+from clusterkit.actors.handlers import Marked
 from clusterkit.actors.server import reserve
 from clusterkit.errors import ConfigError
 
@@ -258,7 +259,7 @@ def _check_names(cls: type[DurableEntity[Any]]) -> None:
         is_hidden = name in _OWN and getattr(cls, name) is not getattr(
             DurableEntity, name
         )
-        if is_hidden or name in cls._clusterkit_handlers:
+        if is_hidden or any(isinstance(vars(b).get(name), Marked) for b in cls.__mro__):
             raise ConfigError(
                 f"{cls.__qualname__} cannot use the name {name!r}: it is DurableEntity's; "
                 + (
