@@ -229,11 +229,15 @@ class Activation(EntityProcess):
     async def _handle_internal(self, record: list[Any]) -> None:
         if record[m.KIND] == INFO:
             self.counted += 1  # or a periodic timer would keep it for ever
-            if record[1] is _MERGE:
+            if self.is_merge(record):
                 self.mailbox.mark -= 1  # see `put_internal`
                 self.merge_values()
                 return
         await super()._handle_internal(record)
+
+    def is_merge(self, record: list[Any]) -> bool:
+        """Return whether an internal message is the host's, and not for `handle_info`."""
+        return record[1] is _MERGE
 
     def handle_call(self, event: str, args: list[Any], kwargs: dict[str, Any]) -> Any:
         """Answer the calls that every entity has, or pass a call to the entity."""

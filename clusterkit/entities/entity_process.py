@@ -137,28 +137,20 @@ class EntityProcess(Process):
 
     async def _begin(self) -> str | None:
         """Create the entity and run `load` and `init`; return why if that fails."""
-        self.state, values = "starting", self.values
+        self.state = "starting"
         try:
             self.server = self._prepared(self.create(), self.runtime)
-            is_loaded = self.kind.is_stored and await self._load_stored()
-            if values and not is_loaded:
-                self._load(values[0])
-            await run_method(self.server, self.server.init)
-            if self.stored is not None and self.stored.is_fenced:
-                raise NotSaved("init could not save")  # noqa: TRY301
+            await self._start()
         except BaseException as error:  # the crash barrier
             if not is_crash(error):
                 log_node_ended(self, "init", error)
                 raise
             # After an outage the next start can succeed, so the casts wait for it.
             refuse = self.refuse_calls if _is_outage(error) else self._refuse_all
-            text = with_hint(error, hint_for(error, self.kind.cls))
-            refuse(RemoteFault(type(error).__name__, text))
+            refuse(self._start_error(error))
             return self.report_crash(error, None)
         if self.exit_reason == "normal":  # each start for these messages would end so
             self._refuse_all(ActorDown("the entity has called exit() in init"))
-        if values and not is_loaded:
-            self.values = self.values[1:]
         self.kind.started += 1
         self.state = "running" if self.exit_reason is None else "closing"
         self.merge_values()
@@ -167,6 +159,23 @@ class EntityProcess(Process):
             check = partial(self.kind.dumper.try_dump, self)
             self.mailbox.put_internal([BETWEEN, check])
         return None
+
+    async def _start(self) -> None:
+        """Give the new instance its value, and run `init`."""
+        values = self.values
+        is_loaded = self.kind.is_stored and await self._load_stored()
+        if values and not is_loaded:
+            self._load(values[0])
+        await run_method(self.server, self.server.init)
+        if self.stored is not None and self.stored.is_fenced:
+            raise NotSaved("init could not save")
+        if values and not is_loaded:
+            self.values = self.values[1:]
+
+    def _start_error(self, error: BaseException) -> CallError:
+        """Return the answer to the calls that have waited for a start that has failed."""
+        text = with_hint(error, hint_for(error, self.kind.cls))
+        return RemoteFault(type(error).__name__, text)
 
     async def _load_stored(self) -> bool:
         """Load the value in the store; return whether there is one."""

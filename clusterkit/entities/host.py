@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from clusterkit.cluster.membership.members import Members
     from clusterkit.cluster.ring.gossip_ring import GossipRing
     from clusterkit.entities.directory import Directory
+    from clusterkit.entities.durable.host import DurableHost
     from clusterkit.entities.kind import EntityFactory, EntityStatistics
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.store.store import Store
@@ -66,6 +67,7 @@ class EntityHost:
         forwarding: Where keys have gone lately.
         waiting: The entities that have no room to start.
         reminders: Those of its entities.
+        durables: What its durable entities share; None without a durable kind.
         store_watch: Gives up kinds while this host alone cannot reach the store.
         postponed: The entities that wait to repeat their last save.
         drain: Empties this host when the node leaves or shuts down.
@@ -95,10 +97,11 @@ class EntityHost:
         self.forwarding = Forwarding()
         self.waiting = WaitingList(self)
         self.reminders = Reminders(self)
+        self.durables = _durables_of(self)
         needy = [
             name
             for name, kind in self.kinds.items()
-            if kind.is_stored or self.reminders.are_kept_for(name)
+            if kind.is_stored or kind.is_durable or self.reminders.are_kept_for(name)
         ]
         self.store_watch = StoreWatch(self, needy)
         self.postponed: set[str] = set()
@@ -124,6 +127,8 @@ class EntityHost:
         runtime = self.runtime
         for kind in self.kinds.values():
             kind.cls._clusterkit_runner.check(kind.cls, runtime)  # noqa: SLF001
+        if self.durables is not None:
+            await self.durables.start()
         self.reminders.start()
         await runtime.start(ENTITIES, partial(Exchange, self), reserved=True)
         self.directory.announce_kinds(self.kinds, has_store=self.store.is_configured)
@@ -218,7 +223,12 @@ class EntityHost:
 
     def add(self, kind: Kind, name: str) -> Activation:
         """Create an activation, and start its task."""
-        activation = kind.activations[name] = Activation(self, kind, name)
+        activation: Activation
+        if self.durables is not None and kind.is_durable:
+            activation = self.durables.activation(kind, name)
+        else:
+            activation = Activation(self, kind, name)
+        kind.activations[name] = activation
         self._count += 1
         self.runtime.registry.add_entity(activation)
         self._context.run(self.runtime.spawn, activation.run, name=name)
@@ -268,3 +278,11 @@ class EntityHost:
         if (due := self._throttle.due("failed", kind.name)) is not None:
             fields = {"entity": name, "error": describe(error), **due}
             log(logger, logging.ERROR, "entity_store_failed", **fields)
+
+
+def _durables_of(host: EntityHost) -> DurableHost | None:
+    if not any(kind.is_durable for kind in host.kinds.values()):
+        return None
+    from clusterkit.entities.durable.host import DurableHost  # noqa: PLC0415
+
+    return DurableHost(host)

@@ -75,6 +75,7 @@ class Kind:
         cls: The class of the entities.
         has_value: Whether the class has `dump`.
         is_stored: Whether their values live in the store, and not in memory alone.
+        is_durable: Whether the class is a `DurableEntity`. Such a class has no `dump`.
         dumper: Encodes their values.
         idle: Seconds after which an idle entity ends.
         placeholder: Stands in for an entity that does not run, for its mailbox.
@@ -90,6 +91,7 @@ class Kind:
         self.cls: type[Entity] = class_of(factory)
         self.has_value = self.cls.dump is not Entity.dump
         self.is_stored = self.has_value and has_store
+        self.is_durable = issubclass(self.cls, DurableEntity)
         self.dumper = Dumper()
         idle = to_seconds(self.cls.idle)
         self.idle = idle or (inf if self.has_value and not has_store else IDLE)

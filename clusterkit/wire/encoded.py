@@ -20,6 +20,11 @@ if TYPE_CHECKING:
 _BEFORE_EVENT: Final = 3  # bytes: the length of the array, the kind, an empty name
 
 
+def renumbered(answer: bytes, call: int) -> bytes:
+    """Return the bytes of a Reply or Fault to call 0, for another call."""
+    return b"".join((answer[:2], msgpack.packb(call), memoryview(answer)[3:]))
+
+
 class EncodedValue(NamedTuple):
     """A message of a stream, as `stream_values.encode_value` returns it."""
 

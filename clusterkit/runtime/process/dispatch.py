@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
 async def dispatch(loop: Loop, record: Record, origin: Any, deadline: float) -> None:
     """Run, refuse or drop a call, a cast or a request to open a stream."""
-    if record[KIND] in ASKS and not _is_wanted(loop, record, origin, deadline):
+    if record[KIND] in ASKS and not is_wanted(loop, record, origin, deadline):
         return
     try:
         handler = handler_for(loop, record)
@@ -53,7 +53,7 @@ async def dispatch(loop: Loop, record: Record, origin: Any, deadline: float) -> 
         loop.promise(record, origin)
 
 
-def _is_wanted(loop: Loop, record: Record, origin: Any, deadline: float) -> bool:
+def is_wanted(loop: Loop, record: Record, origin: Any, deadline: float) -> bool:
     """Return whether a call or stream shall run; otherwise refuse or drop it."""
     runtime = loop.runtime
     if abandoned(record, origin):
@@ -100,7 +100,7 @@ async def run_turn(
     loop: Loop, handler: Handler | None, record: Record, origin: Any
 ) -> None:
     """Run a handler in the current task, inside the node's middleware, and `complete`."""
-    around = _middleware_for(loop, handler, record, origin)
+    around = middleware_for(loop, handler, record, origin)
     value: Any = LATER  # if the caller cancels the handler, there is nothing to answer
     try:
         if handler is not None and handler.cancellable and handler.is_call:
@@ -116,7 +116,7 @@ async def run_turn(
         complete(loop, handler, record, origin, value, None, around)
 
 
-def _middleware_for(
+def middleware_for(
     loop: Loop, handler: Handler | None, record: Record, origin: Any
 ) -> Around | None:
     """Return the middleware around a message; None if the message passes unseen."""
@@ -149,7 +149,7 @@ async def _run(
         around.begin()
     try:
         if handler is None:
-            return await result_of(_without_handler(loop, record, origin))
+            return await result_of(without_handler(loop, record, origin))
         if record[KIND] == OPEN:
             return await record[SERVER_END].run(handler, loop.server)
         return await handler.run(loop.server, record[ARGS], record[KWARGS] or {})
@@ -159,7 +159,7 @@ async def _run(
         raise
 
 
-def _without_handler(loop: Loop, record: Record, origin: Any) -> Any:
+def without_handler(loop: Loop, record: Record, origin: Any) -> Any:
     """Refuse a message that no handler takes, or call `handle_call` or `handle_cast`."""
     is_cast = record[KIND] == CAST
     try:
@@ -206,7 +206,7 @@ def complete(
     elif caller is not None and error is None:
         error = _wrong_answer(record, origin, value, caller)
     if around is not None or error is not None:
-        _show(loop, handler, record, origin, error, around)
+        show(loop, handler, record, origin, error, around)
         if error is not None and not _is_answered(loop, record, origin, error, around):
             _crash(loop, handler, record, origin, error)
             return
@@ -248,7 +248,7 @@ def _wrong_answer(
     return None
 
 
-def _show(
+def show(
     loop: Loop,
     handler: Handler | None,
     record: Record,

@@ -121,6 +121,12 @@ class Loop:
     own_calls: ClassVar[tuple[str, ...]] = ()
     """The private events that `handle_call` answers; a hook for entities."""
 
+    has_gate: ClassVar[bool] = False
+    """Whether each message has to pass its `dispatch`, so that no shortcut may take one."""
+
+    dispatch = dispatch
+    """Handles a message that no shortcut has taken; a hook for durable entities."""
+
     def __init__(self, runtime: Runtime, server: GenServer) -> None:
         self.runtime = runtime
         self.server = server
@@ -177,7 +183,7 @@ class Loop:
         self.open_nurseries = len(me.child_nurseries)
         queue = mailbox.queue
         passes = chain.passes_for(self) if chain.is_active else None
-        cast, call = (CAST, CALL) if self.runtime.inlines else (None, None)
+        cast, call = (None, None) if self._inlines_none() else (CAST, CALL)
         shared = SHARED_TURNS.get()
         give_way = trio.lowlevel.checkpoint if shared is None else shared.give_way
         turn, since, stride = 0, 0, 1
@@ -236,7 +242,7 @@ class Loop:
                     complete(self, handler, record, origin, value)
                 elif kind > INFO:
                     handler = None
-                    await dispatch(self, record, origin, deadline)
+                    await self.dispatch(record, origin, deadline)
                 else:
                     handler = None
                     since -= kind == BETWEEN  # it does not count as a message
@@ -267,6 +273,9 @@ class Loop:
                 looked = now
         self.handled += since
         return self.exit_reason
+
+    def _inlines_none(self) -> bool:
+        return self.has_gate or not self.runtime.inlines
 
     async def _handle_internal(self, record: list[Any]) -> None:
         """Handle a message that the node has queued with `put_internal`."""
@@ -326,11 +335,13 @@ class Loop:
         if record is not None:
             self.end_run()  # before the caller learns of the crash and sends more
         if record is not None and record[m.KIND] in m.ASKS:
-            self.runtime.inbound_calls.fail(
-                origin, record, RemoteFault(type(error).__name__, text)
-            )
-            origin.flush()
+            self.answer_crash(record, origin, RemoteFault(type(error).__name__, text))
         return type(error).__name__
+
+    def answer_crash(self, record: list[Any], origin: Any, fault: RemoteFault) -> None:
+        """Answer the call that has crashed the actor; a hook for durable entities."""
+        self.runtime.inbound_calls.fail(origin, record, fault)
+        origin.flush()
 
     def past_restarts(self) -> RestartWindow:
         """Return the restarts of the actor."""

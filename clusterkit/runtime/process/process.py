@@ -24,6 +24,7 @@ from clusterkit.actors.runner import run_method
 from clusterkit.actors.server import GenServer, concurrent_caller
 from clusterkit.actors.statistics import ActorStatistics
 from clusterkit.actors.time_limits import waiting_line
+from clusterkit.actors.turn import current_turn
 from clusterkit.errors import ActorDown, CallError, ConfigError, NodeDown
 from clusterkit.events import ActorGaveUp, ActorRestarted, ActorWaits
 from clusterkit.logs import log
@@ -262,6 +263,8 @@ class Process(Loop):
             self.runtime.home.enter_actor()
         if concurrent_caller.get() is not None:  # inherited from a concurrent handler
             concurrent_caller.set(None)
+        if current_turn.get() is not None:  # a durable entity has started it
+            current_turn.set(None)
 
     async def run(self) -> None:
         """Run the actor, and restart it as often as it is allowed."""

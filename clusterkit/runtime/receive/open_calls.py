@@ -17,6 +17,9 @@ from clusterkit.runtime.faults import fault_forms, from_fault
 from clusterkit.runtime.local_peer import LocalPeer, Origin
 from clusterkit.runtime.streams.server import SERVER_END
 from clusterkit.wire import messages as m
+from clusterkit.wire.codec import too_large
+from clusterkit.wire.encoded import renumbered
+from clusterkit.wire.frame import array_header
 from clusterkit.wire.messages import REPLY
 from clusterkit.wire.stream_flow_control import ASKED, about
 
@@ -124,6 +127,24 @@ class InboundCalls:
             return
         del origin.open_calls[call_id]
         self._send_fault(origin, call_id, error)
+
+    def send_encoded(self, origin: Origin, record: list[Any], answer: bytes) -> None:
+        """Answer a call with a Reply or Fault that was encoded for call 0; as `reply`."""
+        call_id, runtime = record[m.CALL_ID], self._runtime
+        if origin.open_calls.get(call_id) is not record:
+            self.count_late_reply(origin)
+        elif isinstance(origin, LocalPeer):
+            del origin.open_calls[call_id]
+            [[kind, _, *fields]] = runtime.kernel.codec.decode(array_header(1) + answer)
+            if kind == REPLY:
+                runtime.calls.resolve(call_id, origin, fields[0])
+            else:
+                self._send_fields(origin, [kind, call_id, *fields])
+        elif len(data := renumbered(answer, call_id)) > origin.max_message:
+            self.fail(origin, record, too_large(len(data), origin.max_message))
+        else:
+            del origin.open_calls[call_id]
+            origin.outbox.append(data, answer[1], call_id, about(call_id, ASKED))
 
     def refuse(self, peer: Peer, record: list[Any], error: BaseException) -> None:
         """Answer a call that was never accepted, unless the peer reads no answers."""

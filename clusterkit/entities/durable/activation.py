@@ -1,0 +1,276 @@
+"""`DurableActivation`: one key of a durable kind on one host.
+
+Each message is a `Turn`, and so is `init`. The answer of a turn waits at the `Gate`, while
+the next turn runs. The value is only in the store: it never travels, and the end of a run
+saves nothing. A run ends when its turns have passed the gate, or have failed there.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any, ClassVar, Final, cast as typed
+
+from clusterkit.actors.durable import later_refused, state_codec
+from clusterkit.actors.runner import call_method, run_method
+from clusterkit.actors.server import Caller
+from clusterkit.actors.turn import current_turn
+from clusterkit.entities.activation import Activation
+from clusterkit.entities.durable import outcome
+from clusterkit.entities.durable.gate import Gate
+from clusterkit.entities.durable.turn import Turn
+from clusterkit.errors import NewerState, NotSaved, Stale
+from clusterkit.runtime.crash_barrier import is_crash
+from clusterkit.runtime.process.dispatch import is_wanted
+from clusterkit.runtime.process.loop import INFO
+from clusterkit.wire import messages as m
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from clusterkit.actors.durable import DurableEntity, DurableKeeper
+    from clusterkit.entities.durable.host import DurableHost
+    from clusterkit.entities.kind import Kind
+    from clusterkit.errors import CallError, RemoteFault, StoreError
+    from clusterkit.wire.messages import Record
+    from clusterkit.wire.state.row import State
+
+_STEP: Final = -4
+"""The kind of the internal record `[_STEP, function]`; see `queue_step`."""
+
+
+class DurableActivation(Activation):
+    """Runs a `DurableEntity`.
+
+    Args:
+        durables: What the durable entities of this host share.
+        kind: The entity's kind.
+        name: `kind/key`.
+
+    Attributes:
+        gate: The turns that are not confirmed yet. Each run has a new one.
+        kept: The entity's `state`, and its encoding after the last turn; only in a run.
+        turn: The turn that has begun and not ended.
+    """
+
+    __slots__ = ("durables", "gate", "kept", "turn")
+
+    has_gate: ClassVar[bool] = True
+
+    kept: State
+
+    def __init__(self, durables: DurableHost, kind: Kind, name: str) -> None:
+        super().__init__(durables.host, kind, name)
+        self.durables = durables
+        self.gate = Gate(self, 0)
+        self.turn: Turn | None = None
+
+    @property
+    def entity(self) -> DurableEntity[Any]:
+        """The instance that runs."""
+        return typed("DurableEntity[Any]", self.server)
+
+    # Start.
+
+    async def _start(self) -> None:
+        """Load the row, and run `init` as the first turn."""
+        loaded = await self.durables.load(self.kind.name, self.key)
+        self.gate = Gate(self, loaded.version)
+        self.kept = self.state_of(loaded.data)
+        turn = self.begin()
+        try:
+            await run_method(self.server, self.server.init)
+            outcome.keep_value(turn)
+        finally:
+            self._leave(turn)
+        if turn.has_changes:  # otherwise the load is its check
+            self.gate.add(turn)
+
+    def state_of(self, row: bytes | None) -> State:
+        """Return the state for a value of the row."""
+        entity, codec = self.entity, self.runtime.kernel.codec
+        load = state_codec(type(entity)).load
+        return call_method(entity, load, row, codec, entity.initial)
+
+    def _start_error(self, error: BaseException) -> CallError:
+        return error if isinstance(error, NewerState) else super()._start_error(error)
+
+    # Turns.
+
+    async def dispatch(self, record: Record, origin: Any, deadline: float) -> None:
+        """Handle a call or a cast as a turn."""
+        is_call = record[m.KIND] != m.CAST
+        if is_call and not is_wanted(self, record, origin, deadline):
+            return
+        turn = self.begin(record, origin)
+        turn.is_call, turn.is_cast = is_call, not is_call
+        await outcome.run_turn(turn)
+        self.end(turn)
+        if self.gate.is_full:
+            await self.wait_for_room()
+
+    async def _handle_internal(self, record: list[Any]) -> None:
+        if record[m.KIND] == _STEP:
+            self.mailbox.mark -= 1  # see `put_internal`
+            await record[1]()
+        elif record[m.KIND] == INFO and not self.is_merge(record):
+            turn = self.begin(record)
+            await outcome.run_info(turn, partial(super()._handle_internal, record))
+            self.end(turn)
+        else:
+            await super()._handle_internal(record)
+        await self.wait_for_room()
+
+    def queue_step(self, step: Callable[[], Awaitable[object]]) -> None:
+        """Let the entity's task await a function between two messages, outside of turns.
+
+        It counts as a use of the entity. It is dropped if this run ends first.
+        """
+        self.mailbox.put_internal([_STEP, step])
+
+    def begin(self, record: Record | None = None, origin: Any = None) -> Turn:
+        """Begin a turn in the entity's task; `end` must follow."""
+        turn = self.turn = Turn(self, record, origin)
+        self.current_caller = None
+        current_turn.set(turn)
+        return turn
+
+    def end(self, turn: Turn) -> None:
+        """Pass a turn to the gate; after a crash the entity starts anew."""
+        self._leave(turn)
+        turn.error = None  # its traceback holds the frames of the handler
+        self.gate.add(turn)
+        if turn.crash is not None:
+            self.exit(turn.crash)
+
+    def _leave(self, turn: Turn) -> None:
+        turn.has_ended, self.turn = True, None
+        current_turn.set(None)
+
+    async def wait_for_room(self) -> None:
+        """Wait until the gate takes a further turn."""
+        if self.gate.is_full:
+            self.current = None
+            await self.gate.wait_for_room()
+
+    async def committed(self) -> None:
+        """Wait until the turns that have ended are confirmed.
+
+        Raises:
+            NotSaved: One of them was not.
+        """
+        gate = self.gate
+        await gate.wait_until_empty()
+        if gate.failure is not None:
+            raise gate.not_saved()
+
+    def open_turn(self, entity: object, what: str) -> Turn:
+        """Return the turn of the current task, for an instance that uses `what`.
+
+        Raises:
+            RuntimeError: The task has no turn of this entity, or that has ended.
+        """
+        turn: Turn | None = current_turn.get()
+        if turn is None or turn.activation is not self:
+            raise RuntimeError(
+                f"{what} of {self.name} exists only in its turns: in a handler, init, "
+                "handle_info or handle_reminder. It is not there in terminate, in "
+                "initial or for other tasks; let those call the entity"
+            )
+        if turn.has_ended or entity is not self.server:
+            turn.require_open(what)
+            raise RuntimeError(f"{what} is used by an instance that has ended")
+        return turn
+
+    # What `DurableEntity` uses.
+
+    def get_state(self, entity: DurableEntity[Any]) -> Any:
+        """Return the state."""
+        self.open_turn(entity, "self.state")
+        return self.kept.value
+
+    def set_state(self, entity: DurableEntity[Any], value: Any) -> None:
+        """Replace the state."""
+        self.open_turn(entity, "self.state")
+        self.kept.value = value
+
+    def delete_state(self, entity: DurableEntity[Any]) -> None:
+        """Reset the state, and let the commit remove the value."""
+        turn = self.open_turn(entity, "self.delete()")
+        self.kept.reset()
+        turn.deleted = self.kept.encode()
+
+    async def wait_committed(self, entity: DurableEntity[Any]) -> None:
+        """Wait until the earlier turns are confirmed."""
+        self.open_turn(entity, "self.committed()")
+        await self.committed()
+
+    def message_id(self, entity: DurableEntity[Any]) -> str:
+        """Return the id of the message of this turn."""
+        return self.open_turn(entity, "self.message_id").message_id
+
+    def caller(self) -> Caller:
+        """Return the sender of the message of this turn."""
+        turn = self.turn
+        if turn is None or turn.record is None or turn.origin is None:
+            raise RuntimeError("no call or cast is being handled")
+        if self.current_caller is None:
+            self.current_caller = _GatedCaller(self.entity, turn)
+        return self.current_caller
+
+    # End.
+
+    def has_open_calls(self) -> bool:
+        """Return whether turns wait at the gate."""
+        return self.gate.is_busy
+
+    def report_crash(
+        self, error: BaseException, record: list[Any] | None, origin: Any = None
+    ) -> str:
+        """Report a crash. An earlier commit that has failed is reported already."""
+        if self.gate.failure is not None and isinstance(error, NotSaved):
+            return "stale"
+        return super().report_crash(error, record, origin)
+
+    def answer_crash(self, record: list[Any], origin: Any, fault: RemoteFault) -> None:
+        """Let the answer to a call that has crashed the entity wait at the gate."""
+        if self.turn is None:
+            super().answer_crash(record, origin, fault)
+        else:
+            outcome.answer_with(self.turn, fault)
+
+    def end_unconfirmed(self, error: StoreError) -> None:
+        """End this run, because the store has not confirmed some of its turns."""
+        self.host.report_failure(self.kind, self.name, error)
+        self.close("stale")
+
+    async def _drain(self, reason: str) -> str:
+        """Wait for the turns at the gate, whatever has ended the run."""
+        self.current, self.state = None, "closing"
+        await self.gate.wait_until_empty()
+        return reason
+
+    def _lose(self, lost: tuple[int, int], reason: str) -> None:
+        super()._lose(lost, reason)
+        if self.turn is not None:
+            self._leave(self.turn)
+        if hasattr(self, "kept"):
+            del self.kept
+
+
+class _GatedCaller(Caller):
+    """The sender of a message that only the result of its turn may answer."""
+
+    __slots__ = ("_entity",)
+
+    def __init__(self, entity: DurableEntity[Any], turn: Turn) -> None:
+        assert turn.record is not None  # noqa: S101 - `caller` has checked
+        super().__init__(turn.activation.runtime, turn.origin, turn.record)
+        self._entity = entity
+
+    def reply(self, value: object) -> None:  # noqa: ARG002 - as in the base class
+        """Raise a `ConfigError`, since the answer would leave before the commit."""
+        raise later_refused(self._entity)
+
+
+if TYPE_CHECKING:
+    _: type[DurableKeeper] = DurableActivation

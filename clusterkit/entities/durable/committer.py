@@ -1,0 +1,127 @@
+"""`Committer`: commits or checks the waiting turns of all entities of a host, in batches.
+
+Commits and checks have a task each, so a read does not wait for the writes of other keys.
+A batch takes the turns of an entity only when it begins. So a check is never older than
+the turns that it confirms.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import TYPE_CHECKING
+
+import trio
+
+from clusterkit.entities.durable.tables import KEEP, Commit
+from clusterkit.errors import Stale, StoreDown, StoreError, StoreReadOnly
+from clusterkit.store.batch import BATCH, BATCH_BYTES
+
+if TYPE_CHECKING:
+    from clusterkit.entities.durable.gate import Gate, Group
+    from clusterkit.entities.durable.tables import Tables
+
+
+class _Lane:
+    """The gates that wait for one task, in the order in which they came."""
+
+    def __init__(self) -> None:
+        self.gates: dict[Gate, None] = {}
+        self._idle = trio.lowlevel.ParkingLot()
+
+    def add(self, gate: Gate) -> None:
+        self.gates[gate] = None
+        if self._idle:
+            self._idle.unpark()
+
+    async def next_gates(self) -> list[Gate]:
+        """Wait for gates, and return those that fit into a batch; they stay listed."""
+        while not self.gates:
+            await self._idle.park()
+        return list(islice(self.gates, BATCH))
+
+
+class Committer:
+    """Confirms or fails the turns at the gates of one host.
+
+    Args:
+        tables: The host's.
+
+    Attributes:
+        batches: Number of batches of commits so far.
+    """
+
+    def __init__(self, tables: Tables) -> None:
+        self.batches = 0
+        self._tables = tables
+        self._commits, self._checks = _Lane(), _Lane()
+
+    def __repr__(self) -> str:
+        return f"<Committer {len(self._commits.gates)} + {len(self._checks.gates)}>"
+
+    def enlist(self, gate: Gate, waiting: Group) -> None:
+        """Note that turns wait at a gate that has no commit or check under way."""
+        if waiting.has_changes:
+            self._checks.gates.pop(gate, None)
+            self._commits.add(gate)
+        else:
+            self._checks.add(gate)
+
+    async def run_commits(self) -> None:
+        """Commit until cancelled."""
+        while True:
+            await self._commit(self._take_commits(await self._commits.next_gates()))
+
+    async def run_checks(self) -> None:
+        """Check until cancelled."""
+        while True:
+            await self._check(await self._checks.next_gates())
+
+    def _take_commits(self, gates: list[Gate]) -> dict[Gate, Commit]:
+        batch, size = {}, 0
+        for gate in gates:
+            del self._commits.gates[gate]
+            group = gate.seal()
+            value = group.value if group.changes_value else KEEP
+            batch[gate] = commit = Commit(*_row_of(gate), value, group.rows())
+            size += commit.size
+            if size >= BATCH_BYTES:
+                break
+        return batch
+
+    async def _commit(self, batch: dict[Gate, Commit]) -> None:
+        self.batches += 1
+        results: list[int | StoreError]
+        try:
+            results = await self._tables.commit(list(batch.values()))
+        except StoreError as error:
+            if len(batch) > 1 and not isinstance(error, (StoreDown, StoreReadOnly)):
+                for gate, commit in batch.items():  # only the one at fault shall fail
+                    await self._commit({gate: commit})
+                return
+            results = [error.with_traceback(None)] * len(batch)
+        for gate, result in zip(batch, results, strict=True):
+            if isinstance(result, StoreError):
+                gate.fail(result)
+            else:
+                gate.confirm(result)
+
+    async def _check(self, gates: list[Gate]) -> None:
+        for gate in gates:
+            del self._checks.gates[gate]
+            gate.seal()
+        try:
+            found = await self._tables.check([_row_of(gate) for gate in gates])
+        except StoreError as error:
+            for gate in gates:
+                gate.fail(error.with_traceback(None))
+            return
+        for gate, is_current in zip(gates, found, strict=True):
+            if is_current:
+                gate.confirm(gate.version)
+            else:
+                gate.fail(Stale(f"another node has changed {gate.activation.name}"))
+
+
+def _row_of(gate: Gate) -> tuple[str, str, int]:
+    activation = gate.activation
+    return activation.kind.name, activation.key, gate.version

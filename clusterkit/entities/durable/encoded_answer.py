@@ -1,0 +1,48 @@
+"""An answer as bytes: a Reply or a Fault to call 0.
+
+A turn encodes its answer when it ends, so the answer shows nothing of later turns. The
+same bytes answer each try of the call.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from clusterkit.errors import EncodeError, MessageTooLarge
+from clusterkit.runtime.faults import fault_forms
+from clusterkit.runtime.local_peer import LocalPeer
+from clusterkit.wire import messages as m
+
+if TYPE_CHECKING:
+    from clusterkit.runtime.runtime import Runtime
+
+_NUMBER_BYTES: Final = 8
+"""What the number of a call may take beyond that of call 0."""
+
+
+def encode_value(runtime: Runtime, origin: Any, value: Any) -> bytes:
+    """Return the answer with a value.
+
+    Raises:
+        EncodeError, MessageTooLarge: It cannot be sent to `origin`.
+    """
+    return _encode(runtime, origin, [m.REPLY, 0, value])
+
+
+def encode_error(runtime: Runtime, origin: Any, error: BaseException) -> bytes:
+    """Return the answer with an error, shortened as far as it takes to fit."""
+    encode = partial(_encode, runtime, origin)
+    *forms, shortest = fault_forms(error, encode)
+    for fields in forms:
+        with suppress(EncodeError, MessageTooLarge):
+            return encode([m.FAULT, 0, *fields])
+    return encode([m.FAULT, 0, *shortest])
+
+
+def _encode(runtime: Runtime, origin: Any, record: list[Any]) -> bytes:
+    most = runtime.kernel.codec.max_message
+    if type(origin) is not LocalPeer:
+        most = min(most, origin.max_message)
+    return runtime.encode(record, most - _NUMBER_BYTES)

@@ -1,0 +1,200 @@
+"""`Gate`: holds the turns of one run of an entity until the store has confirmed them.
+
+An entity has one commit under way. The turns that end meanwhile share the next. If none
+of them has changed anything, a check of the version takes the place of the commit.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.config import MIB
+from clusterkit.errors import NotSaved, Stale, StoreDown
+from clusterkit.runtime.faults import describe
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from clusterkit.entities.durable.activation import DurableActivation
+    from clusterkit.entities.durable.turn import Turn
+    from clusterkit.errors import StoreError
+    from clusterkit.store.engine import Row
+    from clusterkit.store.parts import Part
+
+MAX_TURNS: Final = 1000
+MAX_BYTES: Final = 4 * MIB
+"""An entity takes no message while so many turns wait for the next commit, or while
+their answers and rows have so many bytes."""
+
+
+class Group:
+    """Turns that share a commit.
+
+    Attributes:
+        turns: The turns, in their order.
+        has_changes: Whether one of them needs a commit.
+        changes_value: Whether one has changed the value.
+        value: The value after the last of those.
+        size: Bytes of their answers and rows.
+    """
+
+    __slots__ = ("changes_value", "has_changes", "size", "turns", "value")
+
+    def __init__(self) -> None:
+        self.turns: list[Turn] = []
+        self.has_changes = self.changes_value = False
+        self.value: bytes | None = None
+        self.size = 0
+
+    def add(self, turn: Turn) -> None:
+        """Add a turn that has ended."""
+        self.turns.append(turn)
+        self.size += turn.size + len(turn.answer or b"")
+        self.has_changes = self.has_changes or turn.has_changes
+        if turn.changes_value:
+            self.changes_value, self.value, turn.value = True, turn.value, None
+
+    def rows(self) -> dict[Part, list[Row]]:
+        """Return the rows of the commit, by part; call it once."""
+        rows: dict[Part, list[Row]] = {}
+        for turn in self.turns:
+            for part, row in turn.rows:
+                rows.setdefault(part, []).append(row)
+        for source in dict.fromkeys(s for turn in self.turns for s in turn.sources):
+            for part, made in source.take_rows(self.turns).items():
+                rows.setdefault(part, []).extend(made)
+        return rows
+
+
+class Gate:
+    """The turns of one run that are not confirmed yet.
+
+    Args:
+        activation: The entity.
+        version: The version of the row that it has loaded.
+
+    Attributes:
+        version: The version that it has loaded or committed last.
+        waiting: The turns for the next commit or check.
+        sent: Those of the one that is under way.
+        failure: Why one was not confirmed. No later turn of this run counts.
+    """
+
+    __slots__ = ("_waiters", "activation", "failure", "sent", "version", "waiting")
+
+    def __init__(self, activation: DurableActivation, version: int) -> None:
+        self.activation = activation
+        self.version = version
+        self.waiting: Group | None = None
+        self.sent: Group | None = None
+        self.failure: StoreError | None = None
+        self._waiters: trio.lowlevel.ParkingLot | None = None
+
+    def __repr__(self) -> str:
+        return f"<Gate of {self.activation.name} at version {self.version}>"
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether it holds turns."""
+        return self.waiting is not None or self.sent is not None
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the next commit takes no further turn."""
+        group = self.waiting
+        return group is not None and (
+            len(group.turns) >= MAX_TURNS or group.size >= MAX_BYTES
+        )
+
+    def add(self, turn: Turn) -> None:
+        """Hold a turn that has ended. Only what begins from now on can confirm it."""
+        if self.failure is not None:
+            self._refuse((turn,), self.not_saved())
+            return
+        if self.waiting is None:
+            self.waiting = Group()
+        self.waiting.add(turn)
+        if self.sent is None:
+            self.activation.durables.committer.enlist(self, self.waiting)
+
+    def seal(self) -> Group:
+        """Return the waiting turns, whose commit or check begins now."""
+        group, self.waiting = self.waiting, None
+        assert group is not None  # noqa: S101 - it has enlisted with them
+        self.sent = group
+        self._wake()
+        return group
+
+    def confirm(self, version: int) -> None:
+        """Let the turns that were sent pass."""
+        group, self.sent, self.version = self.sent, None, version
+        if self.waiting is not None:
+            self.activation.durables.committer.enlist(self, self.waiting)
+        for turn in group.turns if group else ():
+            turn.confirm()
+            self.release(turn)
+        self._wake()
+
+    def release(self, turn: Turn) -> None:
+        """Send the answer of a turn."""
+        if turn.answer is not None and turn.record is not None:
+            calls = self.activation.runtime.inbound_calls
+            calls.send_encoded(turn.origin, turn.record, turn.answer)
+            turn.origin.wake()
+
+    def fail(self, error: StoreError) -> None:
+        """Fail the turns that were sent and all later ones, and end the entity."""
+        sent, waiting = self.sent, self.waiting
+        self.failure, self.sent, self.waiting = error, None, None
+        if sent is not None:
+            in_doubt = sent.has_changes and _may_have_landed(error)
+            self._refuse(sent.turns, self.not_saved(in_doubt=in_doubt))
+        if waiting is not None:
+            self._refuse(waiting.turns, self.not_saved())
+        self.activation.end_unconfirmed(error)
+        self._wake()
+
+    def not_saved(self, *, in_doubt: bool = False) -> NotSaved:
+        """Return the error for a turn, after a failure."""
+        text = describe(self.failure) if self.failure else "this entity has ended"
+        return NotSaved(text, outcome="unknown" if in_doubt else "stale")
+
+    def _refuse(self, turns: Sequence[Turn], error: NotSaved) -> None:
+        activation = self.activation
+        runtime = activation.runtime
+        for turn in turns:
+            if turn.record is None:
+                continue
+            if turn.is_call:
+                runtime.inbound_calls.fail(turn.origin, turn.record, error)
+                turn.origin.wake()
+            elif turn.is_cast:
+                activation.dropped += 1
+                runtime.drop_counts.drop("actor_ended", actor=activation.name)
+
+    async def wait_until_empty(self) -> None:
+        """Wait until the turns that have ended are confirmed or have failed."""
+        while self.is_busy:
+            await self._changed()
+
+    async def wait_for_room(self) -> None:
+        """Wait until the next commit takes a further turn."""
+        while self.is_full:
+            await self._changed()
+
+    async def _changed(self) -> None:
+        if self._waiters is None:
+            self._waiters = trio.lowlevel.ParkingLot()
+        await self._waiters.park()
+
+    def _wake(self) -> None:
+        if self._waiters is not None:
+            self._waiters.unpark_all()
+            self._waiters = None
+
+
+def _may_have_landed(error: StoreError) -> bool:
+    is_not_done = isinstance(error, StoreDown) and error.outcome == "not done"
+    return not (is_not_done or isinstance(error, Stale))

@@ -1,0 +1,60 @@
+"""`DurableHost`: what the durable entities of one host share.
+
+The host imports it, and with it this package, only if it has a durable kind.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from clusterkit.entities.durable.activation import DurableActivation
+from clusterkit.entities.durable.committer import Committer
+from clusterkit.entities.durable.tables import Tables
+from clusterkit.errors import StoreDown
+
+if TYPE_CHECKING:
+    from clusterkit.entities.durable.tables import Loaded
+    from clusterkit.entities.host import EntityHost
+    from clusterkit.entities.kind import Kind
+
+
+class DurableHost:
+    """Loads and commits for the durable kinds of a host.
+
+    Args:
+        host: The host, which has a store.
+
+    Attributes:
+        tables: Its use of the store.
+        committer: Confirms the turns of its entities.
+    """
+
+    def __init__(self, host: EntityHost) -> None:
+        self.host = host
+        self.tables = Tables(host.store)
+        self.committer = Committer(self.tables)
+
+    def __repr__(self) -> str:
+        return f"<DurableHost of {self.host.runtime.name}>"
+
+    async def start(self) -> None:
+        """Prepare the tables, and start the tasks.
+
+        Raises:
+            StoreError: The store does not let this node create or write the tables.
+        """
+        runtime = self.host.runtime
+        with suppress(StoreDown):  # the first load tries again
+            await self.tables.prepare()
+        runtime.spawn(self.committer.run_commits)
+        runtime.spawn(self.committer.run_checks)
+
+    def activation(self, kind: Kind, name: str) -> DurableActivation:
+        """Return a new activation."""
+        return DurableActivation(self, kind, name)
+
+    async def load(self, kind: str, key: str) -> Loaded:
+        """Return what the store has of an entity."""
+        await self.tables.prepare()
+        return await self.tables.load(kind, key)

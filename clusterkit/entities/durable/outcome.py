@@ -1,0 +1,189 @@
+"""Runs the handler of a turn, and then keeps or undoes what it has done.
+
+The value and the answer are encoded before middleware learns the outcome. So a result or
+a state that cannot be written is an error of the handler, like any other.
+"""
+
+from __future__ import annotations
+
+from types import CoroutineType
+from typing import TYPE_CHECKING, Any
+
+from clusterkit.actors.callables import not_awaited, result_of
+from clusterkit.actors.durable import later_refused
+from clusterkit.actors.handlers import LATER
+from clusterkit.actors.runner import call_method
+from clusterkit.entities.durable.encoded_answer import encode_error, encode_value
+from clusterkit.errors import CallError, EncodeError, MessageTooLarge
+from clusterkit.runtime.crash_barrier import is_crash
+from clusterkit.runtime.faults import is_an_answer
+from clusterkit.runtime.process import crash_log
+from clusterkit.runtime.process.dispatch import (
+    handler_for,
+    middleware_for,
+    show,
+    without_handler,
+)
+from clusterkit.trio_internals import DONE
+from clusterkit.wire import messages as m
+from clusterkit.wire.turn import Answered
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from clusterkit.actors.handlers import Handler
+    from clusterkit.entities.durable.turn import Turn
+    from clusterkit.wire.messages import Record
+
+
+class Refusal(Exception):  # noqa: N818 - it only carries an error
+    """Ends a turn with an error that is its answer, and no crash.
+
+    Attributes:
+        error: That error. Middleware and the caller get it.
+    """
+
+    def __init__(self, error: BaseException) -> None:
+        super().__init__(error)
+        self.error = error
+
+
+async def run_turn(
+    turn: Turn,
+    instead: Callable[[Handler | None], Awaitable[bool]] | None = None,
+) -> None:
+    """Run the message of a turn inside middleware; undo the turn if that fails.
+
+    Afterwards the turn has its `answer`, `error` and `crash`.
+
+    Args:
+        turn: The turn, with a call or a cast as its record.
+        instead: Runs inside middleware, before the handler. If it returns True, it has
+            set `turn.answer`, and the handler does not run. It may raise a `Refusal`.
+    """
+    activation, record, origin = turn.activation, turn.record, turn.origin
+    assert record is not None  # noqa: S101 - see above
+    try:
+        handler = handler_for(activation, record)
+    except CallError:
+        handler = None  # it is refused below, so that middleware sees it first
+    around = middleware_for(activation, handler, record, origin)
+    try:
+        if around is not None:
+            around.begin()
+        if instead is None or not await instead(handler):
+            _keep(turn, handler, await _call(turn, handler, record))
+    except BaseException as raised:  # the crash barrier
+        turn.has_ended = True
+        error = raised.error if isinstance(raised, Refusal) else raised
+        if not is_crash(raised):
+            if around is not None:
+                around.end(error)
+            raise
+        show(activation, handler, record, origin, error, around)
+        _fail(turn, error, is_answer=error is not raised or is_an_answer(error))
+    else:
+        turn.has_ended = True
+        if around is not None:
+            show(activation, handler, record, origin, None, around)
+
+
+async def run_info(turn: Turn, handle: Callable[[], Awaitable[None]]) -> None:
+    """Run a turn that has no sender, and that middleware does not see."""
+    try:
+        await handle()
+        keep_value(turn)
+    except BaseException as error:  # the crash barrier
+        turn.has_ended = True
+        if not is_crash(error):
+            raise
+        _fail(turn, error, is_answer=False)
+
+
+def _call(turn: Turn, handler: Handler | None, record: Record) -> Awaitable[Any]:
+    activation = turn.activation
+    if handler is not None:
+        return handler.run(activation.server, record[m.ARGS], record[m.KWARGS] or {})
+    if not turn.is_cast:  # a post that no handler takes has to fail
+        handler_for(activation, record)
+    return result_of(without_handler(activation, record, turn.origin))
+
+
+def _keep(turn: Turn, handler: Handler | None, value: Any) -> None:
+    """Encode what a handler has returned, and the state that it has left."""
+    turn.has_ended = True
+    if value is LATER:
+        raise later_refused(turn.activation.entity)
+    # `ActorRef.cast` returns `DONE` in place of a coroutine.
+    if (value is DONE or type(value) is CoroutineType) and handler and handler.is_plain:
+        raise not_awaited(handler.event, value)
+    if turn.is_call:
+        keep_answer(turn, value)
+    keep_value(turn)
+
+
+def keep_answer(turn: Turn, value: Any) -> None:
+    """Encode the answer of a turn.
+
+    Raises:
+        Refusal: It cannot be sent.
+    """
+    activation, origin = turn.activation, turn.origin
+    try:
+        turn.answer = encode_value(activation.runtime, origin, value)
+    except (EncodeError, MessageTooLarge) as error:
+        crash_log.log_unsent(activation, turn.record or [], origin.name, error)
+        raise Refusal(error) from None
+
+
+def keep_value(turn: Turn) -> None:
+    """Encode the state at the end of a turn; the next undo goes back to it.
+
+    Raises:
+        EncodeError: The state cannot be written.
+    """
+    activation = turn.activation
+    state, row = activation.kept, activation.kept.encode()
+    if row == turn.deleted:
+        activation.kept = activation.state_of(None)
+        turn.changes_value = True
+        return
+    if turn.deleted is not None or state.is_change(row):
+        turn.changes_value, turn.value = True, row
+    state.keep(row)
+    if activation.runtime.copies:
+        renew_state(turn)
+
+
+def renew_state(turn: Turn) -> None:
+    """Replace the state by a copy, so that an alias of it fails in a simulation."""
+    activation = turn.activation
+    call_method(activation.server, activation.kept.renew)
+
+
+def undo(turn: Turn) -> None:
+    """Take back the changes of the state, the rows and the callbacks of a turn."""
+    activation = turn.activation
+    turn.changes_value, turn.value = False, None
+    turn.drop_effects()
+    call_method(activation.server, activation.kept.undo)
+
+
+def answer_with(turn: Turn, error: BaseException) -> None:
+    """Make an error the answer of a turn, if it has a caller."""
+    if turn.is_call:
+        sent = Answered(error) if turn.is_repeatable else error
+        turn.answer = encode_error(turn.activation.runtime, turn.origin, sent)
+
+
+def _fail(turn: Turn, error: BaseException, *, is_answer: bool) -> None:
+    """Undo a turn. Its error is encoded first, as it may hold parts of the state."""
+    activation, record, origin = turn.activation, turn.record or [], turn.origin
+    turn.error, turn.answer = error, None
+    if not is_answer and not activation.survives(error, record, origin):
+        turn.crash = activation.report_crash(error, record, origin)
+    elif is_answer and turn.is_cast:
+        activation.drop_cast(record[m.EVENT], origin.name, error, "rejected")
+    else:
+        answer_with(turn, error)
+    undo(turn)

@@ -1,0 +1,168 @@
+"""`Turn`: what the handling of one message adds to a commit of its entity.
+
+    DurableActivation.begin ──► run_turn ──► end ──► the gate ──► answer, `after_commit`
+
+`run_turn` undoes a turn whose handler raises. What is added after that is committed.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Protocol
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+    from clusterkit.entities.durable.activation import DurableActivation
+    from clusterkit.store.engine import Row
+    from clusterkit.store.parts import Part
+    from clusterkit.wire.messages import Record
+
+
+class Source(Protocol):
+    """Makes its rows once for a whole commit, and not for each turn."""
+
+    def take_rows(self, turns: Sequence[Turn]) -> Mapping[Part, Sequence[Row]]:
+        """Return the rows for a commit of these turns; they are all that have ended."""
+
+
+class Turn:
+    """One message, or `init`, from its handler to its commit.
+
+    Args:
+        activation: The entity.
+        record: The message; None for `init`, and for a turn that only writes rows.
+        origin: Its sender.
+
+    Attributes:
+        is_call: Whether `origin` waits for an answer.
+        is_cast: Whether the message is lost if the turn is not committed.
+        is_repeatable: Whether the call has come as a `_turn`. An error travels as
+            `Answered` then.
+        answer: The encoded answer, after `run_turn`; see `encoded_answer`.
+        error: What the handler or middleware has raised; the turn is undone then.
+        crash: The name of that error, if the entity has to start anew.
+        changes_value: Whether the commit writes `value`.
+        value: The column `value` after this turn; None if it has deleted the state.
+        deleted: The encoding of the state as `delete` has left it; None without that.
+        rows: Each row that joins the commit, after its part.
+        sources: What makes further rows for the commit.
+        size: Bytes of the rows.
+        reminders: The reminders that it has set or cancelled; None if there are none.
+        has_ended: Whether its handler has returned or raised.
+    """
+
+    __slots__ = (
+        "_after_commit",
+        "_after_undo",
+        "_message_id",
+        "activation",
+        "answer",
+        "changes_value",
+        "crash",
+        "deleted",
+        "error",
+        "has_ended",
+        "is_call",
+        "is_cast",
+        "is_repeatable",
+        "origin",
+        "record",
+        "reminders",
+        "rows",
+        "size",
+        "sources",
+        "value",
+    )
+
+    def __init__(
+        self,
+        activation: DurableActivation,
+        record: Record | None = None,
+        origin: Any = None,
+    ) -> None:
+        self.activation = activation
+        self.record = record
+        self.origin = origin
+        self.is_call = self.is_cast = self.is_repeatable = False
+        self.has_ended = self.changes_value = False
+        self.answer: bytes | None = None
+        self.error: BaseException | None = None
+        self.crash: str | None = None
+        self.value: bytes | None = None
+        self.deleted: bytes | None = None
+        self.rows: list[tuple[Part, Row]] = []
+        self.sources: tuple[Source, ...] = ()
+        self.size = 0
+        self.reminders: Any = None
+        self._message_id: str | Callable[[], str] | None = None
+        self._after_commit: list[Callable[[], object]] | None = None
+        self._after_undo: list[Callable[[], object]] | None = None
+
+    def __repr__(self) -> str:
+        return f"<Turn of {self.activation.name}{' ended' if self.has_ended else ''}>"
+
+    @property
+    def message_id(self) -> str:
+        """The id of the message; a random one if the message cannot come again.
+
+        A function may be assigned, which is called when the id is first needed.
+        """
+        if self._message_id is None:
+            rng = self.activation.runtime.kernel.rng
+            self._message_id = f"{rng.getrandbits(128):032x}"
+        elif not isinstance(self._message_id, str):
+            self._message_id = self._message_id()
+        return self._message_id
+
+    @message_id.setter
+    def message_id(self, value: str | Callable[[], str]) -> None:
+        self._message_id = value
+
+    @property
+    def has_changes(self) -> bool:
+        """Whether it needs a commit; otherwise a check of the version will do."""
+        return self.changes_value or bool(self.rows or self.sources)
+
+    def require_open(self, what: str) -> None:
+        """Raise a `RuntimeError` if the handler is over; `what` has tried to use it."""
+        if self.has_ended:
+            raise RuntimeError(
+                f"{what} is used by a task that has outlived its turn of "
+                f"{self.activation.name}; await the task in the handler, or let it call "
+                "the entity"
+            )
+
+    def add(self, part: Part, row: Row) -> None:
+        """Let a row join the commit."""
+        self.rows.append((part, row))
+        self.size += part.size((row,))
+
+    def add_source(self, source: Source) -> None:
+        """Ask a source for rows when the commit begins; once for all its turns."""
+        if source not in self.sources:
+            self.sources += (source,)
+
+    def after_commit(self, callback: Callable[[], object]) -> None:
+        """Call a function when the turn is confirmed, before its answer leaves."""
+        if self._after_commit is None:
+            self._after_commit = []
+        self._after_commit.append(callback)
+
+    def after_undo(self, callback: Callable[[], object]) -> None:
+        """Call a function if the turn is undone. A failed commit ends the run instead."""
+        if self._after_undo is None:
+            self._after_undo = []
+        self._after_undo.append(callback)
+
+    def drop_effects(self) -> None:
+        """Forget all that was added so far."""
+        callbacks = self._after_undo or ()
+        self.rows, self.sources, self.size = [], (), 0
+        self.reminders = self.deleted = self._after_commit = self._after_undo = None
+        for callback in reversed(callbacks):
+            callback()
+
+    def confirm(self) -> None:
+        """Call the functions of `after_commit`."""
+        for callback in self._after_commit or ():
+            callback()
