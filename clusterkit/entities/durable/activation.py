@@ -18,8 +18,7 @@ from clusterkit.entities.activation import Activation
 from clusterkit.entities.durable import outcome
 from clusterkit.entities.durable.gate import Gate
 from clusterkit.entities.durable.turn import Turn
-from clusterkit.errors import NewerState, NotSaved, Stale
-from clusterkit.runtime.crash_barrier import is_crash
+from clusterkit.errors import NewerState, NotSaved
 from clusterkit.runtime.process.dispatch import is_wanted
 from clusterkit.runtime.process.loop import INFO
 from clusterkit.wire import messages as m
@@ -267,7 +266,7 @@ class _GatedCaller(Caller):
         super().__init__(turn.activation.runtime, turn.origin, turn.record)
         self._entity = entity
 
-    def reply(self, value: object) -> None:  # noqa: ARG002 - as in the base class
+    def reply(self, value: object) -> None:
         """Raise a `ConfigError`, since the answer would leave before the commit."""
         raise later_refused(self._entity)
 

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from clusterkit.wire.messages import Record
 
 
-class Refusal(Exception):  # noqa: N818 - it only carries an error
+class Refusal(Exception):
     """Ends a turn with an error that is its answer, and no crash.
 
     Attributes:
