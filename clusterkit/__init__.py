@@ -42,7 +42,7 @@ from clusterkit.actors.durable import DurableEntity as DurableEntity
 from clusterkit.actors.entity import Entity as Entity, Reminder as Reminder
 from clusterkit.actors.handlers import call as call, cast as cast, later as later
 from clusterkit.actors.middleware import Message as Message, Middleware as Middleware
-from clusterkit.actors.ref import ActorRef as ActorRef
+from clusterkit.actors.ref import ActorRef as ActorRef, IdempotentRef as IdempotentRef
 from clusterkit.actors.server import Caller as Caller, GenServer as GenServer
 from clusterkit.actors.stream import OpenStream as OpenStream, Stream as Stream
 from clusterkit.actors.stream_handlers import stream as stream

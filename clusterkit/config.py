@@ -69,7 +69,13 @@ class Config:
     call_timeout: float = 5.0
     """How long a call waits for its answer; 5 s is also the default of Erlang's
     `gen_server:call/2`. Override it for one call with `ref.within()` or
-    `node.call(timeout=)`."""
+    `node.call(timeout=)`. For a durable entity it limits the first try of a call, and
+    doubles after each try that has timed out."""
+
+    durable_timeout: float = 30.0
+    """How long a call or post to a durable entity is repeated, through crashes, moves and
+    outages of the store. Override it for one call with `ref.within()` or
+    `node.call(timeout=)`. No call is repeated for more than an hour."""
 
     max_message: int = 16 * MIB
     """Largest encoded message that this node accepts from a peer, from 4 KiB to 2 GiB.
@@ -333,6 +339,7 @@ class Config:
             self,
             *,
             call_timeout: Duration = ...,
+            durable_timeout: Duration = ...,
             max_message: int = ...,
             dial_timeout: Duration = ...,
             handshake_timeout: Duration = ...,

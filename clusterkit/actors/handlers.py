@@ -197,6 +197,11 @@ def _counts(signature: inspect.Signature) -> Container[int]:
     return frozenset(range(least, len(plain) + 1))
 
 
+def is_durable_class(cls: type) -> bool:
+    """Return whether a class inherits from `DurableEntity`, which imports this module."""
+    return hasattr(cls, "_clusterkit_version")
+
+
 class Marked:
     """A decorated method: the handler on the class, the bound method on an instance.
 
@@ -207,9 +212,13 @@ class Marked:
         handler: The handler.
         event: The name that callers use: that of the attribute, once it is one.
         owner: The name of the class that it is an attribute of; "" before that.
+        cls: That class.
+        is_durable: Whether that is a `DurableEntity`.
     """
 
     def __init__(self, handler: Handler) -> None:
+        self.cls: type = Marked
+        self.is_durable = False
         self.handler = handler
         self.event = handler.event
         self.owner = ""
@@ -234,7 +243,8 @@ class Marked:
             setattr(owner, name, named)
         elif self.owner:
             return
-        named.owner = owner.__name__
+        named.owner, named.cls = owner.__name__, owner
+        named.is_durable = is_durable_class(owner)
         named.event = named.handler.event = name
 
     def _call_for(self, actor: Any, args: Any, kwargs: Any) -> Any:

@@ -9,6 +9,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, TypeVar, cast as typed
 from weakref import WeakKeyDictionary
 
+from clusterkit.actors.durable_terms import Terms
+from clusterkit.actors.handlers import is_durable_class
 from clusterkit.actors.server import GenServer
 from clusterkit.errors import ConfigError
 
@@ -17,7 +19,7 @@ if TYPE_CHECKING:
 
     from clusterkit.actors.ref import ActorRef
 
-    MakeMethod = Callable[[str, str], Callable[..., Any]]
+    MakeMethod = Callable[[str, type[GenServer]], Callable[..., Any]]
 
 S = TypeVar("S", bound=GenServer)
 
@@ -70,6 +72,7 @@ class Proxies:
 
     def __init__(self, calling: MakeMethod, casting: MakeMethod) -> None:
         self._methods = {"call": calling, "cast": casting, "stream": _streaming}
+        self._durable_methods = {"call": calling, "cast": _not_casting}
         self._classes: WeakKeyDictionary[type, type[Proxy]] = WeakKeyDictionary()
 
     def make(self, cls: type[S], ref: object) -> S:
@@ -92,9 +95,10 @@ class Proxies:
     def _proxy_class(self, cls: type[GenServer]) -> type[Proxy]:
         name = cls.__name__
         body = {"__slots__": (), "_class_name": name, "__doc__": cls.__doc__}
+        makers = self._durable_methods if is_durable_class(cls) else self._methods
         methods = {}
         for event, handler in cls._clusterkit_handlers.items():
-            methods[event] = method = self._methods[handler.mark](event, name)
+            methods[event] = method = makers[handler.mark](event, cls)
             method.__name__, method.__doc__ = event, handler.function.__doc__
             method.__qualname__ = f"<proxy of {name}>.{event}"
         return type(f"{name}Proxy", (Proxy,), {**body, **methods})
@@ -121,16 +125,19 @@ def _sender(ref: ActorRef[Any]) -> Any:
 # The methods return the coroutine of the runtime, as those of `ActorRef` do.
 
 
-def _calling(event: str, _: str) -> Callable[..., Any]:
+def _calling(event: str, cls: type[GenServer]) -> Callable[..., Any]:
+    def durable(self: Proxy, /, *args: object, **kwargs: object) -> Any:
+        return self._ref._call(event, args, kwargs, Terms(self._ref._timeout))  # noqa: SLF001
+
     def method(self: Proxy, /, *args: object, **kwargs: object) -> Any:
         ref = self._ref
         here = _sender(ref)
         return here.call(ref.node, ref.name, event, args, kwargs, ref._timeout)  # noqa: SLF001
 
-    return method
+    return durable if is_durable_class(cls) else method
 
 
-def _casting(event: str, _: str) -> Callable[..., Any]:
+def _casting(event: str, _: type) -> Callable[..., Any]:
     def method(self: Proxy, /, *args: object, **kwargs: object) -> Any:
         ref = self._ref
         return _sender(ref).cast(ref.node, ref.name, event, args, kwargs)
@@ -138,7 +145,19 @@ def _casting(event: str, _: str) -> Callable[..., Any]:
     return method
 
 
-def _streaming(event: str, name: str) -> Callable[..., Any]:
+def _not_casting(event: str, cls: type) -> Callable[..., Any]:
+    def method(_: Proxy, /, *args: object, **kwargs: object) -> Any:  # noqa: ARG001
+        raise TypeError(
+            f"{cls.__name__} is a DurableEntity, and a cast can be lost; write "
+            f"ref.post({cls.__name__}.{event}, …) with a reference from node.entity"
+        )
+
+    return method
+
+
+def _streaming(event: str, cls: type) -> Callable[..., Any]:
+    name = cls.__name__
+
     def method(_: Proxy, /, *args: object, **kwargs: object) -> Any:  # noqa: ARG001
         raise TypeError(
             f"{name}.{event} is a stream, which a proxy does not open; write "

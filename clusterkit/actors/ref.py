@@ -4,6 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar
 
+from clusterkit.actors.durable_terms import (
+    Keyed,
+    Terms,
+    checked_key,
+    keyed_event,
+    not_a_cast,
+    posted_event,
+    turn_on,
+)
 from clusterkit.actors.handler_errors import not_a_handler
 from clusterkit.actors.handlers import CallHandler, CastHandler
 from clusterkit.actors.proxy import Proxy
@@ -13,6 +22,7 @@ from clusterkit.names import OWNER, Duration, to_seconds
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
+    from clusterkit.actors.durable import DurableEntity
     from clusterkit.actors.server import GenServer
     from clusterkit.actors.stream import OpenStream
     from clusterkit.runtime.runtime import Runtime
@@ -20,6 +30,7 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 R = TypeVar("R")
 S_co = TypeVar("S_co", bound="GenServer", covariant=True)
+D = TypeVar("D", bound="DurableEntity[Any]")
 
 
 class ActorRef(Generic[S_co]):
@@ -75,10 +86,28 @@ class ActorRef(Generic[S_co]):
                 scope around the call applies, too, and the shorter of both counts: the
                 scope raises `trio.Cancelled`, this timeout raises `CallTimeout`. For a
                 stream it is the idle timeout: how long either end waits while nothing
-                moves.
+                moves. For a durable entity it covers all tries, up to an hour.
         """
         seconds = to_seconds(timeout)
         return ActorRef(self._runtime, self.name, self.node, seconds)
+
+    def idempotent(self: ActorRef[D], key: str) -> IdempotentRef[D]:
+        """Return a reference whose call or post takes effect once for a key.
+
+            await ann.idempotent(request_id).call(Account.transfer, "bob", 30)
+
+        Use it where the caller itself may be repeated, as by a browser. For at least 24
+        hours the same call with this key gets the first answer or `Rejected`, from any
+        process. Another handler or other arguments raise `KeyReused`. A key counts for
+        one entity.
+
+        Args:
+            key: Text of 1 to 512 bytes.
+
+        Raises:
+            ConfigError: The key is not valid.
+        """
+        return IdempotentRef(self, checked_key(key, self.name, self.node))
 
     # `call` and `cast` return the coroutine of the runtime instead of awaiting it. That
     # saves a tenth of a microsecond per message in each direction.
@@ -122,6 +151,12 @@ class ActorRef(Generic[S_co]):
             after `CallTimeout`, a cancellation, or a `NodeDown` with the outcome
             `unknown`.
 
+            A call to a `DurableEntity` is repeated through crashes, moves and outages,
+            for `Config.durable_timeout`. It takes effect once if it is answered, and once
+            or never after those three ends. Any other error means that it has changed
+            nothing, except a `DecodeError` for its answer. Repeats may reorder calls that
+            are under way at the same time.
+
         Cancellation:
             In a scope that is already cancelled, nothing is sent. A queued call is
             withdrawn. A running handler is only cancelled if it is marked `cancellable`
@@ -131,9 +166,57 @@ class ActorRef(Generic[S_co]):
             raise not_a_handler(handler, "call")
         runtime = self._runtime
         here = runtime if runtime.thread.ours else runtime.foreign
-        return here.call(
-            self.node, self.name, handler.event, args, kwargs, self._timeout
-        )
+        timeout = Terms(self._timeout) if handler.is_durable else self._timeout
+        return here.call(self.node, self.name, handler.event, args, kwargs, timeout)
+
+    def post(
+        self: ActorRef[D],
+        handler: CallHandler[D, P, Any] | CastHandler[D, P],
+        /,
+        *args: P.args,
+        **kwargs: P.kwargs,
+    ) -> Coroutine[Any, Any, None]:
+        """Store a message for a durable entity, which handles it exactly once.
+
+            await self.node.entity(Account, "bob").post(Account.deposit, 30)
+
+        In a turn of a durable entity it joins the commit, and is undone with the turn.
+        Elsewhere it is a durable call that returns when the store has the message.
+
+        Args:
+            handler: A `@call` or `@cast` of a `DurableEntity`. Its answer is dropped.
+            args: Its arguments, as for `call`.
+            kwargs: Its keyword arguments.
+
+        Raises:
+            TypeError: `handler` is none of these; in a turn, the arguments do not fit.
+            ConfigError: In a turn, the hosts of the receiver have another store.
+            MailboxFull: Too many posts wait for the receiver.
+            EncodeError, MessageTooLarge: The arguments cannot be stored.
+            ClusterError: Outside of a turn, as for `call`.
+
+        Guarantees:
+            Posts from one sender to one receiver keep their order. One that keeps failing
+            is set aside for an operator.
+
+        Cancellation:
+            In a turn it does not wait. Elsewhere the message is stored once or never.
+        """
+        return self._post(None, handler, args, kwargs)
+
+    def _post(
+        self, key: str | None, handler: Any, args: Any, kwargs: Any
+    ) -> Coroutine[Any, Any, None]:
+        event = posted_event(handler, self.name, self.node)
+        terms = Terms(self._timeout, key, is_post=True)
+        if (turn := turn_on(self._runtime)) is None:
+            return self._call(event, args, kwargs, terms)
+        return _join(self._runtime, turn, self.name, handler, args, kwargs, terms)
+
+    def _call(self, event: str, *message: Any) -> Coroutine[Any, Any, Any]:
+        runtime = self._runtime
+        here = runtime if runtime.thread.ours else runtime.foreign
+        return here.call(self.node, self.name, event, *message)
 
     def stream(
         self, handler: StreamHandler[S_co, P, R], /, *args: P.args, **kwargs: P.kwargs
@@ -197,8 +280,8 @@ class ActorRef(Generic[S_co]):
         Raises:
             NoSuchActor: This is the actor's node, and it has never had one of this
                 name. A cast to an actor that has stopped is dropped and counted.
-            TypeError: `handler` is not a handler, or not marked `@cast`. Raised at
-                once, before the cast is awaited.
+            TypeError: `handler` is not a handler, is not marked `@cast`, or belongs to a
+                `DurableEntity`, which needs `post`. Raised before the cast is awaited.
             MailboxFull: The mailbox stayed full for `busy_wait` seconds, or its policy
                 is `raise`.
             OutboxFull: The same for the outbox.
@@ -220,8 +303,8 @@ class ActorRef(Generic[S_co]):
             if not kwargs and (done := burst(handler, args)) is not None:
                 return done
             self._burst = None
-        if not isinstance(handler, CastHandler):
-            raise not_a_handler(handler, "cast")
+        if not isinstance(handler, CastHandler) or handler.is_durable:
+            raise not_a_cast(handler)
         runtime = self._runtime
         quick = runtime.quick_casts
         if quick is not None:
@@ -244,19 +327,79 @@ class ActorRef(Generic[S_co]):
             NodeDown: The link to the node was given up (`LinkGivenUp`).
             NodeUnknown, EncodeError, MessageTooLarge: Nothing was sent.
         """
-        if not isinstance(handler, CastHandler):
-            raise not_a_handler(handler, "cast")
+        if not isinstance(handler, CastHandler) or handler.is_durable:
+            raise not_a_cast(handler)
         runtime = self._runtime
         here = runtime if runtime.thread.ours else runtime.foreign
         here.cast_nowait(self.node, self.name, handler.event, args, kwargs)
+
+
+async def _join(runtime: Runtime, *post: Any) -> None:
+    runtime.durable.join_turn(*post)
+
+
+# Python names a coroutine that is never awaited as its function is named.
+_join.__qualname__ = "ActorRef.post"
+
+
+class IdempotentRef(Keyed, Generic[S_co]):
+    """A reference to a durable entity with an idempotency key; see `ActorRef.idempotent`.
+
+    It cannot be sent in a message.
+    """
+
+    __slots__ = ()
+
+    _ref: ActorRef[S_co]
+
+    def within(self, timeout: Duration) -> IdempotentRef[S_co]:
+        """Return the same reference with another timeout; see `ActorRef.within`."""
+        return IdempotentRef(self._ref.within(timeout), self.key)
+
+    def call(
+        self, handler: CallHandler[S_co, P, R], /, *args: P.args, **kwargs: P.kwargs
+    ) -> Coroutine[Any, Any, R]:
+        """Call a handler, or return what it has answered for this key.
+
+        Raises:
+            KeyReused: The key was used for another handler or other arguments.
+            TypeError: `handler` is not a `@call` of a `DurableEntity`.
+            ClusterError: As for `ActorRef.call`. A crash is not kept for the key.
+
+        Cancellation:
+            As for `ActorRef.call`.
+        """
+        ref = self._ref
+        terms = Terms(ref._timeout, self.key)  # noqa: SLF001
+        return ref._call(keyed_event(handler), args, kwargs, terms)  # noqa: SLF001
+
+    def post(
+        self,
+        handler: CallHandler[S_co, P, Any] | CastHandler[S_co, P],
+        /,
+        *args: P.args,
+        **kwargs: P.kwargs,
+    ) -> Coroutine[Any, Any, None]:
+        """Store a message, unless that was done for this key; see `ActorRef.post`.
+
+        Raises:
+            KeyReused: As for `call`.
+            ConfigError: This is a turn, whose posts need no key.
+
+        Cancellation:
+            The message is stored once or never.
+        """
+        return self._ref._post(self.key, handler, args, kwargs)  # noqa: SLF001
 
 
 def take_ref(value: object) -> list[Any] | None:
     """Return what a reference is encoded as; None for any other object.
 
     Raises:
-        TypeError: It is a proxy, for which the reference should be sent.
+        TypeError: It is a proxy or has a key, and the plain reference should be sent.
     """
+    if isinstance(value, Keyed):
+        raise TypeError(f"{value!r} cannot be sent; send the reference and the key")
     if isinstance(value, Proxy):
         raise TypeError(f"{value!r} cannot be sent; send a reference from node.ref")
     return [value.name, value.node] if isinstance(value, ActorRef) else None

@@ -14,14 +14,16 @@ from typing import TYPE_CHECKING, Any, Final, cast
 import trio
 
 from clusterkit.actors.addressing import parse_target
+from clusterkit.actors.durable_terms import checked_timeout
 from clusterkit.aio.awaited_tasks import waiter_of
 from clusterkit.aio.bridge import IN_HANDLER, Bridge, OnAsyncio
-from clusterkit.bridge.copies import Copier, are_immutable
+from clusterkit.bridge.copies import Copier
 from clusterkit.bridge.requests import ENDED, Call, Request, Task
 from clusterkit.errors import ClusterError, NodeDown
-from clusterkit.names import OWNER, check_timeout
+from clusterkit.names import OWNER
 from clusterkit.runtime.send.pending_calls import Pending
 from clusterkit.wire.bulk import MAX_WHOLE
+from clusterkit.wire.encoded import are_immutable
 from clusterkit.wire.messages import CALL, CAST
 
 if TYPE_CHECKING:
@@ -256,8 +258,7 @@ class NearBridge(Bridge):
         if not self._is_near:
             return await super().call((node, actor), event, args, kwargs, timeout)
         runtime, copier = self._runtime, self.copier
-        seconds = runtime.config.call_timeout if timeout is None else timeout
-        seconds = check_timeout(seconds)
+        seconds = None if timeout is None else checked_timeout(timeout)
         is_copy = sent is None and self._may_be_here(node, actor)
         values = (args, kwargs) if is_copy else copier.message(event, args, kwargs)
         call = _Call(runtime, (node, actor), event, *values, seconds, copier)

@@ -26,4 +26,7 @@ from clusterkit.blocking.process_node import (
     process_client as process_client,
     process_node as process_node,
 )
-from clusterkit.blocking.ref import BlockingRef as BlockingRef
+from clusterkit.blocking.ref import (
+    BlockingIdempotentRef as BlockingIdempotentRef,
+    BlockingRef as BlockingRef,
+)

@@ -22,7 +22,9 @@ if TYPE_CHECKING:
     from clusterkit.blocking.setups import Setups
     from clusterkit.names import Duration
 
-Limit: TypeAlias = Literal["call_timeout", "busy_wait", "stream_timeout"]
+Limit: TypeAlias = Literal[
+    "call_timeout", "durable_timeout", "busy_wait", "stream_timeout"
+]
 """The field of `Config` that has the timeout of a use."""
 
 SIGNAL_CHECK: Final = 1.0
@@ -53,6 +55,16 @@ class Bridge(BaseBridge[Literal[False]]):
             NodeDown: The node starts with this use, and that takes longer.
         """
         return self, timeout
+
+    def within_call(
+        self, actor: str, timeout: Duration | None
+    ) -> tuple[Bridge, Duration | None]:
+        """Do as `within` for a call whose actor may turn out to be a durable entity."""
+        bridge, left = self.within(timeout)
+        has_default = timeout is None and left is not None  # the node has just started
+        if has_default and bridge.thread.runtime.durable.is_durable(str(actor)):
+            return bridge, None
+        return bridge, left
 
     def _check_caller(self, thread: NodeThread) -> None:
         """Raise if this thread must not wait for the node's thread."""

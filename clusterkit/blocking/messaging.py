@@ -114,7 +114,7 @@ class BlockingMessaging(MessagingFacade[Bridge, M]):
     ) -> Any:
         """Call an actor by name, and return its reply; see `ClusterNode.call`."""
         check_event(event)
-        bridge, left = self._bridge.within(timeout)
+        bridge, left = self._bridge.within_call(target, timeout)
         return bridge.call(target, event, args, kwargs, left)
 
     def cast(self, target: str, event: str, /, *args: object, **kwargs: object) -> None:

@@ -2,21 +2,39 @@
 
 from __future__ import annotations
 
+from contextvars import copy_context
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, TypeVar
 
 from clusterkit.actors.addressing import node_name
+from clusterkit.actors.durable_terms import (
+    Keyed,
+    Terms,
+    checked_key,
+    keyed_event,
+    not_a_cast,
+    posted_event,
+    turn_on,
+)
 from clusterkit.actors.handler_errors import not_a_handler
-from clusterkit.actors.handlers import CallHandler, CastHandler
+from clusterkit.actors.handlers import CallHandler, CastHandler, is_durable_class
 from clusterkit.actors.proxy import Proxies
 from clusterkit.actors.stream_handlers import StreamHandler
+from clusterkit.actors.turn import current_turn
 from clusterkit.blocking.streams import BlockingStream
-from clusterkit.bridge.requests import CastNowait
-from clusterkit.names import OWNER, Duration, check_actor_name, check_timeout
+from clusterkit.bridge.requests import Ask, CastNowait
+from clusterkit.names import (
+    OWNER,
+    Duration,
+    check_actor_name,
+    check_timeout,
+    to_seconds,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from clusterkit.actors.durable import DurableEntity
     from clusterkit.actors.ref import ActorRef
     from clusterkit.actors.server import GenServer
     from clusterkit.blocking.bridge import Bridge
@@ -24,6 +42,9 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 R = TypeVar("R")
 S_co = TypeVar("S_co", bound="GenServer", covariant=True)
+D = TypeVar("D", bound="DurableEntity[Any]")
+
+_PLAIN_TERMS: Final = Terms()
 
 
 class BlockingRef(Generic[S_co]):
@@ -55,6 +76,10 @@ class BlockingRef(Generic[S_co]):
         """Return the same reference with another timeout; see `ActorRef.within`."""
         return BlockingRef(self._bridge, self.name, self._at, check_timeout(timeout))
 
+    def idempotent(self: BlockingRef[D], key: str) -> BlockingIdempotentRef[D]:
+        """Return a reference with an idempotency key; see `ActorRef.idempotent`."""
+        return BlockingIdempotentRef(self, checked_key(key, self.name, self._at))
+
     def to_send(self) -> ActorRef[S_co]:
         """Return the reference as it is sent in messages to actors."""
         node, name = self._target(self._bridge)
@@ -72,19 +97,49 @@ class BlockingRef(Generic[S_co]):
         """
         if not isinstance(handler, CallHandler):
             raise not_a_handler(handler, "call")
-        answer: R = self._call(handler.event, args, kwargs)
+        call = self._call_durably if handler.is_durable else self._call
+        answer: R = call(handler.event, args, kwargs)
         return answer
 
     def _call(self, event: str, args: Any, kwargs: Any) -> Any:
-        bridge, left = self._bridge.within(self._timeout)
+        bridge, left = self._bridge.within_call(self.name, self._timeout)
         return bridge.call(self._target(bridge), event, args, kwargs, left)
+
+    def _call_durably(
+        self, event: str, args: Any, kwargs: Any, terms: Terms = _PLAIN_TERMS
+    ) -> Any:
+        bridge, left = self._bridge.within(self._timeout, "durable_timeout")
+        terms = Terms(to_seconds(left), terms.key, terms.is_post)
+        return bridge.call(self._target(bridge), event, args, kwargs, terms)
+
+    def post(
+        self: BlockingRef[D],
+        handler: CallHandler[D, P, Any] | CastHandler[D, P],
+        /,
+        *args: P.args,
+        **kwargs: P.kwargs,
+    ) -> None:
+        """Store a message for a durable entity; see `ActorRef.post`."""
+        self._post(None, handler, args, kwargs)
+
+    def _post(self, key: str | None, handler: Any, args: Any, kwargs: Any) -> None:
+        event = posted_event(handler, self.name, self._at)
+        terms = Terms(None, key, is_post=True)
+        if current_turn.get() is not None:  # a handler waits for this thread
+            runtime = self._bridge.thread.runtime
+            if (turn := turn_on(runtime)) is not None:
+                post = turn, self.name, handler, args, kwargs, terms
+                join = partial(copy_context().run, runtime.durable.join_turn, *post)
+                self._bridge.carry(Ask(join))
+                return
+        self._call_durably(event, args, kwargs, terms)
 
     def cast(
         self, handler: CastHandler[S_co, P], /, *args: P.args, **kwargs: P.kwargs
     ) -> None:
         """Send a message without waiting for the handler; see `ActorRef.cast`."""
-        if not isinstance(handler, CastHandler):
-            raise not_a_handler(handler, "cast")
+        if not isinstance(handler, CastHandler) or handler.is_durable:
+            raise not_a_cast(handler)
         self._cast(handler.event, args, kwargs)
 
     def _cast(self, event: str, args: Any, kwargs: Any) -> None:
@@ -95,8 +150,8 @@ class BlockingRef(Generic[S_co]):
         self, handler: CastHandler[S_co, P], /, *args: P.args, **kwargs: P.kwargs
     ) -> None:
         """Send like `cast`, but raise if there is no room; see `ActorRef.cast_nowait`."""
-        if not isinstance(handler, CastHandler):
-            raise not_a_handler(handler, "cast")
+        if not isinstance(handler, CastHandler) or handler.is_durable:
+            raise not_a_cast(handler)
         bridge, _ = self._bridge.within(None, "busy_wait")
         bridge.cast(self._target(bridge), handler.event, args, kwargs, CastNowait)
 
@@ -121,11 +176,42 @@ class BlockingRef(Generic[S_co]):
         )
 
 
-def _calling(event: str, _: str) -> Callable[..., Any]:
-    return lambda self, /, *args, **kwargs: self._ref._call(event, args, kwargs)  # noqa: SLF001
+class BlockingIdempotentRef(Keyed, Generic[S_co]):
+    """A `BlockingRef` with an idempotency key; see `ActorRef.idempotent`."""
+
+    __slots__ = ()
+
+    _ref: BlockingRef[S_co]
+
+    def within(self, timeout: Duration) -> BlockingIdempotentRef[S_co]:
+        """Return the same reference with another timeout; see `ActorRef.within`."""
+        return BlockingIdempotentRef(self._ref.within(timeout), self.key)
+
+    def call(
+        self, handler: CallHandler[S_co, P, R], /, *args: P.args, **kwargs: P.kwargs
+    ) -> R:
+        """Call a handler once for this key; see `IdempotentRef.call`."""
+        event, terms = keyed_event(handler), Terms(key=self.key)
+        answer: R = self._ref._call_durably(event, args, kwargs, terms)  # noqa: SLF001
+        return answer
+
+    def post(
+        self,
+        handler: CallHandler[S_co, P, Any] | CastHandler[S_co, P],
+        /,
+        *args: P.args,
+        **kwargs: P.kwargs,
+    ) -> None:
+        """Store a message once for this key; see `IdempotentRef.post`."""
+        self._ref._post(self.key, handler, args, kwargs)  # noqa: SLF001
 
 
-def _casting(event: str, _: str) -> Callable[..., Any]:
+def _calling(event: str, cls: type) -> Callable[..., Any]:
+    call = BlockingRef._call_durably if is_durable_class(cls) else BlockingRef._call  # noqa: SLF001
+    return lambda self, /, *args, **kwargs: call(self._ref, event, args, kwargs)
+
+
+def _casting(event: str, _: type) -> Callable[..., Any]:
     return lambda self, /, *args, **kwargs: self._ref._cast(event, args, kwargs)  # noqa: SLF001
 
 

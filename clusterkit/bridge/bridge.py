@@ -7,10 +7,11 @@ from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
+from clusterkit.actors.durable_terms import Terms, checked_timeout
 from clusterkit.bridge.credit import Credit
 from clusterkit.bridge.requests import Ask, Call, Cast, Request, Task
 from clusterkit.errors import CallTimeout
-from clusterkit.names import check_timeout, split_target
+from clusterkit.names import OWNER, split_target
 from clusterkit.wire.encoded import EncodedArguments
 
 if TYPE_CHECKING:
@@ -130,17 +131,29 @@ class BaseBridge(ABC, Generic[IsAsync]):
         event: str,
         args: Sequence[Any],
         kwargs: Mapping[str, Any],
-        timeout: Duration | None,
+        timeout: Duration | Terms | None,
     ) -> Any:
         """Call an actor."""
         thread = self.thread
-        if timeout is None:
-            timeout = thread.runtime.config.call_timeout
-        else:
-            timeout = check_timeout(timeout)
+        asked = None if timeout is None else checked_timeout(timeout)
         sent = self._message(target, event, args, kwargs)
-        call = Call(thread.runtime, target, event, *sent, timeout, thread.copier)
-        return self.carry(call, timeout)
+        call = Call(thread.runtime, target, event, *sent, asked, thread.copier)
+        return self.carry(call, self._longest(target, asked))
+
+    def _longest(self, target: Target, asked: float | Terms | None) -> float:
+        """Return the seconds after which the node's thread ends a call at the latest."""
+        runtime = self.thread.runtime
+        if isinstance(asked, Terms):
+            asked = asked.timeout
+            return runtime.config.durable_timeout if asked is None else asked
+        if asked is not None:
+            return asked
+        node, actor = (
+            target if isinstance(target, tuple) else split_target(target)[::-1]
+        )
+        if node == OWNER:
+            return runtime.durable.longest_call(str(actor))
+        return runtime.config.call_timeout
 
     def cast(
         self,

@@ -13,18 +13,22 @@ from clusterkit.actors.ref import take_ref
 from clusterkit.errors import ClusterError, DecodeError
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
-from clusterkit.wire.encoded import EncodedArguments, EncodedValue
+from clusterkit.wire.encoded import (
+    IMMUTABLE,
+    EncodedArguments,
+    EncodedValue,
+    are_immutable,
+)
 from clusterkit.wire.frame import array_header
 from clusterkit.wire.stream_values import encode_value
 from clusterkit.wire.validation import holds_undecodable
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import Mapping, Sequence
 
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.runtime.send.envelope import Arguments
 
-_IMMUTABLE: Final = frozenset({type(None), bool, int, float, str, bytes})
 _BYTES: Final = (bytes, bytearray, memoryview)
 
 
@@ -122,7 +126,7 @@ class Copier:
             EncodeError, MessageTooLarge: It could not be sent to another node.
             DecodeError: Its class refuses its own values.
         """
-        if type(value) in _IMMUTABLE:
+        if type(value) in IMMUTABLE:
             return value
         coder = self._coder()
         try:
@@ -133,7 +137,7 @@ class Copier:
 
     def for_link(self, message: Any) -> Any:
         """Return a message for a stream to another node, encoded if that is possible."""
-        if type(message) in _IMMUTABLE or isinstance(message, _BYTES):
+        if type(message) in IMMUTABLE or isinstance(message, _BYTES):
             return self.if_possible(message)
         coder = self._coder()
         try:
@@ -174,8 +178,3 @@ class Copier:
         if bad is not None:
             raise DecodeError(f"a value cannot be copied: {bad.reason}")
         return copy
-
-
-def are_immutable(values: Iterable[Any]) -> bool:
-    """Return whether none of some values needs a copy."""
-    return _IMMUTABLE.issuperset(map(type, values))

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
     from typing import TypeAlias
 
+    from clusterkit.actors.durable_terms import Terms
     from clusterkit.bridge.copies import Copier
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.runtime.send.envelope import Arguments, Envelope
@@ -186,7 +187,7 @@ class _Message(Task):
         self._scope = None
         self._context = copy_context()  # the caller's, for middleware
 
-    def _address(self, kind: int, timeout: float | None = None) -> Envelope:
+    def _address(self, kind: int, timeout: float | Terms | None = None) -> Envelope:
         """Put the message into an envelope."""
         if isinstance(self._target, tuple):
             node, actor = self._target
@@ -221,7 +222,7 @@ class Call(_Message):
         event: The event.
         args: Copies of the arguments, or all of them encoded.
         kwargs: Copies of the keyword arguments.
-        timeout: Seconds until the call times out.
+        timeout: As for `Outbound.call`, and checked.
         copier: Copies an answer that an actor of this node may still change.
     """
 
@@ -234,7 +235,7 @@ class Call(_Message):
         event: str,
         args: Arguments,
         kwargs: Mapping[str, Any],
-        timeout: float,
+        timeout: float | Terms | None,
         copier: Copier,
     ) -> None:
         super().__init__(runtime, target, event, args, kwargs)
@@ -262,10 +263,7 @@ class Call(_Message):
     def answered(self, pending: Pending) -> None:
         """End with what the call has ended with, unless it is to be sent again."""
         if pending.error is not None:
-            if self._runtime.outbound.may_repeat(self._envelope, pending.error):
-                super().begin(self._nursery)
-            else:
-                self.end(error=pending.error)
+            self._failed(pending.error)
             return
         self._envelope.end(None)
         if pending.peer is not self._runtime.here:
@@ -274,6 +272,16 @@ class Call(_Message):
         try:  # now, before the actor's next message can change it
             self.end(self._copier.value(pending.value))
         except ClusterError as error:
+            self.end(error=error)
+
+    def _failed(self, error: BaseException) -> None:
+        try:
+            is_repeated = self._runtime.outbound.may_repeat(self._envelope, error)
+        except ClusterError as verdict:
+            is_repeated, error = False, verdict
+        if is_repeated:
+            super().begin(self._nursery)
+        else:
             self.end(error=error)
 
     def stop(self) -> None:

@@ -89,11 +89,12 @@ async def running_client(
         may_poll=platform.may_poll,
     )
     runtime.attach(kernel)
+    runtime.durable.wall_clock = platform.wall_clock
     if platform.observe is not None:
         platform.observe(runtime)
     for node in given:
         kernel.set_address(node)
-    view = View(kernel, given, event_bus.publish, runtime.router)
+    view = View(kernel, given, event_bus.publish, runtime.router, runtime.durable)
     runtime.absent = view.absent
     event_bus.runtime = runtime
     contact = runtime.contact = Contact(given, runtime, view)

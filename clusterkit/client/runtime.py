@@ -68,6 +68,11 @@ class ClientRuntime(Runtime):
 
     def resolve(self, envelope: Envelope) -> Wait | None:
         """Write the node into an envelope, or return what that has to wait for."""
+        if envelope.durable is not None and envelope.redirects:
+            pause = self.router.resolve(envelope)  # also if it has found no contact
+            return pause or self._need_contact(envelope)
+        if envelope.node == OWNER:
+            self.router.begin_if_durable(envelope)
         return (
             self._need_contact(envelope)
             or self.router.resolve(envelope)

@@ -18,6 +18,7 @@ from clusterkit.events import (
 )
 from clusterkit.frozen import frozen
 from clusterkit.names import NodeInfo
+from clusterkit.runtime.send.durable_calls import DurableHost
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
     from clusterkit.events import Event
     from clusterkit.names import Address
     from clusterkit.net.kernel import Kernel
+    from clusterkit.runtime.send.durable_calls import DurableCalls
     from clusterkit.runtime.send.entity_router import Router
 
 ABSENT: Final = frozenset({"dead", "left"})
@@ -46,12 +48,14 @@ class Seen:
         ring: The members and their weights.
         states: The state of each member, by name.
         hosts: The members that take entities.
+        durable: Those with durable kinds; None if the node's release does not tell.
     """
 
     name: str
     ring: HashRing
     states: dict[str, str]
     hosts: tuple[Host, ...] = ()
+    durable: dict[str, DurableHost] | None = None
 
     @property
     def is_alone(self) -> bool:
@@ -75,9 +79,18 @@ def read_members(table: Any) -> Seen:
             for node, weight in nodes.items()
             if node.id in kinds
         )
-        return Seen(str(name), HashRing.of(nodes, rfactor, pfactor), states, hosts)
+        durable = _durable_hosts(table[5]) if len(table) > 5 else None
+        ring = HashRing.of(nodes, rfactor, pfactor)
+        return Seen(str(name), ring, states, hosts, durable)
     except (ValueError, TypeError, LookupError) as error:
         raise ProtocolError(f"the list of members is not valid: {error}") from error
+
+
+def _durable_hosts(table: Any) -> dict[str, DurableHost]:
+    return {
+        str(node): DurableHost(frozenset(map(str, row[0])), str(row[1]))
+        for node, row in dict(table).items()
+    }
 
 
 class View:
@@ -88,6 +101,7 @@ class View:
         given: The nodes that the program gave, whose addresses it knows better.
         notify: Publishes an event.
         router: Learns the hosts of entities.
+        durable: Learns their durable kinds.
 
     Attributes:
         ring: The members and their weights.
@@ -101,7 +115,9 @@ class View:
         given: Iterable[NodeInfo],
         notify: Callable[[Event], None],
         router: Router,
+        durable: DurableCalls,
     ) -> None:
+        self._durable = durable
         self._router = router
         self.ring = HashRing()
         self.absent: set[str] = set()
@@ -137,6 +153,7 @@ class View:
         self.absent &= absent  # in place, since the runtime has the same set
         self.absent |= absent
         self._tell_kernel(old)
+        self._durable.learn(seen.durable)
         if self._router.place(Placement(seen.hosts)) and before:
             self._notify(HostsChanged(tuple(host.node.id for host in seen.hosts)))
         if not before:

@@ -27,6 +27,7 @@ from clusterkit.entities.kind import MAX_KINDS
 from clusterkit.events import HostsChanged
 from clusterkit.logs import log
 from clusterkit.names import NodeInfo
+from clusterkit.runtime.send.durable_calls import DurableHost
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -52,6 +53,9 @@ SAVES: Final = "_saves"
 
 CUT_OFF: Final = "_cut_off"
 """Announces whether a host with a store has given up kinds. Earlier releases lack it."""
+
+DURABLE: Final = "_durable"
+"""Announces the id of a host's store, followed by its durable kinds, if it has any."""
 
 UNSETTLED: Final = bytes(DIGEST_BYTES)
 """As long as a digest, so that there is room for that in a full `node.state`."""
@@ -102,11 +106,17 @@ class Directory:
         self._fresh_until = -inf
         self._unsettled: dict[tuple[str, bool], tuple[str, ...]] = {}
         announcements.follow(HOSTS, self._on_hosts)
+        announcements.follow(DURABLE, self._on_durable)
         for key in self._said:
             announcements.follow(key, partial(self._on_said, key))
 
     def __repr__(self) -> str:
         return f"<Directory of {len(self.holders)} holders>"
+
+    def announce_durable(self, kinds: Iterable[str], store: str) -> None:
+        """Name the durable kinds of this node and its store, before `announce_kinds`."""
+        self._runtime.durable.store = store
+        self._announcements.announce(DURABLE, [store, *sorted(kinds)])
 
     def announce_kinds(self, kinds: Iterable[str], *, has_store: bool) -> None:
         """Make this node a host."""
@@ -232,6 +242,16 @@ class Directory:
             if len(self._former) > MAX_FORMER:
                 del self._former[next(iter(self._former))]
         self.refresh()
+
+    def _on_durable(self, node: str, rest: str, value: Any) -> None:
+        if rest:
+            return
+        hosts = dict(self._runtime.durable.hosts or {})
+        if type(value) is list and {*map(type, value)} == {str}:
+            hosts[node] = DurableHost(frozenset(value[1 : MAX_KINDS + 1]), value[0])
+        else:
+            hosts.pop(node, None)
+        self._runtime.durable.learn(hosts)
 
     def _on_said(self, key: str, node: str, rest: str, value: Any) -> None:
         if rest:

@@ -117,6 +117,7 @@ class Assembly:
             middleware=plan.middleware,
         )
         self._runtime.router.is_starting = True
+        self._runtime.durable.wall_clock = plan.platform.wall_clock
         self._watchdog = Watchdog(self._runtime.registry, plan.config.held_after)
         self._ending = plan.platform.ending or Shutdown()
         # Not only at the end of the block: a loop over events may be inside it.

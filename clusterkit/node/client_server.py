@@ -182,9 +182,13 @@ class ClientServer(GenServer):
             [m.id, m.host, m.port, ring.weight(m.id), m.state]
             for m in node.members.all()
         ]
-        hosts = self._clusterkit_process.runtime.router.placement.hosts
-        kinds = {host.node.id: [*host.kinds] for host in hosts}
-        return [node.gossip.name, ring.rfactor, ring.pfactor, rows, kinds]
+        runtime = self._clusterkit_process.runtime
+        kinds = {host.node.id: [*host.kinds] for host in runtime.router.placement.hosts}
+        durable = {
+            name: [sorted(host.kinds), host.store]
+            for name, host in (runtime.durable.hosts or {}).items()
+        }
+        return [node.gossip.name, ring.rfactor, ring.pfactor, rows, kinds, durable]
 
 
 def _as_message(event: Event) -> list[Any]:

@@ -38,6 +38,7 @@ from clusterkit.runtime.receive.inbound import Inbound
 from clusterkit.runtime.receive.open_calls import InboundCalls
 from clusterkit.runtime.registry import Registry
 from clusterkit.runtime.send.call_cycles import Cycles
+from clusterkit.runtime.send.durable_calls import DurableCalls
 from clusterkit.runtime.send.entity_router import Router
 from clusterkit.runtime.send.link_room import LinkRoom
 from clusterkit.runtime.send.outbound import Outbound, no_actor
@@ -102,6 +103,7 @@ class Runtime:
         quick_casts: The shortcut for casts, if it is on; references use it directly.
         link_room: Says whether a link takes a message.
         registry: The actors, by name.
+        durable: Knows the durable kinds, and numbers the calls to them.
         router: Knows the owners of entities.
         resolver: Finds the node of a message that names none; on a node, the router.
         activate: Returns a new entity for a name that is not in the registry; None if
@@ -178,6 +180,7 @@ class Runtime:
         # The clock's own method: `trio.current_time` adds two calls to it, and this is
         # used for every message.
         self.now = trio.lowlevel.current_clock().current_time
+        self.durable = DurableCalls(self)
         self.router = Router(self)
         self.resolver: Resolver = self.router
         self.activate: Callable[[str], Process | None] = lambda _: None
@@ -448,8 +451,10 @@ class Runtime:
         Raises:
             EncodeError, MessageTooLarge: It could not be sent to another node.
         """
-        if not self.copies:
-            return record
+        return self.copy_of(record) if self.copies else record
+
+    def copy_of(self, record: list[Any]) -> list[Any]:
+        """Return a record as another node would receive it; it raises as `localise`."""
         body = array_header(1) + self.encode(record)
         copy: list[Any] = self.kernel.codec.decode(body)[0]
         return copy

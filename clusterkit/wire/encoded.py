@@ -13,11 +13,18 @@ from clusterkit.wire.frame import array_header
 from clusterkit.wire.messages import ARGS, CAST, KWARGS
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from clusterkit.wire.codec import Codec
 
 _BEFORE_EVENT: Final = 3  # bytes: the length of the array, the kind, an empty name
+
+IMMUTABLE: Final = frozenset({type(None), bool, int, float, str, bytes})
+
+
+def are_immutable(values: Iterable[Any]) -> bool:
+    """Return whether none of some values needs a copy."""
+    return IMMUTABLE.issuperset(map(type, values))
 
 
 def renumbered(answer: bytes, call: int) -> bytes:

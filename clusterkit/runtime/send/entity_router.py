@@ -2,7 +2,8 @@
 
 A node that does not own a key answers a call with `Moved`, and the router sends it again.
 Nodes do not relay calls: a relay that fails would turn "not sent" into "unknown". Only a
-call that has certainly not run is repeated, so a handler still runs at most once.
+call that has certainly not run is repeated, so a handler still runs at most once. A call to
+a durable entity is repeated more often; `DurableCall` decides when.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from clusterkit.actors.durable_terms import Terms
 from clusterkit.core.placement import Placement
 from clusterkit.errors import (
     ConfigError,
@@ -22,6 +24,7 @@ from clusterkit.errors import (
     RingError,
 )
 from clusterkit.names import OWNER
+from clusterkit.runtime.send.durable_call import DurableCall
 from clusterkit.wire.messages import CALL, CAST
 
 if TYPE_CHECKING:
@@ -70,6 +73,7 @@ class Router:
         self.why_no_view: Callable[[], str | None] = lambda: None
         self._runtime = runtime
         self._now = runtime.now
+        self._durable = runtime.durable
         self._owners: dict[str, str] = {}
         self._changed = trio.lowlevel.ParkingLot()
 
@@ -82,6 +86,7 @@ class Router:
             return False
         self.placement = placement
         self._owners.clear()
+        self._durable.refresh()
         self._changed.unpark_all()
         return True
 
@@ -116,6 +121,8 @@ class Router:
         """Return the owner of an entity, if it is this node or a connected one."""
         if node != OWNER or self.is_starting:
             return None
+        if self._durable.kinds and self._durable.is_durable(actor):
+            return None  # its calls need an envelope
         owner = self._owners.get(actor) or self.owner(actor)
         if owner is None or owner == self._runtime.name or self._is_connected(owner):
             return owner
@@ -132,10 +139,11 @@ class Router:
         runtime, name = self._runtime, envelope.actor
         if self.is_starting and envelope.kind == CALL:
             self._refuse_init(name)
+        self.begin_if_durable(envelope)
         owner = self.owner(name)
         if owner is None and not envelope.may_wait:
             raise self._unreachable(name, None)
-        if owner is None or envelope.redirects:
+        if owner is None or envelope.redirects or not self._aim(envelope, owner):
             return partial(self._pause, envelope, envelope.failure)
         if envelope.kind == CAST and owner != runtime.name:
             # A cast in the outbox to a node that has crashed would never reach the next
@@ -147,18 +155,43 @@ class Router:
         envelope.node = owner
         return None
 
-    def may_repeat(self, envelope: Envelope, error: BaseException) -> bool:
-        """Readdress a call that has not reached its entity; return whether it is one."""
+    def begin_if_durable(self, envelope: Envelope) -> None:
+        """Make a call durable if its kind is; that may become known while it waits."""
+        if (
+            envelope.durable is None
+            and envelope.kind == CALL
+            and self._durable.is_durable(envelope.actor)
+        ):
+            terms = Terms(envelope.asked)
+            envelope.durable = DurableCall(self._runtime, envelope, terms)
+
+    def _aim(self, envelope: Envelope, host: str) -> bool:
+        """Fit a try to a host; return whether it may go there."""
+        if envelope.durable is None:
+            return True
+        may_go = envelope.durable.may_go_to(host)
+        envelope.shorten_timeout(self._now())
+        return may_go
+
+    def verdict(self, envelope: Envelope, error: BaseException) -> BaseException | None:
+        """Return what a message raises after a failed try; None if it is repeated."""
+        if envelope.durable is not None:
+            return envelope.durable.verdict(envelope, error)
         was_tried = envelope.is_keyed and envelope.node != OWNER
-        if not (was_tried and envelope.kind == CALL and has_not_run(error)):
-            return False
+        is_repeated = was_tried and envelope.kind == CALL and has_not_run(error)
+        return None if is_repeated else error
+
+    def readdress(self, envelope: Envelope, error: BaseException) -> None:
+        """Prepare the next try of a call to an entity."""
         envelope.failure = error
         envelope.redirects += 1
+        self.begin_if_durable(envelope)
         follows = envelope.redirects <= REDIRECTS
         moved_to = error.node if follows and isinstance(error, Moved) else None
-        envelope.readdress(moved_to or OWNER)
+        if moved_to is None or not self._aim(envelope, moved_to):
+            moved_to = OWNER
+        envelope.readdress(moved_to)
         envelope.shorten_timeout(self._now())
-        return True
 
     def _refuse_init(self, name: str) -> None:
         """Raise a `ConfigError` if the node's start waits for the caller."""

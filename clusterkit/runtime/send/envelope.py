@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING, Any, Protocol
 from clusterkit.names import OWNER
 from clusterkit.runtime.send.pending_calls import Pending
 from clusterkit.wire.encoded import EncodedArguments
+from clusterkit.wire.messages import EVENT
+from clusterkit.wire.turn import TURN
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -16,6 +18,7 @@ if TYPE_CHECKING:
 
     from clusterkit.net.link import Link
     from clusterkit.runtime.process.process import Process
+    from clusterkit.runtime.send.durable_call import DurableCall
 
     Arguments: TypeAlias = "Sequence[Any] | EncodedArguments"
     """Positional arguments, or all arguments as another thread has encoded them."""
@@ -55,6 +58,10 @@ class Envelope:
             resolver has replaced that.
         encoded: Stands for `args` and `kwargs` until `decode`, if another thread sends.
         timeout: Seconds that a call has left, or for which a cast waits.
+        patience: Seconds from `began` to the deadline.
+        asked: The timeout that the sender has named; None for the default.
+        durable: The state of a call to a durable entity.
+        is_post: Whether it is a post that joins the commit of a turn, and is not sent.
         began: When the message began to wait.
         metadata: What middleware has added.
         may_wait: Whether a cast waits, rather than raise, if it cannot be queued.
@@ -79,7 +86,7 @@ class Envelope:
     context: Context | None = None
     make: Callable[[], Pending] = Pending
     opener: Opener
-    is_resolved = is_admitted = False
+    is_resolved = is_admitted = is_post = False
     on_end: tuple[Callable[[BaseException | None], None], ...] = ()
     link: Link | None = None
     data = b""
@@ -87,6 +94,8 @@ class Envelope:
     failure: BaseException | None = None
     redirects = 0
     pause = 0.0
+    asked: float | None = None
+    durable: DurableCall | None = None
 
     def __init__(
         self,
@@ -107,7 +116,7 @@ class Envelope:
             self.encoded, args = args, ()
         self.args: Sequence[Any] = args
         self.kwargs = kwargs
-        self.timeout = self._patience = timeout
+        self.timeout = self.patience = timeout
         self.began = now
         self.is_keyed = node == OWNER
 
@@ -117,7 +126,7 @@ class Envelope:
     @property
     def deadline(self) -> float:
         """When the sender stops waiting."""
-        return self.began + self._patience
+        return self.began + self.patience
 
     def decode(self) -> None:
         """Put the values into `args` and `kwargs`, if they are still encoded.
@@ -135,18 +144,31 @@ class Envelope:
             self.decode()
         args, kwargs = [*self.args], self.kwargs or None
         record = [self.kind, self.actor, self.event, args, kwargs, *of_a_call]
+        if self.durable is not None and not self.durable.is_plain:
+            record[EVENT] = TURN
+            args.append(self.durable.head())
         if self.metadata:
             record.append(self.metadata)
         return record
 
     def shorten_timeout(self, now: float) -> None:
         """Leave a call the time that remains after a wait or a failed try."""
+        if self.durable is not None:
+            self.timeout = self.durable.timeout(now)
+            return
         left = max(0.0, self.deadline - now)
         if self.is_keyed and left < inf:  # rounded down, since a `CallTimeout` shows it
             left = floor(left * 10) / 10 if left > 1 else round(left, 2)
         self.timeout = left
 
     def end(self, error: BaseException | None) -> None:
+        """End the last try, and with it the message."""
+        if self.durable is not None:
+            self.durable.close()
+        if self.on_end:
+            self.end_try(error)
+
+    def end_try(self, error: BaseException | None) -> None:
         """Tell the observers that this try has ended, the innermost first."""
         ends, self.on_end = self.on_end, ()
         for end in reversed(ends):

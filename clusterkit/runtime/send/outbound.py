@@ -14,20 +14,23 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit import shortcuts
+from clusterkit.actors.durable_terms import Terms, checked_timeout
 from clusterkit.actors.metadata import Metadata, checked, stamp
 from clusterkit.actors.middleware import Message
 from clusterkit.errors import CallingSelf, ClusterError, NodeDown, NoSuchActor
-from clusterkit.names import check_timeout
+from clusterkit.names import OWNER
 from clusterkit.runtime.drop_counts import MAX_TEXT
 from clusterkit.runtime.fastpath.inline import take_now
 from clusterkit.runtime.faults import text_of
 from clusterkit.runtime.local_peer import LocalPeer
 from clusterkit.runtime.middleware.chain import MARKS
+from clusterkit.runtime.send.durable_call import DurableCall
 from clusterkit.runtime.send.envelope import Envelope
 from clusterkit.trio_internals import give_way
 from clusterkit.wire import messages as m
 from clusterkit.wire.bulk import MAX_WHOLE
 from clusterkit.wire.codec import too_large
+from clusterkit.wire.encoded import are_immutable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -72,14 +75,21 @@ class Outbound:
         event: str,
         args: Arguments,
         kwargs: Mapping[str, Any],
-        timeout: float | None = None,
+        timeout: float | Terms | None = None,
     ) -> Envelope:
         """Return the envelope for a message whose time begins now."""
-        runtime = self._runtime
-        if timeout is None:
+        runtime, terms = self._runtime, None
+        if isinstance(timeout, Terms):
+            terms, timeout = timeout, timeout.timeout
+        if (seconds := timeout) is None:
             config = runtime.config
-            timeout = config.busy_wait if kind == m.CAST else config.call_timeout
-        return Envelope(kind, node, actor, event, args, kwargs, timeout, runtime.now())
+            seconds = config.busy_wait if kind == m.CAST else config.call_timeout
+        made = Envelope(kind, node, actor, event, args, kwargs, seconds, runtime.now())
+        if node == OWNER:
+            made.asked = timeout
+            if terms is not None:
+                made.durable = DurableCall(runtime, made, terms)
+        return made
 
     def try_send(self, envelope: Envelope) -> Wait | None:
         """Queue a message, or return what it has to wait for. This never waits."""
@@ -126,9 +136,21 @@ class Outbound:
                 envelope.shorten_timeout(runtime.now())
 
     def may_repeat(self, envelope: Envelope, error: BaseException) -> bool:
-        """End a try that has failed; return whether the message is to be sent again."""
-        envelope.end(error)
-        return self._runtime.router.may_repeat(envelope, error)
+        """End a try that has failed; return whether the message is to be sent again.
+
+        Raises:
+            ClusterError: It is not, and its sender gets this in place of `error`.
+        """
+        router = self._runtime.router
+        verdict = router.verdict(envelope, error)
+        if verdict is None:
+            envelope.end_try(error)
+            router.readdress(envelope, error)
+            return True
+        envelope.end(verdict)
+        if verdict is not error:
+            raise verdict from None
+        return False
 
     async def call(
         self,
@@ -137,7 +159,7 @@ class Outbound:
         event: str,
         args: Arguments,
         kwargs: Mapping[str, Any],
-        timeout: float | None,
+        timeout: float | Terms | None,
         sent: tuple[Pending, float] | None = None,
     ) -> Any:
         """Call an actor; see `ActorRef.call`.
@@ -145,7 +167,7 @@ class Outbound:
         `sent` is a first try that a shortcut has queued, and the time at which it did.
         """
         if timeout is not None:
-            timeout = check_timeout(timeout)
+            timeout = checked_timeout(timeout)
         envelope = self.envelope(m.CALL, node, actor, event, args, kwargs, timeout)
         if sent is not None:
             envelope.pending, envelope.began = sent
@@ -261,7 +283,7 @@ class Outbound:
 
     def _encode(self, envelope: Envelope, link: Link, *of_a_call: int) -> bytes:
         """Return the bytes of a message; see `Envelope.record`."""
-        if envelope.encoded is not None:
+        if envelope.encoded is not None and envelope.durable is None:
             data = envelope.encoded.record(envelope.kind, envelope.actor, *of_a_call)
             if data is not None and len(data) <= link.max_message:
                 return data
@@ -314,7 +336,7 @@ class Outbound:
     def _call_here(self, envelope: Envelope, process: Process) -> None:
         runtime, here, calls = self._runtime, self._here, self._runtime.calls
         calls.last_id = number = calls.last_id + 1
-        record, now = runtime.localise(envelope.record(number, 0)), runtime.now()
+        record, now = self._local_record(envelope, number), runtime.now()
         if envelope.metadata:
             record[-1] = Metadata(envelope.metadata, now)
         actor, event, timeout = envelope.actor, envelope.event, envelope.timeout
@@ -326,6 +348,15 @@ class Outbound:
         if not (takes_now and take_now(process, [record], 0, here, now, inf)):
             here.open_calls[number] = record
             process.mailbox.put((record, here, 0, inf))
+
+    def _local_record(self, envelope: Envelope, number: int) -> list[Any]:
+        """Return the record of a call. What a durable try changes, a repeat must not see."""
+        runtime, record = self._runtime, envelope.record(number, 0)
+        if envelope.durable is None or are_immutable(
+            (*envelope.args, *envelope.kwargs.values())
+        ):
+            return runtime.localise(record)
+        return runtime.copy_of(record)
 
     def _no_such_actor(self, actor: str, event: str) -> ClusterError:
         """Return the error for a message to an actor that does not run on this node."""

@@ -1,0 +1,140 @@
+"""What a reference says about a message for a durable entity, and what it refuses."""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+from clusterkit.actors.handler_errors import WrongMark, not_a_handler
+from clusterkit.actors.handlers import (
+    CallHandler,
+    CastHandler,
+    Marked,
+    is_durable_class,
+)
+from clusterkit.actors.turn import current_turn
+from clusterkit.errors import ConfigError
+from clusterkit.names import OWNER, check_timeout
+from clusterkit.wire.turn import why_no_key
+
+
+class Terms(NamedTuple):
+    """Stands in place of the timeout of a call, if its entity is known to be durable.
+
+    Attributes:
+        timeout: Seconds for all tries; None for `Config.durable_timeout`.
+        key: The idempotency key.
+        is_post: Whether the message is a post.
+    """
+
+    timeout: float | None = None
+    key: str | None = None
+    is_post: bool = False
+
+
+class Keyed:
+    """A reference and an idempotency key.
+
+    Attributes:
+        key: The key.
+    """
+
+    __slots__ = ("_ref", "key")
+
+    def __init__(self, ref: Any, key: str) -> None:
+        self._ref = ref
+        self.key = key
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self._ref.name}>"  # a key may be a secret
+
+
+def turn_on(runtime: object) -> Any:
+    """Return the turn that the current code belongs to, if it is one of this node."""
+    turn = current_turn.get()
+    return turn if turn is not None and turn.activation.runtime is runtime else None
+
+
+def checked_timeout(timeout: object) -> float | Terms:
+    """Return a `Duration` as seconds, also within `Terms`; see `check_timeout`."""
+    if not isinstance(timeout, Terms):
+        return check_timeout(timeout)
+    if timeout.timeout is None:
+        return timeout
+    return Terms(check_timeout(timeout.timeout), timeout.key, timeout.is_post)
+
+
+def checked_key(key: object, name: str, node: str | None) -> str:
+    """Return an idempotency key for the actor `name` at `node`.
+
+    Raises:
+        ConfigError: It is not valid.
+        TypeError: The actor is no entity.
+    """
+    _require_entity("idempotent", name, node)
+    if (why := why_no_key(key)) is not None:
+        raise ConfigError(f"an idempotency key {why}")
+    return str.__str__(key)  # type: ignore[arg-type]  # the text of a subclass
+
+
+def keyed_event(handler: object) -> str:
+    """Return the event of a handler that may be called with an idempotency key.
+
+    Raises:
+        TypeError: It is not a `@call` of a durable entity.
+    """
+    if isinstance(handler, CastHandler) and _may_be_durable(handler.cls):
+        raise _use_post(handler, "is a cast, not a call")
+    if not isinstance(handler, CallHandler):
+        raise not_a_handler(handler, "call")
+    return _durable_event(handler, "idempotent")
+
+
+def posted_event(handler: object, name: str, node: str | None) -> str:
+    """Return the event of a handler that may be posted to the actor `name` at `node`.
+
+    Raises:
+        TypeError: It is not a `@call` or `@cast` of a durable entity.
+    """
+    if not isinstance(handler, (CallHandler, CastHandler)):
+        raise TypeError(
+            "post needs a @call or @cast of a DurableEntity, as an attribute of its class, "
+            f"as in ref.post(Account.deposit, 5), not {handler!r:.100}"
+        )
+    event = _durable_event(handler, "post")
+    _require_entity("post", name, node)
+    return event
+
+
+def not_a_cast(handler: object) -> TypeError:
+    """Return the error for what `cast` does not take."""
+    if isinstance(handler, Marked) and handler.is_durable:
+        return _use_post(handler, "belongs to a DurableEntity, and a cast can be lost")
+    return not_a_handler(handler, "cast")
+
+
+def _use_post(handler: Marked, why: str) -> TypeError:
+    name = f"{handler.owner}.{handler.event}"
+    return WrongMark(f"{name} {why}; write ref.post({name}, …)")
+
+
+def _durable_event(handler: Marked, method: str) -> str:
+    if not (handler.is_durable or _may_be_durable(handler.cls)):
+        raise TypeError(
+            f"{method} needs a handler of a DurableEntity, and "
+            f"{handler.owner or '…'}.{handler.event} is none; write "
+            f"ref.{handler.handler.mark}(…), or let the class inherit from DurableEntity"
+        )
+    return handler.event
+
+
+def _may_be_durable(cls: type[Any]) -> bool:
+    """Return whether a class is durable, or a durable one inherits its handlers."""
+    return is_durable_class(cls) or any(map(_may_be_durable, type.__subclasses__(cls)))
+
+
+def _require_entity(method: str, name: str, node: str | None) -> None:
+    if node != OWNER:
+        raise TypeError(
+            f"{method} needs a DurableEntity, and {name!r} is an actor with a name; get "
+            "the reference from node.entity(cls, key)"
+        )

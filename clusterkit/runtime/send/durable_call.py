@@ -1,0 +1,255 @@
+"""One call to a durable entity: its tries, and the error that tells its outcome.
+
+The call is repeated until a turn answers it, or its deadline passes. It is *in doubt*
+from the first try that may have run. A refusal of a later try says nothing about that
+one, so it cannot end the call any more.
+
+The router and `Outbound` send the tries, for all fronts alike; this only decides.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+from clusterkit.errors import (
+    ActorDown,
+    CallTimeout,
+    ClusterError,
+    DecodeError,
+    Moved,
+    NewerState,
+    NodeDown,
+    NodeUnknown,
+    NoSuchActor,
+    NoSuchHandler,
+    NotSaved,
+    RemoteFault,
+    StoreError,
+    subclasses,
+)
+from clusterkit.names import OWNER
+from clusterkit.runtime.faults import describe
+from clusterkit.wire.turn import LINGER, LONGEST_CALL, Answered, WrongTime
+
+if TYPE_CHECKING:
+    from clusterkit.actors.durable_terms import Terms
+    from clusterkit.runtime.runtime import Runtime
+    from clusterkit.runtime.send.envelope import Envelope
+
+MAX_LOST_HOSTS: Final = 4
+"""Tries that may lose their host. A handler that ends its process would kill them all."""
+
+_PASSING: Final = (Moved, NewerState, NodeDown, NodeUnknown, NoSuchActor, WrongTime)
+
+_PASSING_STARTS: Final = frozenset(
+    {cls.__name__ for cls in subclasses(StoreError).values()}
+    | {NewerState.__name__, NotSaved.__name__, DecodeError.__name__}
+)
+"""What fails the start of an entity for a while, or only on a host of another release."""
+
+
+class DurableCall:
+    """Decides how the tries of a call are sent, and when it ends.
+
+    Args:
+        runtime: The caller's.
+        envelope: The call. It gets the deadline of a durable call.
+        terms: What its reference has said.
+
+    Attributes:
+        is_plain: Whether the present try is a plain call, for a host without `_turn`.
+        in_doubt: Whether an earlier try may have run.
+        limit: Seconds that the next try may take.
+    """
+
+    is_plain = in_doubt = False
+    _lost_hosts = 0
+    _refuser = ""  # the last host that has refused `_turn`
+    _failure: BaseException | None = None
+    _cycle = ""
+
+    def __init__(self, runtime: Runtime, envelope: Envelope, terms: Terms) -> None:
+        self._runtime = runtime
+        self._calls = calls = runtime.durable
+        self._terms = terms
+        self._actor, self._event = envelope.actor, envelope.event
+        self._kind = envelope.actor.partition("/")[0]
+        self.limit = runtime.config.call_timeout
+        seconds = terms.timeout
+        seconds = runtime.config.durable_timeout if seconds is None else seconds
+        self._seconds = envelope.patience = min(seconds, LONGEST_CALL)
+        self._deadline = envelope.deadline
+        self._end = self._new_end()
+        self._number = calls.open(self._actor)
+
+    def __repr__(self) -> str:
+        return f"<DurableCall {self._number} {self._actor} in_doubt={self.in_doubt}>"
+
+    def close(self) -> None:
+        """Stop awaiting the answer. The next call lets the entity forget it."""
+        self._calls.close(self._actor, self._number)
+
+    # A try
+
+    def may_go_to(self, node: str) -> bool:
+        """Choose the form of a try at a host; return False if it must await another."""
+        self.is_plain = node == self._refuser or self._calls.is_plain_at(
+            node, self._kind
+        )
+        if self.is_plain and not self._may_fall_back():
+            self._refuser = ""  # it may come back with another release
+            self._failure = NodeDown(
+                f"{self._actor} is not a DurableEntity on its host {node}; deploy the "
+                "durable class there",
+                "not sent",
+            )
+            return False
+        return True
+
+    def _may_fall_back(self) -> bool:
+        """Return whether a plain call, which runs at most once, keeps the promises."""
+        return not self.in_doubt and self._terms.key is None and not self._terms.is_post
+
+    def timeout(self, now: float) -> float:
+        """Return the seconds for a try that begins now. A plain one is the last."""
+        left = max(0.0, self._deadline - now)
+        return left if self.is_plain else min(left, self.limit)
+
+    def head(self) -> list[Any]:
+        """Return the fields of `wire.turn.Head` for a try."""
+        calls, terms = self._calls, self._terms
+        numbers = self._number, calls.floor(self._actor), self._end
+        marks = self.in_doubt, terms.key, terms.is_post
+        return [self._event, calls.caller, *numbers, *marks]
+
+    def _new_end(self) -> int:
+        left = self._deadline - self._runtime.now()
+        return max(0, int((self._calls.store_time(self._kind) + left + LINGER) * 1000))
+
+    # Its failure
+
+    def verdict(self, envelope: Envelope, error: BaseException) -> BaseException | None:
+        """Return what the call raises after a failed try; None if it is repeated."""
+        if isinstance(error, Answered):
+            return error.error
+        if not isinstance(error, ClusterError):
+            return error
+        was_tried = envelope.node != OWNER
+        self._cycle = getattr(envelope.pending, "cycle", self._cycle)
+        if was_tried and self._is_unreadable_answer(error):
+            return DecodeError(
+                f"{self._actor} {self._event}: its turn has ended, and may have taken "
+                f"effect, but the answer cannot be decoded: {error.args[0]}"
+            )
+        if was_tried and self.is_plain and _may_have_run(error):
+            return self._timed_out(error) if type(error) is CallTimeout else error
+        if was_tried or self._failure is None:
+            self._failure = error
+        if was_tried:
+            self._note(envelope, error)
+        if not self._is_worth_repeating(error):
+            return self._outcome(error)
+        return None if self._has_time() else self._outcome(self._failure)
+
+    def _is_unreadable_answer(self, error: ClusterError) -> bool:
+        return isinstance(error, RemoteFault) and error.type == "Undecodable"
+
+    def _note(self, envelope: Envelope, error: ClusterError) -> None:
+        if _may_have_run(error):
+            self.in_doubt = True
+            self._lost_hosts += isinstance(error, NodeDown)
+        if isinstance(error, CallTimeout):
+            # Or a call that waits longer in the mailbox would lose its place each time.
+            self.limit *= 2
+        elif self._is_refusal_of_turn(error):
+            self._refuser = envelope.node
+
+    def _is_refusal_of_turn(self, error: ClusterError) -> bool:
+        return (
+            type(error) is NoSuchHandler and bool(error.call_id) and not self.is_plain
+        )
+
+    def _is_worth_repeating(self, error: ClusterError) -> bool:
+        if self._has_lost_too_many() or self._runtime.kernel.ended:
+            return False
+        if isinstance(error, WrongTime):
+            return self._correct_end(error.now)
+        if self._waits_for_a_turn() or _may_have_run(error):
+            return True
+        return _passes(error, is_plain=self.is_plain) or self._is_refusal_of_turn(error)
+
+    def _waits_for_a_turn(self) -> bool:
+        """Return whether only the answer of a turn can settle the call."""
+        return self.in_doubt
+
+    def _has_lost_too_many(self) -> bool:
+        return self._lost_hosts >= MAX_LOST_HOSTS
+
+    def _correct_end(self, store_now: int) -> bool:
+        """Take the store's time; return whether the call may go on with another end.
+
+        After its end the entity forgets an answer, so a call in doubt could run twice.
+        """
+        self._calls.set_store_time(self._kind, store_now / 1000)
+        if self.in_doubt and store_now >= self._end:
+            return False
+        self._end = self._new_end()
+        return True
+
+    def _has_time(self) -> bool:
+        runtime = self._runtime
+        is_hopeless = runtime.ending is not None and not runtime.router.owner(
+            self._actor
+        )
+        return runtime.now() < self._deadline and not is_hopeless
+
+    def _outcome(self, error: BaseException) -> BaseException:
+        """Return the error that ends the call without the answer of a turn."""
+        if isinstance(error, CallTimeout):
+            return self._timed_out(error)
+        name = f"{self._actor} {self._event}"
+        if not self.in_doubt:
+            if isinstance(error, (Moved, NoSuchActor, NodeUnknown, WrongTime)):
+                return NodeDown(f"{name} has not run: {_cause(error)}", "not sent")
+            return error
+        if self._has_lost_too_many():
+            why = (
+                f"{MAX_LOST_HOSTS} tries have lost their host, so look whether the "
+                "handler ends its process"
+            )
+        elif self._runtime.now() >= self._deadline:
+            return self._timed_out(error)
+        else:
+            why = "it cannot be repeated"
+        text = f"{name} has taken effect once or never: {why}; last, {_cause(error)}"
+        return NodeDown(text, "unknown")
+
+    def _timed_out(self, last: BaseException) -> CallTimeout:
+        text = f"no answer within {self._seconds:g} s"
+        if not self.is_plain or self.in_doubt:
+            text += ", so it has taken effect once or never"
+        if self._cycle:
+            text += f": {self._cycle}"
+        elif not isinstance(last, CallTimeout):
+            text += f"; last, {_cause(last)}"
+        number = getattr(last, "call_id", 0) or self._number
+        return CallTimeout(text, call_id=number, to=self._actor, event=self._event)
+
+
+def _may_have_run(error: ClusterError) -> bool:
+    if isinstance(error, NodeDown):
+        return error.outcome != "not sent"
+    return isinstance(error, (CallTimeout, NotSaved, ActorDown))
+
+
+def _passes(error: ClusterError, *, is_plain: bool) -> bool:
+    """Return whether the next try may fare better than one that has not run."""
+    if isinstance(error, RemoteFault):  # of a plain call, it may be the handler's
+        return not is_plain and error.type in _PASSING_STARTS
+    return isinstance(error, _PASSING)
+
+
+def _cause(error: BaseException) -> str:
+    """Return the class and the text of an error, without the name of its call."""
+    named = f"{getattr(error, 'to', '')} {getattr(error, 'event', '')}: "
+    return describe(error).replace(named, "", 1)

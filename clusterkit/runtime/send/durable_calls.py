@@ -1,0 +1,145 @@
+"""What a node or client keeps for its calls to durable entities.
+
+Hosts announce their durable kinds and their store. A caller decides by that, since a
+reference that has travelled has no class. `DurableCall` has the rules for one call.
+"""
+
+from __future__ import annotations
+
+import time
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from clusterkit.runtime.send.turn_posts import join_turn
+from clusterkit.wire.turn import CALLER_BYTES
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+    from clusterkit.runtime.runtime import Runtime
+
+
+class DurableHost(NamedTuple):
+    """What a host of durable kinds announces.
+
+    Attributes:
+        kinds: These kinds.
+        store: The id of its store.
+    """
+
+    kinds: frozenset[str]
+    store: str
+
+
+class DurableCalls:
+    """Knows the durable kinds, and numbers the calls to them.
+
+    Args:
+        runtime: The node's.
+
+    Attributes:
+        hosts: The hosts of durable kinds, by name. None on a client whose connected node
+            is of a release that does not pass them on.
+        kinds: The kinds that are durable on some host, or were so on their last one.
+        wall_clock: Returns the seconds since 1970.
+        store: On a host of durable kinds, the id of its store.
+        post_in_turn: There, adds a post to a turn. It takes the turn, the receiver, the
+            event, both kinds of arguments, and the metadata.
+    """
+
+    post_in_turn: Callable[..., None]
+
+    def __init__(self, runtime: Runtime) -> None:
+        self.hosts: Mapping[str, DurableHost] | None = {}
+        self.kinds: frozenset[str] = frozenset()
+        self.wall_clock: Callable[[], float] = time.time
+        self.store = ""
+        self._runtime = runtime
+        self._seen: frozenset[str] = frozenset()
+        self._last_number = 0
+        self._awaited: dict[str, dict[int, None]] = {}
+        self._skews: dict[str, float] = {}
+
+    def __repr__(self) -> str:
+        return f"<DurableCalls {sorted(self.kinds)} entities={len(self._awaited)}>"
+
+    # Kinds. Any thread may read them.
+
+    def learn(self, hosts: Mapping[str, DurableHost] | None) -> None:
+        """Take over what the hosts announce now."""
+        self.hosts = hosts
+        self.refresh()
+
+    def refresh(self) -> None:
+        """Update `kinds`, since the hosts have changed."""
+        if self.hosts is None:
+            return
+        announced = frozenset().union(*(host.kinds for host in self.hosts.values()))
+        self._seen |= announced
+        hosted = self._runtime.router.placement.kinds
+        self.kinds = announced | self._seen.difference(hosted)
+
+    def is_durable(self, actor: str) -> bool:
+        """Return whether the kind of the entity `kind/key` is known to be durable."""
+        return actor.partition("/")[0] in self.kinds
+
+    def is_plain_at(self, node: str, kind: str) -> bool:
+        """Return whether a host is known to run a kind as a plain `Entity`."""
+        if self.hosts is None:
+            return False
+        if node in self.hosts:
+            return kind not in self.hosts[node].kinds
+        hosts = self._runtime.router.placement.kinds.get(kind, ())
+        return any(host.node.id == node for host in hosts)
+
+    def with_other_store(self, kind: str) -> list[str]:
+        """Return the hosts of a durable kind whose store is not that of this host."""
+        hosts, store = (self.hosts or {}).items(), self.store
+        return [n for n, host in hosts if kind in host.kinds and host.store != store]
+
+    def longest_call(self, actor: str) -> float:
+        """Return the seconds that a call to an entity may take without `within`."""
+        config, kind = self._runtime.config, actor.partition("/")[0]
+        if kind in self._runtime.router.placement.kinds and kind not in self.kinds:
+            return config.call_timeout
+        return max(config.call_timeout, config.durable_timeout)
+
+    # Posts
+
+    def join_turn(self, *post: Any) -> None:
+        """Add a post to the turn of its sender; see `turn_posts.join_turn`."""
+        join_turn(self._runtime, *post)
+
+    # Numbers
+
+    @cached_property
+    def caller(self) -> bytes:
+        """The id of this caller. A forked process has a runtime of its own."""
+        return self._runtime.kernel.rng.randbytes(CALLER_BYTES)
+
+    def open(self, actor: str) -> int:
+        """Return the number of a new call to an entity, which is awaited from now on."""
+        self._last_number += 1
+        self._awaited.setdefault(actor, {})[self._last_number] = None
+        return self._last_number
+
+    def floor(self, actor: str) -> int:
+        """Return the lowest number that is awaited from an entity."""
+        return next(iter(self._awaited[actor]))
+
+    def close(self, actor: str, number: int) -> None:
+        """Stop awaiting a call, if it is still awaited."""
+        numbers = self._awaited.get(actor, {})
+        numbers.pop(number, None)
+        if not numbers:
+            self._awaited.pop(actor, None)
+
+    # Clocks, for each kind: kinds may have different stores.
+
+    def store_time(self, kind: str) -> float:
+        """Return what the clock of the store shows, as far as that is known."""
+        return self.wall_clock() + self._skews.get(kind, 0.0)
+
+    def set_store_time(self, kind: str, seconds: float) -> None:
+        """Note what the clock of the store shows."""
+        self._skews[kind] = seconds - self.wall_clock()
