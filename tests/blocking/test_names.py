@@ -6,7 +6,14 @@ from unittest import mock
 
 import pytest
 
-from clusterkit import ActorRef, ClusterClient, ClusterNode, aio, blocking
+from clusterkit import (
+    ActorRef,
+    ClusterClient,
+    ClusterNode,
+    IdempotentRef,
+    aio,
+    blocking,
+)
 from clusterkit.aio import facades as aio_parts, locks as aio_locks, store as aio_store
 from clusterkit.aio.client import AioClient
 from clusterkit.aio.node import AioNode
@@ -125,7 +132,7 @@ def classes(front, *modules):
 
 AIO = classes("Aio", aio, aio_parts, aio_locks, aio_store)
 BLOCKING = classes("Blocking", blocking, blocking_parts, blocking_locks, blocking_store)
-BLOCKING_ONLY = {"Ref"}  # asyncio uses `ActorRef`
+BLOCKING_ONLY = {"Ref", "IdempotentRef"}  # asyncio uses `ActorRef`
 NOT_AWAITED = {"ref", "entity", "proxy", "events", "stream"}
 NOT_AWAITED |= {"lock", "semaphore", "table"}
 ITERATORS = {"Store.keys", "Table.keys", "Table.values", "Table.items"}
@@ -144,6 +151,7 @@ def parameters(method):
 
 def test_a_blocking_reference_has_the_methods_of_a_reference():
     assert offered(blocking.BlockingRef) - {"to_send"} == offered(ActorRef)
+    assert offered(blocking.BlockingIdempotentRef) == offered(IdempotentRef)
 
 
 def test_both_fronts_have_the_same_classes():
