@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from pathlib import Path
 from random import SystemRandom
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.errors import StoreError, StoreReadOnly
+from clusterkit.errors import StoreDown, StoreError, StoreReadOnly
 from clusterkit.store import schema
 from clusterkit.store.database import Database
 from clusterkit.store.engine import real_engine
@@ -78,9 +79,10 @@ def check_offline(location: StoreLocation) -> None:
 
 
 async def check(location: StoreLocation, timeout: float) -> dict[str, Any]:
-    """Return `store`, `format`, `id`, `warnings` and `connections`.
+    """Return `store`, `format`, `id`, `durable`, `warnings` and `connections`.
 
-    A store without tables has no format and id, and SQLite has no connections.
+    A store without tables has no format and id, and SQLite has no connections. `durable`
+    is the format of the tables of durable entities, if the store has them.
 
     Raises:
         ConfigError, StoreError: A node could not start with this store.
@@ -90,6 +92,7 @@ async def check(location: StoreLocation, timeout: float) -> dict[str, Any]:
         "store": str(location),
         "format": None,
         "id": None,
+        "durable": None,
         "warnings": [],
         "connections": None,
     }
@@ -111,11 +114,30 @@ async def check(location: StoreLocation, timeout: float) -> dict[str, Any]:
             risks = zip(_RISKS.values(), answers, strict=True)
             found["warnings"] = [text for text, holds in risks if holds]
             found["connections"] = await _connections(database, engine)
-        return found | {"format": schema.FORMAT, "id": await database.transact(examine)}
-    except _RollBack:
+        with suppress(_RollBack):
+            found |= {"id": await database.transact(examine), "format": schema.FORMAT}
+            found["durable"] = await database.transact(schema.durable_format)
+            found["warnings"] += await _durable_warnings(database)
         return found
     finally:
         await database.aclose()
+
+
+async def _durable_warnings(database: Database) -> list[str]:
+    """Return why a host of durable entities could not start; other nodes can."""
+
+    def examine(transaction: Transaction) -> None:
+        schema.prepare_durable(transaction, str(database.location))
+        raise _RollBack
+
+    try:
+        with suppress(_RollBack):
+            await database.transact(examine)
+    except StoreDown:
+        raise
+    except StoreError as error:
+        return [f"a host of durable entities could not start: {error}"]
+    return []
 
 
 async def _connections(database: Database, engine: Engine) -> dict[str, Any]:

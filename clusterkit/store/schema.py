@@ -117,8 +117,9 @@ _CREATION_LOCK: Final = int.from_bytes(b"clustkit")
 def script(dialect: Dialect) -> str:
     """Return the SQL that creates a store or adds what it lacks, for an administrator."""
     schema = [f'create schema if not exists "{dialect.schema}"'] * bool(dialect.schema)
-    tables = map(dialect.render, [*_statements(dialect), *_durable_statements()])
-    return "\n".join(f"{text};" for text in ("begin", *schema, *tables, "commit"))
+    tables = map(dialect.render, [*_statements(dialect), *_CREATE_DURABLE.split(";\n")])
+    text = "\n".join(f"{text};" for text in ("begin", *schema, *tables, "commit"))
+    return re.sub(r"create (table|index)", r"\g<0> if not exists", text)
 
 
 def prepare(transaction: Transaction, store: str) -> str:
@@ -155,15 +156,13 @@ def prepare_durable(transaction: Transaction, store: str) -> None:
     """Add the tables of durable entities if the store lacks them, and check them.
 
     Raises:
-        StoreError: They have a newer format, or this user cannot create or write them.
+        StoreError: They are incomplete or have a newer format, or this user cannot create
+            or write them.
     """
-    if not has_durable(transaction):
+    if not all(_durable_additions(transaction)):
         _lock_creation(transaction)
-        if not has_durable(transaction):
-            _check_may_create(transaction, store)
-            for statement in _durable_statements():
-                transaction.execute(statement)
-    [(version,)] = transaction.execute(_DURABLE_VERSION)
+        _create_durable(transaction, store)
+    version = durable_format(transaction) or 0
     if version > DURABLE:
         raise StoreError(
             f"the durable entities in the store {store} have format {version}, and this "
@@ -179,24 +178,20 @@ def exists(transaction: Transaction, table: str = "format") -> bool:
     return bool(transaction.execute(_EXISTS[dialect.engine], **names))
 
 
-def has_durable(transaction: Transaction) -> bool:
-    """Return whether a store has all that durable entities add."""
-    return all(exists(transaction, name) for name in DURABLE_TABLES) and bool(
-        transaction.execute(_DURABLE_VERSION)
-    )
+def durable_format(transaction: Transaction) -> int | None:
+    """Return the version of what durable entities have added to a store, if anything."""
+    found = transaction.execute(_DURABLE_VERSION)
+    return int(found[0][0]) if found else None
 
 
-def _split(text: str) -> list[str]:
-    """Return the statements of a text, each so that it skips what exists."""
-    return re.sub(r"create (table|index)", r"\g<0> if not exists", text).split(";\n")
-
-
-def _durable_statements() -> list[str]:
-    return _split(_CREATE_DURABLE)
+def _durable_additions(transaction: Transaction) -> list[bool]:
+    """Return for each addition whether the store has it."""
+    tables = [exists(transaction, name) for name in DURABLE_TABLES]
+    return [*tables, durable_format(transaction) is not None]
 
 
 def _statements(dialect: Dialect) -> list[str]:
-    statements = _split(_CREATE)
+    statements = _CREATE.split(";\n")
     if dialect.engine == "postgresql":
         # An index that depends on `value` would make each save write to all indexes.
         # SQLite needs it, because a sweep that scans the table holds up all writers.
@@ -214,18 +209,29 @@ def _lock_creation(transaction: Transaction) -> None:
         transaction.execute(lock, number=_CREATION_LOCK)
 
 
-def _check_may_create(transaction: Transaction, store: str) -> None:
-    dialect = transaction.dialect
-    if dialect.engine != "postgresql":
+def _create_durable(transaction: Transaction, store: str) -> None:
+    dialect, found = transaction.dialect, _durable_additions(transaction)
+    tables = " and ".join(dialect.prefix + name for name in DURABLE_TABLES)
+    if all(found):  # another node was first
         return
-    [(may_create,)] = transaction.execute(_MAY_CREATE, schema=dialect.schema)
-    if not may_create:
-        tables = " and ".join(dialect.prefix + name for name in DURABLE_TABLES)
-        raise StoreReadOnly(
-            f"durable entities need the tables {tables} in the store {store}, and this "
-            "user may not create them; let an administrator run what `cluster-cli store "
-            "sql` prints, and grant this user select, insert, update and delete on them"
+    if any(found):  # new tables would hide that answers and posts are lost
+        raise StoreError(
+            f"in the store {store}, the tables {tables} do not belong to "
+            f"{dialect.prefix}state, as after a backup that left them out; restore all "
+            "three together, or run what `cluster-cli store sql` prints to go on with "
+            "the answers and posts that are there"
         )
+    if dialect.engine == "postgresql":
+        [(may_create,)] = transaction.execute(_MAY_CREATE, schema=dialect.schema)
+        if not may_create:
+            raise StoreReadOnly(
+                f"durable entities need the tables {tables} in the store {store}, and "
+                "this user may not create them; let an administrator run what "
+                "`cluster-cli store sql` prints, and grant this user select, insert, "
+                "update and delete on them"
+            )
+    for statement in _CREATE_DURABLE.split(";\n"):
+        transaction.execute(statement)
 
 
 def _create(transaction: Transaction) -> None:

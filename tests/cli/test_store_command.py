@@ -19,13 +19,14 @@ async def test_the_printed_sql_makes_a_store_and_check_makes_none(
 ):
     assert (await cli("store", "check", store_url)).data["id"] is None
     sql = (await cli("store", "sql", "--store", store_url)).out
+    sql += f"\n{sql}"  # it skips what exists
     if is_server := store_url.startswith("postgresql"):
         request.getfixturevalue("postgres").execute(sql)
     else:
         with closing(sqlite3.connect(store_url)) as connection:
             connection.executescript(sql)
     found = (await cli("store", "check", store_url)).data
-    assert (found["format"], len(found["id"])) == (1, 32)
+    assert (found["format"], len(found["id"]), found["durable"]) == (1, 32, 1)
     assert ("fsync is off" in str(found["warnings"])) == is_server
 
 

@@ -49,6 +49,8 @@ def carry_out_store(request: Request, output: Output) -> int:
     if found["id"] is None:
         tables = "no tables yet; the first node creates them"
     text = f"ok {location}: {tables}"
+    if found["durable"] is not None:
+        text += f"\ndurable entities: format {found['durable']}"
     if found["connections"] is not None:
         text += f"\n{_connections(**found['connections'])}"
     output.text(result_line(found) if output.as_json else text)

@@ -1,0 +1,82 @@
+"""Overlapping batches lock their rows in one order. A held row makes them meet halfway."""
+
+from functools import partial
+
+import pytest
+import trio
+
+from clusterkit.entities.durable.parts import reminder_rows
+from clusterkit.entities.durable.tables import Commit
+from clusterkit.entities.reminders.rows import Row
+from clusterkit.entities.reminders.sql import Request, change_all
+from clusterkit.errors import Stale
+from tests.durable.test_tables import commit, opened
+from tests.waiting import until
+
+WAITING = "select pid from pg_locks where not granted"
+
+
+async def meet(postgres, database, hold, *works):
+    """Start each work when the last one waits or is done, then free the held row."""
+    results = {}
+
+    async def run(n):
+        results[n] = await works[n]()
+
+    with postgres.connect() as holder:
+        holder.execute(f"begin; {hold.replace('ck_', database.location.prefix)}")
+        async with trio.open_nursery() as nursery:
+            for n in range(len(works)):
+                nursery.start_soon(run, n)
+                await until(
+                    lambda n=n: len(postgres.execute(WAITING)) + len(results) > n
+                )
+            holder.rollback()
+    return [results[n] for n in range(len(works))]
+
+
+@pytest.fixture
+def deadlocks(postgres):
+    """Returns how many deadlocks the server has logged during the test."""
+    log = postgres.folder / "log"
+    before = log.stat().st_size
+    return lambda: log.read_bytes()[before:].count(b"deadlock detected")
+
+
+@pytest.mark.parametrize("knows_a", [True, False])
+async def test_batches_of_two_hosts(postgres, postgres_url, deadlocks, knows_a):
+    async with (
+        opened(postgres_url) as (one, database),
+        opened(postgres_url) as (two, _),
+    ):
+        version = await commit(one, "a", b"")
+        first = {"a": version * knows_a, "m": 0, "z": 0}
+        second = {"z": 0, "a": version}
+        works = [
+            partial(tables.commit, [Commit("k", *row, b"v") for row in rows.items()])
+            for tables, rows in ((one, first), (two, second))
+        ]
+        hold = "insert into ck_state values ('k', 'm', 1, 1, null)"
+        results = await meet(postgres, database, hold, *works)
+    types = [type(result) for some in results for result in some]
+    assert (deadlocks(), types.count(int), types.count(Stale)) == (0, 3, 2)
+
+
+async def test_a_commit_and_the_scheduler_of_reminders(
+    postgres, postgres_url, deadlocks
+):
+    def parts(names):
+        rows = {name: [Row("k", "a", name, 1, 0, 0, 1)] for name in names}
+        return reminder_rows("k", "a", rows)
+
+    async with opened(postgres_url) as (tables, database):
+        await commit(tables, "a", rows=parts("amz"))
+        requests = [Request(("a", name), lambda old, _: old) for name in "amz"]
+        await meet(
+            postgres,
+            database,
+            "select from ck_reminder where name = 'm' for update",
+            partial(database.transact, partial(change_all, "k", requests)),
+            partial(commit, tables, "a", rows=parts("za")),
+        )
+    assert deadlocks() == 0
