@@ -15,6 +15,7 @@ import trio
 
 from clusterkit.actors.addressing import parse_target
 from clusterkit.actors.durable_terms import checked_timeout
+from clusterkit.actors.turn import current_turn
 from clusterkit.aio.awaited_tasks import waiter_of
 from clusterkit.aio.bridge import IN_HANDLER, Bridge, OnAsyncio
 from clusterkit.bridge.copies import Copier
@@ -217,6 +218,7 @@ class NearBridge(Bridge):
             self._is_open
             and self.guard.is_here
             and not self._runtime.outbound.observers
+            and current_turn.get() is None
         ):
             return self._owner() if self._acts_for else self._nobody
         return None

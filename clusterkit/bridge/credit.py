@@ -17,6 +17,7 @@ from itertools import cycle
 from threading import Lock
 from typing import TYPE_CHECKING, Any, Final
 
+from clusterkit.actors.turn import current_turn
 from clusterkit.bridge.requests import Request
 from clusterkit.errors import ClusterError, MailboxFull, NodeDown, NoSuchActor
 from clusterkit.logs import log
@@ -86,6 +87,7 @@ class Credit:
         if (
             runtime.outbound.observers  # middleware may refuse the cast
             or runtime.home is not None  # its loop's messages could overtake this one
+            or current_turn.get() is not None  # it may have to wait for a commit
             or runtime.ending is not None
             or runtime.kernel.ended
             or thread.is_over

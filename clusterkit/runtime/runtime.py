@@ -23,7 +23,7 @@ from clusterkit.actors.supervisor import Supervisor
 from clusterkit.actors.typecheck.handlers import check_arguments
 from clusterkit.errors import ConfigError, NodeDown, NoSuchActor
 from clusterkit.runtime.drop_counts import DropCounts, DroppedCasts
-from clusterkit.runtime.fastpath.send import QuickSender
+from clusterkit.runtime.fastpath.send import QuickSender, TurnSender
 from clusterkit.runtime.local_peer import LocalPeer
 from clusterkit.runtime.middleware.chain import MiddlewareChain
 from clusterkit.runtime.monitors import Monitors
@@ -121,6 +121,7 @@ class Runtime:
         spent_at_once: Seconds that messages have taken since one last had to take the
             mailbox; see `fastpath/inline.py`.
         inlines: Whether the loop of an actor may run a handler without `dispatch`.
+        has_turns: Whether it hosts durable entities; see `hold_turns`.
         absent: The members of the ring that are dead or have left. It always shows the
             present ones.
         ending: Refuses new actors, from `begin_ending` on.
@@ -187,6 +188,7 @@ class Runtime:
         self.activate_for_cast: Callable[[str], Process | None] = self.activate
         self.spent_at_once = 0.0
         self.inlines = shortcuts.is_on("loop")
+        self.has_turns = False
         self.absent: Collection[str] = ()
         self.ending: Ending | None = None
         self.required: set[str] = set()
@@ -209,10 +211,16 @@ class Runtime:
         self.outbound.observers.insert(0, observer)
         self._choose_senders()
 
+    def hold_turns(self) -> None:
+        """From now on, let what a durable entity sends wait for its earlier turns."""
+        self.has_turns = True
+        self._choose_senders()
+
     def _choose_senders(self) -> None:
         """Send by the shortcuts, unless something has to see every message."""
         general = self.outbound
-        quick = general if general.observers else QuickSender(self, Pending)
+        sender = TurnSender if self.has_turns else QuickSender
+        quick = general if general.observers else sender(self, Pending)
         self.call = (quick if shortcuts.is_on("call") else general).call
         casts = quick if shortcuts.is_on("cast") else general
         self.cast, self.cast_nowait = casts.cast, casts.cast_nowait

@@ -11,6 +11,7 @@ from weakref import WeakValueDictionary
 
 import trio
 
+from clusterkit.actors.turn import earlier_turns
 from clusterkit.core.backoff import Backoff
 from clusterkit.errors import Stale, StoreDown, StoreReadOnly
 from clusterkit.store.rows import check_text
@@ -57,6 +58,7 @@ class RowUpdates:
         Unchanged data is saved, too. The new version keeps an earlier write that was
         given up from taking effect after this one. For `also` see `Rows.save`.
         """
+        await earlier_turns()
         turn = self._turns.setdefault((kind, check_text(key, "key")), _Turn())
         outages = turn.outages
         async with turn.lock:

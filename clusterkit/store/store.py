@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
+from clusterkit.actors.turn import earlier_turns
 from clusterkit.errors import ConfigError, DecodeError, Stale
 from clusterkit.frozen import frozen
 from clusterkit.logs import LogThrottle, log
@@ -147,6 +148,7 @@ class Store:
         """
         self._require()
         data = None if value is None else self.encode(value)
+        await earlier_turns()
         return await self.save_encoded(_unreserved(kind), key, version, data)
 
     async def delete(self, kind: str, key: str) -> bool:

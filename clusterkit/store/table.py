@@ -10,6 +10,7 @@ from copy import deepcopy
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from clusterkit.actors.turn import earlier_turns
 from clusterkit.errors import ConfigError, WrongType
 from clusterkit.store.rows import check_text
 from clusterkit.store.scan import PAGE, Scan, after
@@ -206,6 +207,7 @@ class Table:
         """
         database, start = self._store.database(), ""
         stamp = database.rng.getrandbits(62)
+        await earlier_turns()
         while keys := await database.transact(partial(self._clear_page, start, stamp)):
             start = after(max(keys))
 

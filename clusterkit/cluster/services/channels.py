@@ -14,6 +14,7 @@ import trio
 
 from clusterkit.actors.handlers import cast
 from clusterkit.actors.server import GenServer
+from clusterkit.actors.turn import earlier_turns
 from clusterkit.cluster.reserved_names import CHANNELS
 from clusterkit.cluster.services.kept_epochs import KeptEpochs
 from clusterkit.cluster.services.subscriptions import (
@@ -262,6 +263,7 @@ class Channels(GenServer):
         """
         self._runtime.thread.require()
         await self._arrived()
+        await earlier_turns()
         nodes = self._members_of(channel)
         valid = read_epoch(epoch)
         if epoch is not None and valid is None:

@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.config import MIB
-from clusterkit.errors import NotSaved, Stale, StoreDown
+from clusterkit.errors import NotSaved, OutboxFull, Stale, StoreDown
 from clusterkit.runtime.faults import describe
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable
 
     from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.entities.durable.turn import Turn
@@ -29,6 +29,10 @@ MAX_BYTES: Final = 4 * MIB
 their answers and rows have so many bytes."""
 
 
+MAX_CASTS: Final = 100_000
+"""Most casts that wait for one commit, without their sender."""
+
+
 class Group:
     """Turns that share a commit.
 
@@ -38,15 +42,17 @@ class Group:
         changes_value: Whether one has changed the value.
         value: The value after the last of those.
         size: Bytes of their answers and rows.
+        casts: Each sends a cast of a later turn that could not wait for these.
     """
 
-    __slots__ = ("changes_value", "has_changes", "size", "turns", "value")
+    __slots__ = ("casts", "changes_value", "has_changes", "size", "turns", "value")
 
     def __init__(self) -> None:
         self.turns: list[Turn] = []
         self.has_changes = self.changes_value = False
         self.value: bytes | None = None
         self.size = 0
+        self.casts: list[Callable[[], None]] = []
 
     def add(self, turn: Turn) -> None:
         """Add a turn that has ended."""
@@ -101,6 +107,17 @@ class Gate:
         return self.waiting is not None or self.sent is not None
 
     @property
+    def holds_changes(self) -> bool:
+        """Whether it holds turns that have changed something."""
+        return self._last_change() is not None
+
+    def _last_change(self) -> Group | None:
+        for group in (self.waiting, self.sent):
+            if group is not None and group.has_changes:
+                return group
+        return None
+
+    @property
     def is_full(self) -> bool:
         """Whether the next commit takes no further turn."""
         group = self.waiting
@@ -111,13 +128,28 @@ class Gate:
     def add(self, turn: Turn) -> None:
         """Hold a turn that has ended. Only what begins from now on can confirm it."""
         if self.failure is not None:
-            self._refuse((turn,), self.not_saved())
+            self._refuse_turn(turn, self.not_saved())
             return
         if self.waiting is None:
             self.waiting = Group()
         self.waiting.add(turn)
         if self.sent is None:
             self.activation.durables.committer.enlist(self, self.waiting)
+
+    def defer(self, send: Callable[[], None]) -> None:
+        """Send a cast after the commit of the changes that it holds.
+
+        Raises:
+            OutboxFull: Too many casts wait for that.
+        """
+        group = self._last_change()
+        assert group is not None  # noqa: S101 - or the cast would not be held
+        if len(group.casts) >= MAX_CASTS:
+            raise OutboxFull(
+                f"{MAX_CASTS:,} casts of {self.activation.name} wait for a commit; "
+                "write await ref.cast(…), which waits"
+            )
+        group.casts.append(send)
 
     def seal(self) -> Group:
         """Return the waiting turns, whose commit or check begins now."""
@@ -132,9 +164,12 @@ class Gate:
         group, self.sent, self.version = self.sent, None, version
         if self.waiting is not None:
             self.activation.durables.committer.enlist(self, self.waiting)
-        for turn in group.turns if group else ():
+        assert group is not None  # noqa: S101 - `seal` has set it
+        for turn in group.turns:
             turn.confirm()
             self.release(turn)
+        for send in group.casts:
+            send()
         self._wake()
 
     def release(self, turn: Turn) -> None:
@@ -150,41 +185,48 @@ class Gate:
         self.failure, self.sent, self.waiting = error, None, None
         if sent is not None:
             in_doubt = sent.has_changes and _may_have_landed(error)
-            self._refuse(sent.turns, self.not_saved(in_doubt=in_doubt))
+            self._refuse(sent, self.not_saved(in_doubt=in_doubt))
         if waiting is not None:
-            self._refuse(waiting.turns, self.not_saved())
+            self._refuse(waiting, self.not_saved())
         self.activation.end_unconfirmed(error)
         self._wake()
+
+    def require_sound(self) -> None:
+        """Raise `NotSaved` if a commit or check was not confirmed."""
+        if self.failure is not None:
+            raise self.not_saved()
 
     def not_saved(self, *, in_doubt: bool = False) -> NotSaved:
         """Return the error for a turn, after a failure."""
         text = describe(self.failure) if self.failure else "this entity has ended"
         return NotSaved(text, outcome="unknown" if in_doubt else "stale")
 
-    def _refuse(self, turns: Sequence[Turn], error: NotSaved) -> None:
-        activation = self.activation
-        runtime = activation.runtime
-        for turn in turns:
-            if turn.record is None:
-                continue
-            if turn.is_call:
-                runtime.inbound_calls.fail(turn.origin, turn.record, error)
-                turn.origin.wake()
-            elif turn.is_cast:
-                activation.dropped += 1
-                runtime.drop_counts.drop("actor_ended", actor=activation.name)
+    def _refuse(self, group: Group, error: NotSaved) -> None:
+        for turn in group.turns:
+            self._refuse_turn(turn, error)
+        self.activation.runtime.drop_counts.drop("actor_ended", n=len(group.casts))
+
+    def _refuse_turn(self, turn: Turn, error: NotSaved) -> None:
+        activation, runtime = self.activation, self.activation.runtime
+        if turn.is_call and turn.record is not None:
+            runtime.inbound_calls.fail(turn.origin, turn.record, error)
+            turn.origin.wake()
+        elif turn.is_cast:
+            activation.dropped += 1
+            runtime.drop_counts.drop("actor_ended", actor=activation.name)
 
     async def wait_until_empty(self) -> None:
         """Wait until the turns that have ended are confirmed or have failed."""
         while self.is_busy:
-            await self._changed()
+            await self.changed()
 
     async def wait_for_room(self) -> None:
         """Wait until the next commit takes a further turn."""
         while self.is_full:
-            await self._changed()
+            await self.changed()
 
-    async def _changed(self) -> None:
+    async def changed(self) -> None:
+        """Wait until a commit or check begins or ends."""
         if self._waiters is None:
             self._waiters = trio.lowlevel.ParkingLot()
         await self._waiters.park()

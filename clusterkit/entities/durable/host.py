@@ -47,6 +47,7 @@ class DurableHost:
         runtime = self.host.runtime
         with suppress(StoreDown):  # the first load tries again
             await self.tables.prepare()
+        runtime.hold_turns()
         runtime.spawn(self.committer.run_commits)
         runtime.spawn(self.committer.run_checks)
 

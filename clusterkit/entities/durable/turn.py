@@ -123,6 +123,25 @@ class Turn:
         """Whether it needs a commit; otherwise a check of the version will do."""
         return self.changes_value or bool(self.rows or self.sources)
 
+    @property
+    def is_held(self) -> bool:
+        """Whether what it does directly has to wait, or to fail; see `actors.turn`."""
+        gate = self.activation.gate
+        return not self.has_ended and (gate.holds_changes or gate.failure is not None)
+
+    def require_sound(self) -> None:
+        """Raise `NotSaved` if an earlier turn has failed."""
+        self.activation.gate.require_sound()
+
+    async def wait_for_earlier(self) -> None:
+        """Wait until the earlier changes are committed or have failed."""
+        while self.is_held and self.activation.gate.failure is None:
+            await self.activation.gate.changed()
+
+    def defer(self, send: Callable[[], None]) -> None:
+        """Send a cast when the earlier changes are committed; drop it if they fail."""
+        self.activation.gate.defer(send)
+
     def require_open(self, what: str) -> None:
         """Raise a `RuntimeError` if the handler is over; `what` has tried to use it."""
         if self.has_ended:

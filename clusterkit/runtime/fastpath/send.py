@@ -8,11 +8,12 @@ from __future__ import annotations
 
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol, cast as typed
 
 from trio.lowlevel import current_root_task
 
 from clusterkit import shortcuts
+from clusterkit.actors.turn import current_turn
 from clusterkit.errors import ClusterError
 from clusterkit.names import OWNER
 from clusterkit.net.peer import GATHER
@@ -339,6 +340,44 @@ class QuickSender:
 
 # As for `Outbound.call`: the name in the warning about a coroutine that is not awaited.
 QuickSender.call.__qualname__ = "ActorRef.call"
+
+
+class TurnSender(QuickSender):
+    """The `QuickSender` of a node with durable entities. It declines what a turn sends."""
+
+    def __init__(self, runtime: Runtime, make: Callable[[], Any]) -> None:
+        super().__init__(runtime, make)
+        self._ref_bursts = False  # a turn could use the reference that has one
+        self._callers = typed("Callers", self)
+
+    def ready_task(self) -> Task | None:
+        """Return the current task, if its call may take the shortcut."""
+        return self._run.ready_task() if current_turn.get() is None else None
+
+    def cast(
+        self,
+        node: str,
+        actor: str,
+        event: str,
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        ref: ActorRef[Any] | None = None,
+        handler: object = None,
+        waits: bool = True,  # noqa: FBT001, FBT002 - as in the base class
+    ) -> Coroutine[Any, Any, None]:
+        """Queue a cast, unless a turn sends it that has to wait."""
+        turn = current_turn.get()
+        if turn is None or not turn.is_held:
+            return _cast(self, node, actor, event, args, kwargs, ref, handler, waits)
+        if not waits:
+            self._outbound.cast_nowait(node, actor, event, args, kwargs)
+            return DONE
+        runtime = self._runtime
+        way = self._outbound if runtime.thread.ours else runtime.foreign
+        return way.cast(node, actor, event, args, kwargs)
+
+
+_cast: Final = QuickSender.cast  # quicker than `super()`
 
 
 def _take_now_as(task: Task | None, *what: Any) -> int:

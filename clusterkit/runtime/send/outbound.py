@@ -17,6 +17,7 @@ from clusterkit import shortcuts
 from clusterkit.actors.durable_terms import Terms, checked_timeout
 from clusterkit.actors.metadata import Metadata, checked, stamp
 from clusterkit.actors.middleware import Message
+from clusterkit.actors.turn import held_turn
 from clusterkit.errors import CallingSelf, ClusterError, NodeDown, NoSuchActor
 from clusterkit.names import OWNER
 from clusterkit.runtime.drop_counts import MAX_TEXT
@@ -26,6 +27,7 @@ from clusterkit.runtime.local_peer import LocalPeer
 from clusterkit.runtime.middleware.chain import MARKS
 from clusterkit.runtime.send.durable_call import DurableCall
 from clusterkit.runtime.send.envelope import Envelope
+from clusterkit.runtime.send.held_messages import hold
 from clusterkit.trio_internals import give_way
 from clusterkit.wire import messages as m
 from clusterkit.wire.bulk import MAX_WHOLE
@@ -91,9 +93,11 @@ class Outbound:
                 made.durable = DurableCall(runtime, made, terms)
         return made
 
-    def try_send(self, envelope: Envelope) -> Wait | None:
+    def try_send(self, envelope: Envelope) -> Wait | None:  # noqa: C901 - as most messages pass
         """Queue a message, or return what it has to wait for. This never waits."""
         runtime = self._runtime
+        if runtime.has_turns and (turn := held_turn(envelope.context)) is not None:
+            return hold(runtime, envelope, turn)
         try:
             if not envelope.is_resolved:
                 if (wait := runtime.resolver.resolve(envelope)) is not None:

@@ -1,0 +1,70 @@
+"""Holds the messages of a durable entity until its earlier turns are committed."""
+
+from __future__ import annotations
+
+from contextvars import copy_context
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING
+
+import trio
+
+from clusterkit.errors import CallTimeout, ClusterError, NoSuchActor
+from clusterkit.wire import messages as m
+
+if TYPE_CHECKING:
+    from clusterkit.actors.turn import HeldTurn
+    from clusterkit.runtime.runtime import Runtime
+    from clusterkit.runtime.send.envelope import Envelope, Wait
+
+
+def hold(runtime: Runtime, envelope: Envelope, turn: HeldTurn) -> Wait | None:
+    """Return what a message has to wait for; None for a cast that leaves by itself later.
+
+    Raises:
+        NotSaved: An earlier turn has failed, so the message is not sent.
+        CallTimeout: The time of a call is over.
+    """
+    deadline = envelope.deadline if envelope.kind == m.CALL else inf
+    try:
+        turn.require_sound()
+        if runtime.now() >= deadline:
+            raise _timed_out(envelope)
+        if not envelope.may_wait:
+            _defer(runtime, envelope, turn)
+            return None
+    except ClusterError as error:
+        envelope.end(error)
+        raise
+    return partial(_wait, turn, deadline)
+
+
+async def _wait(turn: HeldTurn, deadline: float) -> None:
+    with trio.move_on_at(deadline):
+        await turn.wait_for_earlier()
+
+
+def _timed_out(envelope: Envelope) -> CallTimeout:
+    return CallTimeout(
+        f"not sent within {envelope.patience:g} s: the store has not committed the "
+        "earlier turns of the entity that calls",
+        to=envelope.actor,
+        event=envelope.event,
+    )
+
+
+def _defer(runtime: Runtime, envelope: Envelope, turn: HeldTurn) -> None:
+    """Let a cast leave later, with copies of the arguments: they may be parts of a state."""
+    record = runtime.copy_of(envelope.record())
+    envelope.args, envelope.kwargs = record[m.ARGS], record[m.KWARGS] or {}
+    envelope.context = envelope.context or copy_context()
+    turn.defer(partial(_send_deferred, runtime, envelope))
+
+
+def _send_deferred(runtime: Runtime, envelope: Envelope) -> None:
+    try:
+        runtime.outbound.try_send(envelope)
+    except Exception as error:  # noqa: BLE001 - its sender has gone on; middleware may raise
+        if not isinstance(error, NoSuchActor):  # that one is counted
+            runtime.inbound.report_undelivered(envelope.node, envelope.actor, 1)
+        runtime.dropped_casts.log(envelope.actor, envelope.event, runtime.name, error)
