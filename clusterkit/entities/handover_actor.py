@@ -79,6 +79,16 @@ class Exchange(GenServer):
             return False
         return not store.database().is_down and await store.database().probe()
 
+    @call
+    async def wake(self, names: Any) -> None:
+        """Let durable entities read their posts. This node's commands call it, too."""
+        if self.caller.node != self.node.name:
+            self._sender_of(names)
+        for name in names:
+            kind = self._host.kind_of(name) if type(name) is str else None
+            if kind and kind.is_durable and self._host.durables:
+                self._host.durables.posts.wake_here(name)
+
     def _sender_of(self, batch: Any) -> str:
         """Return the node that has sent a batch. It need not be known as a member yet.
 

@@ -21,7 +21,7 @@ from clusterkit.events.base import (
     EventsLost,
 )
 from clusterkit.events.discovery import AddressCheckFailed, Discovered
-from clusterkit.events.entities import EntityLost, HostsChanged
+from clusterkit.events.entities import EntityLost, HostsChanged, PostSetAside
 from clusterkit.events.links import (
     Busy,
     BusyReason,
@@ -89,6 +89,7 @@ __all__ = [
     "MemberLeft",
     "MemberSuspect",
     "MemberUp",
+    "PostSetAside",
     "Promotion",
     "Refused",
     "Removed",

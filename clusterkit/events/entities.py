@@ -26,3 +26,26 @@ class EntityLost(Event):
 
     reason: str
     """Why, as a sentence."""
+
+
+@frozen
+class PostSetAside(Event):
+    """A post is not tried again, until an operator retries or drops it."""
+
+    kind: str
+    """The kind of its receiver."""
+
+    key: str
+    """The receiver's key."""
+
+    id: int
+    """The number by which `cluster-cli posts` knows it."""
+
+    handler: str
+    """The name of its handler."""
+
+    sender: str
+    """The entity that has posted it, as `kind/key`, or else the node or client."""
+
+    error: str
+    """The class and the text of its last error."""

@@ -101,6 +101,9 @@ class NodeMeter:
             yield "entity_moves_total", (row.kind,), row.moved
             yield "entity_crashes_total", (row.kind,), row.crashed
             yield "entity_values_lost_total", (row.kind,), row.lost
+            if host.durables is not None and host.kinds[row.kind].is_durable:
+                for name, value in host.durables.posts.samples(row.kind):
+                    yield name, (row.kind,), value
 
     def _store(self) -> Iterator[Sample]:
         try:

@@ -43,7 +43,7 @@ class Cart(Entity, Shop):
 QUERIES = [
     *("inspect", "nodes", "ping", "get foo", "has foo", "weight foo", "weights"),
     *("members", "why foo", "state", "links", "actors", "tree", "entities cart"),
-    *(f"find {KEY}", "ring", "cookies", "help", "exit", "config show"),
+    *(f"find {KEY}", "ring", "cookies", "help", "exit", "config show", "posts"),
     *("call shop reply", "call shop refuse", "call shop crash", "cast shop crash"),
     f"call cart/{KEY} crash",
 ]

@@ -135,6 +135,25 @@ tests:
             exp_annotations: {summary: "a has lost a value of cart."}
   - interval: 1m
     input_series:
+      - series: clusterkit_posts_set_aside{node="a", kind="account"}
+        values: 0x20 1x20
+      - series: clusterkit_post_oldest_seconds{node="a", kind="account"}
+        values: 200x20 260+60x20
+    alert_rule_test:
+      - {alertname: ClusterkitPostSetAside, eval_time: 20m}
+      - {alertname: ClusterkitPostsLate, eval_time: 20m}
+      - alertname: ClusterkitPostSetAside
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {severity: critical, node: a, kind: account}
+            exp_annotations: {summary: "Posts to account are set aside; see cluster-cli posts --failed."}
+      - alertname: ClusterkitPostsLate
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {severity: warning, node: a, kind: account}
+            exp_annotations: {summary: "A post to account on a has waited for five minutes."}
+  - interval: 1m
+    input_series:
       - series: clusterkit_store_up{node="a"}
         values: 1x20 0x20
     alert_rule_test:

@@ -12,6 +12,7 @@ from dataclasses import field, replace
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.cli.output.bench_picture import bench_picture
+from clusterkit.cli.output.post_list import post_list
 from clusterkit.cli.output.ring_picture import BAR, WIDTH, bar, draw, marks
 from clusterkit.cli.output.tables import NOTHING, Style, fits, table
 from clusterkit.frozen import frozen
@@ -359,6 +360,7 @@ _VIEWS: Final[dict[View, Callable[[Result], str]]] = {
     View.ACTORS: _actors,
     View.TREE_OF_ACTORS: _tree_of_actors,
     View.ENTITIES: _entities,
+    View.POSTS: lambda result: post_list(result.data, result.style),
     View.COOKIES: _cookies,
     View.MEMBERS: _members,
     View.WHY: _why,

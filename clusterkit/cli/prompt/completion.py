@@ -121,8 +121,9 @@ def _candidates(
                 yield flag, option.help
         return
     for option in command.options:
-        if option.words and words[-1] in option.flags:
-            yield from ((word, "") for word in option.words)
+        if option.kind is not None and words[-1] in option.flags:
+            values = known.kinds if option.kind is Kind.ENTITY_KIND else option.words
+            yield from ((word, "") for word in values)
             return
     places = _positionals(command, words[1:])
     argument = _argument_at(command, len(places))
@@ -167,6 +168,7 @@ def _argument_at(command: Command, place: int) -> Argument | None:
 def _values(
     argument: Argument, before: Sequence[str], typed: str, known: Snapshot
 ) -> Iterator[tuple[str, str]]:
+    yield from ((word, "") for word in argument.words)
     match argument.kind:
         case Kind.COMMAND:
             yield from _commands()

@@ -17,6 +17,7 @@ from clusterkit.actors.turn import current_turn
 from clusterkit.entities.activation import Activation
 from clusterkit.entities.durable import outcome
 from clusterkit.entities.durable.gate import Gate
+from clusterkit.entities.durable.posts.inbox import Inbox
 from clusterkit.entities.durable.turn import Turn
 from clusterkit.errors import NewerState, NotSaved
 from clusterkit.runtime.process.dispatch import is_wanted
@@ -47,11 +48,12 @@ class DurableActivation(Activation):
 
     Attributes:
         gate: The turns that are not confirmed yet. Each run has a new one.
+        inbox: Delivers its posts; None while it knows of none.
         kept: The entity's `state`, and its encoding after the last turn; only in a run.
         turn: The turn that has begun and not ended.
     """
 
-    __slots__ = ("durables", "gate", "kept", "turn")
+    __slots__ = ("durables", "gate", "inbox", "kept", "turn")
 
     has_gate: ClassVar[bool] = True
 
@@ -61,6 +63,7 @@ class DurableActivation(Activation):
         super().__init__(durables.host, kind, name)
         self.durables = durables
         self.gate = Gate(self, 0)
+        self.inbox: Inbox | None = None
         self.turn: Turn | None = None
 
     @property
@@ -180,6 +183,16 @@ class DurableActivation(Activation):
             raise RuntimeError(f"{what} is used by an instance that has ended")
         return turn
 
+    def wake_for_posts(self) -> bool:
+        """Read the posts in the store; return False if the entity does not run."""
+        if self.state != "running":
+            return False
+        if self.inbox is None:
+            self.inbox = Inbox(self)
+        else:
+            self.inbox.wake()
+        return True
+
     # What `DurableEntity` uses.
 
     def get_state(self, entity: DurableEntity[Any]) -> Any:
@@ -219,8 +232,8 @@ class DurableActivation(Activation):
     # End.
 
     def has_open_calls(self) -> bool:
-        """Return whether turns wait at the gate."""
-        return self.gate.is_busy
+        """Return whether turns wait at the gate, or posts are being delivered."""
+        return self.gate.is_busy or self.inbox is not None
 
     def report_crash(
         self, error: BaseException, record: list[Any] | None, origin: Any = None
@@ -252,6 +265,9 @@ class DurableActivation(Activation):
         super()._lose(lost, reason)
         if self.turn is not None:
             self._leave(self.turn)
+        inbox, self.inbox = self.inbox, None
+        if inbox is not None and self.gate.failure is None:  # or else at the next look
+            self.durables.posts.wake(self.name)
         if hasattr(self, "kept"):
             del self.kept
 

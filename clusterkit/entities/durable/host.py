@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING
 
 from clusterkit.entities.durable.activation import DurableActivation
 from clusterkit.entities.durable.committer import Committer
+from clusterkit.entities.durable.posts.office import PostOffice
+from clusterkit.entities.durable.posts.sending import post_in_turn
 from clusterkit.entities.durable.tables import Tables
 from clusterkit.errors import StoreDown
 
@@ -28,12 +30,15 @@ class DurableHost:
     Attributes:
         tables: Its use of the store.
         committer: Confirms the turns of its entities.
+        posts: Finds their posts.
     """
 
     def __init__(self, host: EntityHost) -> None:
         self.host = host
         self.tables = Tables(host.store)
         self.committer = Committer(self.tables)
+        self.posts = PostOffice(host, self.tables)
+        host.runtime.durable.post_in_turn = post_in_turn
 
     def __repr__(self) -> str:
         return f"<DurableHost of {self.host.runtime.name}>"
@@ -50,6 +55,7 @@ class DurableHost:
         runtime.hold_turns()
         runtime.spawn(self.committer.run_commits)
         runtime.spawn(self.committer.run_checks)
+        runtime.spawn(self.posts.run)
 
     def activation(self, kind: Kind, name: str) -> DurableActivation:
         """Return a new activation."""

@@ -116,7 +116,8 @@ class CommandDispatcher(GenServer):
 
         Of `call` and `cast` the log has the actor and the handler.
         """
-        if not COMMANDS[name].changes:
+        only_lists = name == "posts" and values.get("action") in (None, "list")
+        if only_lists or not COMMANDS[name].changes:
             return
         has_target = "target" in values
         log(

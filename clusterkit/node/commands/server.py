@@ -249,6 +249,16 @@ class CommandServer(CommandDispatcher):
         return await list_entities(runtime, self._everyone(), kind, limit, timeout)
 
     @command
+    async def posts(self, **values: Any) -> dict[str, Any]:
+        """List posts, or retry or drop some. A program's client may not."""
+        from clusterkit.node.commands.posts import run_posts  # noqa: PLC0415 - large
+
+        runtime, tool = self._clusterkit_process.runtime, self.tool()
+        if runtime.middleware.role_of(tool) != "tool":
+            raise Forbidden("only a tool may read or change posts, not a client")
+        return await run_posts(runtime, self._node.store.database(), tool.name, values)
+
+    @command
     async def find(self, key: str, n: int | None = None) -> list[dict[str, Any]]:
         """Return the nodes that own a key."""
         return [node.to_json() for node in self._node.gossip.find(key, n)]

@@ -91,6 +91,7 @@ class View(Enum):
     ACTORS = "a table of actors"
     TREE_OF_ACTORS = "a tree of actors"
     ENTITIES = "a table of kinds, and one of keys"
+    POSTS = "a table of posts, and their errors"
     COOKIES = "a table of fingerprints"
     MEMBERS = "a table of members"
     WHY = "a line for each observation"

@@ -29,6 +29,7 @@ _QUOTES_ERROR: Final[dict[type, str]] = {
     events.ActorWaits: "error",
     events.ActorGaveUp: "error",
     events.EntityLost: "reason",
+    events.PostSetAside: "error",
 }
 """Fields that are cut before the text of an error, which may be secret."""
 

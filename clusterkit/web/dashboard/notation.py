@@ -14,7 +14,7 @@ _TONES: Final = {
     "warn": "suspect paused restarting waiting connecting member_suspect link_down "
     "actor_restarted actor_waits dropped refused undelivered busy service_down",
     "bad": "dead down given_up member_down actor_gave_up link_given_up entity_lost "
-    "service_failed removed",
+    "service_failed removed post_set_aside",
 }
 _TONE_OF: Final = {word: t for t, words in _TONES.items() for word in words.split()}
 

@@ -93,6 +93,16 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.node }} has lost a value of {{ $labels.kind }}."
+      - alert: ClusterkitPostSetAside
+        expr: clusterkit_posts_set_aside > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Posts to {{ $labels.kind }} are set aside; see cluster-cli posts --failed."
+      - alert: ClusterkitPostsLate
+        expr: clusterkit_post_oldest_seconds > 300
+        labels: {severity: warning}
+        annotations:
+          summary: "A post to {{ $labels.kind }} on {{ $labels.node }} has waited for five minutes."
       - alert: ClusterkitStoreDown
         expr: clusterkit_store_up == 0
         for: 1m

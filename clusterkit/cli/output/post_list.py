@@ -1,0 +1,41 @@
+"""The result of `posts` as text."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+from clusterkit.cli.output.tables import Style, table
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+_HEADERS: Final = ("ID", "STATE", "TRIES", "POSTED", "HANDLER", "FROM", "TO")
+_DONE: Final = {"retry": "tried again", "drop": "dropped"}
+
+
+def post_list(data: Mapping[str, Any], style: Style) -> str:
+    """Return a table of posts and their errors, or how many were changed."""
+    posts, done = data["posts"], _DONE.get(data["action"])
+    if not posts:
+        parts = ["no such post is set aside" if done else "no posts"]
+    elif done:
+        parts = [f"{len(posts)} {'posts are' if posts[1:] else 'post is'} {done}"]
+    else:
+        rows = [_cells(post) for post in posts]
+        errors = [f"{post['id']}: {post['error']}" for post in posts if post["error"]]
+        parts = [table(_HEADERS, rows, style, numbers=("TRIES",)), "\n".join(errors)]
+    if data["after"] is not None:
+        parts.append(f"there are more; add --after {data['after']}")
+    return "\n\n".join(filter(None, parts))
+
+
+def _cells(post: Mapping[str, Any]) -> list[str]:
+    return [
+        str(post["id"]),
+        post["state"].replace("_", " "),
+        str(post["tries"]),
+        post["posted"].replace("+00:00", "Z"),
+        post["handler"],
+        post["sender"],
+        f"{post['kind']}/{post['key']}",
+    ]

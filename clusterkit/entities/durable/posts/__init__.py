@@ -1,0 +1,1 @@
+"""Posts: messages that one commit writes into the store, and another one deletes."""

@@ -1,0 +1,191 @@
+"""`Delivery`: one try of a post, as a turn of its receiver.
+
+The turn deletes the post. If it is undone, it records the failure instead.
+"""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+from clusterkit.actors.secrecy import is_secret
+from clusterkit.entities.durable.outcome import run_turn
+from clusterkit.entities.durable.posts.parts import POSTPONED, TAKEN
+from clusterkit.entities.durable.posts.post import (
+    MAX_TRIES,
+    SECOND,
+    SET_ASIDE,
+    Content,
+    event_of,
+    pause_after,
+)
+from clusterkit.errors import DecodeError, NewerState, NotSaved, Rejected
+from clusterkit.events import PostSetAside
+from clusterkit.runtime.faults import describe, text_of
+from clusterkit.runtime.local_peer import LocalPeer
+from clusterkit.runtime.middleware.hooks import MiddlewareFailed
+from clusterkit.wire import messages as m
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.entities.durable.activation import DurableActivation
+    from clusterkit.entities.durable.posts.post import Post
+    from clusterkit.entities.durable.turn import Turn
+    from clusterkit.wire.messages import Record
+
+MAX_ERROR: Final = 1000
+"""Characters of an error that are stored."""
+
+DEPLOY_PAUSE: Final = 10 * SECOND
+"""The pause after a failure that does not count as a try."""
+
+NO_END: Final = (
+    "Unfinished: the last try has begun and was not committed; its handler still runs, or "
+    "may have ended its process"
+)
+
+
+class Delivery:
+    """Gives a post its turn.
+
+    Args:
+        activation: The receiver.
+        post: The post.
+        now: Returns the store's time.
+
+    Attributes:
+        comes_again: Whether the post has failed, and waits for its next try.
+    """
+
+    __slots__ = ("_activation", "_due", "_now", "_post", "comes_again")
+
+    def __init__(
+        self, activation: DurableActivation, post: Post, now: Callable[[], int]
+    ) -> None:
+        self.comes_again = False
+        self._activation = activation
+        self._post = post
+        self._due = post.due  # as it is in the row
+        self._now = now
+
+    def __repr__(self) -> str:
+        return f"<Delivery of post {self._post.id} to {self._activation.name}>"
+
+    async def run(self, *, counts_first: bool) -> Turn | None:
+        """Return the turn, which the caller ends; None if the entity's run has failed."""
+        activation, post = self._activation, self._post
+        if post.tries >= MAX_TRIES:
+            turn = activation.begin()
+            self._set_aside(turn, post.tries, NO_END)
+            return turn
+        try:
+            content = Content.decode(activation.host.store, post.data)
+        except DecodeError as error:
+            turn = activation.begin()
+            self._fail(turn, error)
+            return turn
+        if counts_first and not await self._count_try():
+            return None
+        record, origin = self._record(content), LocalPeer(content.node, content.role)
+        activation.current = record, origin, 0, inf
+        turn = activation.begin(record, origin)
+        turn.message_id = post.message_id
+        await run_turn(turn)
+        if turn.error is None:
+            turn.add(TAKEN, (self._due, post.id))
+        else:
+            self._fail(turn, turn.error)
+        return turn
+
+    def _record(self, content: Content) -> Record:
+        """Return the post as the kind of message that its handler takes."""
+        activation, event = self._activation, content.event
+        handler = activation.server._clusterkit_handlers.get(event)  # noqa: SLF001
+        fields = activation.name, event, content.args, content.kwargs
+        if handler is not None and not handler.is_call:
+            return [m.CAST, *fields, content.metadata]
+        return [m.CALL, *fields, 0, None, content.metadata]
+
+    async def _count_try(self) -> bool:
+        """Commit the try as failed, before it runs; return whether the store has that."""
+        activation, tries = self._activation, self._post.tries + 1
+        turn = activation.begin()
+        self._postpone(turn, self._next_try(pause_after(tries)), tries, NO_END)
+        activation.end(turn)
+        try:
+            await activation.committed()
+        except NotSaved:
+            return False
+        return True
+
+    def _fail(self, turn: Turn, error: BaseException) -> None:
+        text, is_try = self._text_of(error), counts_as_try(error)
+        tries = self._post.tries + is_try
+        if tries >= MAX_TRIES or is_final(error):
+            self._set_aside(turn, tries, text)
+            return
+        self.comes_again = True
+        pause = pause_after(tries) if is_try else DEPLOY_PAUSE
+        self._postpone(turn, self._next_try(pause), tries, text)
+        turn.after_commit(partial(self._report_failure, tries, text))
+
+    def _set_aside(self, turn: Turn, tries: int, error: str) -> None:
+        self._postpone(turn, SET_ASIDE, tries, error)
+        turn.after_commit(partial(self._report_set_aside, tries, error))
+
+    def _postpone(self, turn: Turn, due: int, tries: int, error: str) -> None:
+        turn.add(POSTPONED, (self._due, self._post.id, due, tries, error))
+        self._due = due
+
+    def _next_try(self, pause: int) -> int:
+        """Posts that fail together often need one service, so their pauses are random."""
+        rng = self._activation.runtime.kernel.rng
+        return max(1, self._now() + round(pause * rng.uniform(0.5, 1.0)))
+
+    def _text_of(self, error: BaseException) -> str:
+        if is_secret(self._activation.kind.cls, event_of(self._post.data)):
+            return type(error).__name__
+        return text_of(describe(error), MAX_ERROR).replace("\0", "\\x00")
+
+    def _fields(self, tries: int, error: str) -> dict[str, object]:
+        post = self._post
+        return {
+            "entity": self._activation.name,
+            "post": post.id,
+            "handler": event_of(post.data),
+            "sender": post.sender,
+            "tries": tries,
+            "error": error,
+        }
+
+    def _report_failure(self, tries: int, error: str) -> None:
+        office, kind = self._activation.durables.posts, self._activation.kind.name
+        office.failures[kind] += 1
+        office.report(
+            "post_failed", logging.WARNING, kind, **self._fields(tries, error)
+        )
+
+    def _report_set_aside(self, tries: int, error: str) -> None:
+        activation, post = self._activation, self._post
+        office, kind = activation.durables.posts, activation.kind.name
+        office.failures[kind] += 1
+        office.report(
+            "post_set_aside", logging.ERROR, kind, **self._fields(tries, error)
+        )
+        handler = event_of(post.data)
+        activation.runtime.notify(
+            PostSetAside(kind, activation.key, post.id, handler, post.sender, error)
+        )
+
+
+def counts_as_try(error: BaseException) -> bool:
+    """Return whether a post is at fault, and not a deploy that is under way."""
+    return not isinstance(error, NewerState)
+
+
+def is_final(error: BaseException) -> bool:
+    """Return whether an error refuses a post, so that another try is of no use."""
+    return isinstance(error, Rejected) and not isinstance(error, MiddlewareFailed)

@@ -1,0 +1,249 @@
+"""`PostOffice`: tells the receivers on one host that the store has posts for them.
+
+A sender's host wakes the receiver after the commit. That may fail, so each host also looks
+at the backlogs in the store, and wakes the keys that it owns. It claims nothing: waking an
+entity twice only costs a read.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from contextlib import suppress
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.cluster.reserved_names import ENTITIES
+from clusterkit.entities.durable.posts import reads
+from clusterkit.entities.handover_protocol import MAX_KEYS
+from clusterkit.errors import ClusterError, MailboxFull, StoreError
+from clusterkit.logs import LogThrottle, log
+from clusterkit.names import OWNER
+from clusterkit.runtime.faults import describe
+from clusterkit.runtime.send.entity_router import LOCATE
+from clusterkit.store.batch import BatchQueue
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from clusterkit.entities.durable.posts.reads import Backlog, Page
+    from clusterkit.entities.durable.tables import Tables
+    from clusterkit.entities.host import EntityHost
+    from clusterkit.runtime.runtime import Runtime
+
+logger = logging.getLogger("clusterkit.entities")
+
+LOOK: Final = 1.0
+IDLE_LOOK: Final = 10.0
+"""Seconds between two looks at the store. They double up to the second number while no
+post waits or is sent, and the hosts stay the same."""
+
+COUNT_SET_ASIDE: Final = 10.0
+"""Least seconds between two looks that also count the posts that are set aside."""
+
+MAX_BACKLOG: Final = 10_000
+"""Posts for one receiver from which on calls cannot add more."""
+
+MAX_STARTING: Final = 256
+"""Receivers that a host starts at a time; well below `Config.inbound_calls`."""
+
+START_TIMEOUT: Final = 10.0
+LONGEST_REST: Final = 30.0
+"""Seconds for the start of a receiver, and most seconds between two that fail."""
+
+
+class PostOffice:
+    """Finds posts for the durable entities of a host.
+
+    Args:
+        host: The host; its node has a store.
+        tables: Creates the table of posts.
+
+    Attributes:
+        failures: Tries that have failed on this host, by the receiver's kind.
+    """
+
+    def __init__(self, host: EntityHost, tables: Tables) -> None:
+        self.failures: Counter[str] = Counter()
+        self._host = host
+        self._tables = tables
+        self._runtime = host.runtime
+        self._database = host.store.database()
+        self._reads = BatchQueue(self._database, self._read_all)
+        self._backlogs: list[Backlog] = []
+        self._set_aside: list[Backlog] = []
+        self._counted_at = -inf
+        self._full: dict[str, int] = {}
+        self._unsent: dict[str, dict[str, None]] = {}  # receivers, by their owner
+        self._to_start: dict[str, None] = {}
+        self._starting: set[str] = set()
+        self._rests: dict[str, tuple[float, float]] = {}  # until when, and how long
+        self._pause = LOOK
+        self._sleep = trio.CancelScope()
+        self._throttle = LogThrottle(host.runtime.now, silence=10.0)
+
+    def __repr__(self) -> str:
+        return f"<PostOffice receivers={len(self._backlogs)}>"
+
+    async def read(self, kind: str, key: str) -> Page:
+        """Return the next posts of a receiver, from a query that begins after this call."""
+        return await self._reads.submit((kind, key))
+
+    async def _read_all(self, receivers: list[tuple[str, str]]) -> list[Page]:
+        pages, _ = await self._database.request(partial(reads.pages, receivers), "read")
+        return pages
+
+    def expect_room(self, name: str) -> None:
+        """Raise `MailboxFull` if the last look has found too many posts for a receiver."""
+        if name in self._full:
+            raise MailboxFull(
+                f"{self._full[name]} posts wait for {name}, and the limit is "
+                f"{MAX_BACKLOG}; `cluster-cli posts` shows whether one of them fails",
+                to=name,
+            )
+
+    def samples(self, kind: str) -> Iterator[tuple[str, float]]:
+        """Yield the metrics of the keys that this host owns, as of the last look."""
+        waiting, set_aside = (
+            [b for b in backlogs if b.kind == kind and self._owns(b.name)]
+            for backlogs in (self._backlogs, self._set_aside)
+        )
+        yield "post_failures_total", self.failures[kind]
+        yield "posts_waiting", sum(b.waiting for b in waiting)
+        yield "posts_set_aside", sum(b.set_aside for b in set_aside)
+        yield "post_oldest_seconds", max((b.age for b in waiting), default=0.0)
+
+    def report(self, event: str, level: int, kind: str, **fields: object) -> None:
+        """Log an event, unless the same was just logged for this kind."""
+        if (more := self._throttle.due(event, kind)) is not None:
+            log(logger, level, event, **fields, **more)
+
+    # Wake-ups.
+
+    def wake(self, name: str) -> None:
+        """Wake a receiver, wherever it runs."""
+        owner = self._runtime.router.owner(name)
+        if owner == self._runtime.name:
+            self.wake_here(name)
+        elif owner is not None:
+            self.look_soon()  # for `expect_room`
+            if owner not in self._unsent:
+                self._unsent[owner] = {}
+                self._runtime.spawn(self._send_wake_ups, owner)
+            self._unsent[owner][name] = None
+
+    async def _send_wake_ups(self, owner: str) -> None:
+        while names := self._unsent[owner]:
+            self._unsent[owner] = {}
+            await send_wake_ups(self._runtime, owner, list(names))
+        del self._unsent[owner]
+
+    def wake_here(self, name: str) -> None:
+        """Wake a receiver that this host owns; start it if it does not run."""
+        self.look_soon()
+        if self._wake_running(name) or not self._may_start(name):
+            return
+        self._to_start[name] = None
+        self._start_next()
+
+    def _wake_running(self, name: str) -> bool:
+        kind = self._host.kind_of(name)
+        activation = None if kind is None else kind.activations.get(name)
+        return activation is not None and activation.wake_for_posts()
+
+    def _owns(self, name: str) -> bool:
+        return self._runtime.router.owner(name) == self._runtime.name
+
+    def _may_start(self, name: str) -> bool:
+        rests_until, _ = self._rests.get(name, (-inf, 0.0))
+        return (
+            self._runtime.ending is None
+            and name not in self._starting
+            and self._runtime.now() >= rests_until
+            and self._owns(name)
+        )
+
+    def _start_next(self) -> None:
+        while self._to_start and len(self._starting) < MAX_STARTING:
+            name = next(iter(self._to_start))
+            del self._to_start[name]
+            if self._may_start(name):
+                self._starting.add(name)
+                self._runtime.spawn(self._start, name)
+
+    async def _start(self, name: str) -> None:
+        """Start a receiver. If that fails, as for `NewerState`, no post has had a try."""
+        try:
+            await self._runtime.call(OWNER, name, LOCATE, (), {}, START_TIMEOUT)
+        except ClusterError as error:
+            _, last = self._rests.get(name, (0.0, 0.0))
+            rest = min(2 * last or LOOK / 2, LONGEST_REST)
+            self._rests[name] = self._runtime.now() + rest, rest
+            fields = {"entity": name, "error": describe(error)}
+            self.report("posts_wait", logging.WARNING, name.partition("/")[0], **fields)
+        else:
+            self._rests.pop(name, None)
+            self._wake_running(name)
+        self._starting.remove(name)
+        self._start_next()
+
+    # The look.
+
+    def look_soon(self) -> None:
+        """Look at the store within a second, even if this host was idle."""
+        if self._pause != LOOK:
+            self._pause = LOOK
+            self._sleep.deadline = min(self._sleep.deadline, self._runtime.now() + LOOK)
+
+    async def run(self) -> None:
+        """Look for due posts, until cancelled."""
+        self._runtime.spawn(self._follow_hosts)
+        await self._host.discovery.complete.wait()
+        while True:
+            self._pause = min(2 * self._pause, IDLE_LOOK)
+            try:
+                await self.look()
+            except StoreError as error:
+                self.look_soon()
+                self.report(
+                    "posts_not_read", logging.WARNING, "", error=describe(error)
+                )
+            self._sleep = trio.move_on_after(self._pause)
+            with self._sleep:
+                await trio.sleep_forever()
+
+    async def _follow_hosts(self) -> None:
+        """A host that is gone may not have woken its receivers, and leaves its keys."""
+        while True:
+            await self._runtime.router.changed()
+            self.look_soon()
+
+    async def look(self) -> None:
+        """Count the backlogs, and wake the receivers of due posts that this host owns."""
+        await self._tables.prepare()
+        now = self._runtime.now()
+        counts = now >= self._counted_at + COUNT_SET_ASIDE
+        query = partial(reads.backlogs, counts_set_aside=counts)
+        found, _ = await self._database.request(query, "read")
+        if counts:
+            self._counted_at = now
+            self._set_aside = [b for b in found if b.set_aside]
+        self._backlogs = [b for b in found if b.waiting]
+        self._full = {b.name: b.waiting for b in found if b.waiting >= MAX_BACKLOG}
+        due = [b.name for b in self._backlogs if b.is_due and self._owns(b.name)]
+        self._rests = {name: self._rests[name] for name in due if name in self._rests}
+        if self._backlogs:
+            self.look_soon()
+        for name in due:
+            self.wake_here(name)
+
+
+async def send_wake_ups(runtime: Runtime, owner: str, names: list[str]) -> None:
+    """Wake receivers on a host. If that fails, its next look finds their posts."""
+    with suppress(ClusterError):
+        for start in range(0, len(names), MAX_KEYS):
+            batch = names[start : start + MAX_KEYS]
+            await runtime.call(owner, ENTITIES, "wake", (batch,), {}, LOOK)

@@ -1,0 +1,36 @@
+"""The statements by which posts join a commit.
+
+The sender's commit writes a post into the rows of its receiver, and the receiver's commit
+deletes it with the handler's changes. Each takes effect once, and so does the post.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from clusterkit.store.parts import Part
+
+POSTED: Final = Part(
+    "posted",
+    {"to_kind": str, "to_key": str, "sender": str, "data": bytes},
+    """insert into ck_post (kind, key, due, sender, posted, tries, data)
+    select to_kind, to_key, 0, sender, {wall}, 0, data from given order by place""",
+)
+"""Writes a post. An entity has one commit under way, so the ids of its posts rise."""
+
+TAKEN: Final = Part(
+    "taken",
+    {"due": int, "id": int},
+    """delete from ck_post
+    where (kind, key, due, id) in (select kind, key, due, id from given)""",
+)
+"""Deletes a post whose handler has returned."""
+
+POSTPONED: Final = Part(
+    "postponed",
+    {"due": int, "id": int, "next": int, "tries": int, "error": str},
+    """update ck_post as kept set due = given.next, tries = given.tries, error = given.error
+    from given where kept.kind = given.kind and kept.key = given.key
+    and kept.due = given.due and kept.id = given.id""",
+)
+"""Gives a post the time of its next try, or sets it aside."""

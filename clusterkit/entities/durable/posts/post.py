@@ -1,0 +1,99 @@
+"""`Post`, a row of `ck_post`, and the message in its column `data`.
+
+Times are microseconds since 1970 on the store's clock. `data` is one encoded array: the
+handler's name, the sender's role and node, the metadata, the arguments, and the keyword
+arguments. A later release may add items.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+import msgpack
+
+from clusterkit.errors import DecodeError
+
+if TYPE_CHECKING:
+    from clusterkit.store.store import Store
+
+SECOND: Final = 1_000_000
+
+AT_ONCE: Final = 0
+SET_ASIDE: Final = 1 << 62
+"""Values of `due`. Any other is the time of the next try of a post that has failed."""
+
+MAX_TRIES: Final = 12
+"""Tries after which a post is set aside."""
+
+LONGEST_PAUSE: Final = 300
+"""Seconds between two tries. The pause doubles from a second."""
+
+
+class Post(NamedTuple):
+    """A post, as its receiver has read it.
+
+    Attributes:
+        id: Rises with each post that the store takes, so it orders those of a sender.
+        due: `AT_ONCE`, or the time of its next try.
+        sender: The entity that has posted it, or else the node or client.
+        posted: When the store has taken it.
+        tries: Tries that have failed, or whose end the store has not seen.
+        data: Its message.
+    """
+
+    id: int
+    due: int
+    sender: str
+    posted: int
+    tries: int
+    data: bytes
+
+    @property
+    def message_id(self) -> str:
+        """Its `DurableEntity.message_id`. The time tells the posts of two stores apart."""
+        return f"post-{self.id}-{self.posted:x}"
+
+
+class Content(NamedTuple):
+    """The message of a post; see `clusterkit.Message` for the fields."""
+
+    event: str
+    role: str
+    node: str
+    metadata: dict[str, str]
+    args: list[Any]
+    kwargs: dict[str, Any]
+
+    def encode(self, store: Store) -> bytes:
+        """Return the column `data`."""
+        return store.encode(list(self))
+
+    @classmethod
+    def decode(cls, store: Store, data: bytes) -> Content:
+        """Return the message in the column `data`.
+
+        Raises:
+            DecodeError: This node lacks the class of an argument, or the row is damaged.
+        """
+        items = store.decode("post", event_of(data), data)
+        types = [str, str, str, dict, list, dict]
+        if type(items) is not list or [*map(type, items[: len(types)])] != types:
+            raise DecodeError("the row does not hold a post")
+        return cls(*items[: len(types)])
+
+
+def event_of(data: bytes) -> str:
+    """Return the handler's name from the beginning of `data`; "" if that is damaged."""
+    unpacker = msgpack.Unpacker(max_buffer_size=0)
+    unpacker.feed(data)
+    try:
+        unpacker.read_array_header()
+        event = unpacker.unpack()
+    except (ValueError, TypeError, msgpack.UnpackException):
+        return ""
+    return event if type(event) is str else ""
+
+
+def pause_after(tries: int) -> int:
+    """Return the full pause that follows a number of tries."""
+    return min(1 << max(tries - 1, 0), LONGEST_PAUSE) * SECOND

@@ -1,0 +1,99 @@
+"""What an operator does with posts: list them, and retry or drop those that are set aside.
+
+No entity reads a post that is set aside, so these changes need no turn. A post that is
+retried keeps its id, its sender's role and its metadata.
+"""
+
+from __future__ import annotations
+
+from datetime import UTC
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from clusterkit.entities.durable.posts.post import AT_ONCE, SET_ASIDE, event_of
+from clusterkit.locks.schedule import as_datetime
+from clusterkit.store.schema import has_durable
+
+if TYPE_CHECKING:
+    from clusterkit.store.engine import Transaction
+
+_PAGE: Final = """
+select id, kind, key, sender, due, posted, tries, error, substr(data, 1, 1024)
+from ck_post where {} order by id limit :limit"""
+
+_ONE_SET_ASIDE: Final = (
+    f"where kind = :kind and key = :key and due = {SET_ASIDE} and id = :id returning id"
+)
+_CHANGES: Final = {
+    "retry": f"update ck_post set due = {AT_ONCE}, tries = 0 {_ONE_SET_ASIDE}",  # noqa: S608
+    "drop": f"delete from ck_post {_ONE_SET_ASIDE}",  # noqa: S608
+}
+
+
+class Selection(NamedTuple):
+    """Which posts are meant. None stands for any.
+
+    Attributes:
+        kind: The receiver's kind.
+        key: Its key.
+        id: The post's id.
+        after: Only posts with a higher id.
+        least_due: 0 for all, 1 for those that have failed, or `SET_ASIDE`.
+    """
+
+    kind: str | None
+    key: str | None
+    id: int | None
+    after: int | None
+    least_due: int
+
+
+_CONDITIONS: Final = {
+    "kind": "kind = :kind",
+    "key": "key = :key",
+    "id": "id = :id",
+    "after": "id > :after",
+    "least_due": "due + 0 >= :least_due",
+}
+
+
+def select(
+    which: Selection, limit: int, transaction: Transaction
+) -> list[dict[str, Any]]:
+    """Return the oldest posts of a selection, without their arguments."""
+    if not has_durable(transaction):
+        return []
+    given = {n: value for n, value in which._asdict().items() if value is not None}
+    condition = " and ".join(_CONDITIONS[name] for name in given)
+    rows = transaction.execute(_PAGE.format(condition), limit=limit, **given)
+    return [
+        {
+            "id": number,
+            "kind": kind,
+            "key": key,
+            "handler": event_of(beginning),
+            "sender": sender,
+            "state": {AT_ONCE: "waiting", SET_ASIDE: "set_aside"}.get(due, "retrying"),
+            "posted": _moment(posted),
+            "tries": tries,
+            "next_try": None if due in (AT_ONCE, SET_ASIDE) else _moment(due),
+            "error": error or None,
+        }
+        for number, kind, key, sender, due, posted, tries, error, beginning in rows
+    ]
+
+
+def change(
+    action: str, posts: list[dict[str, Any]], transaction: Transaction
+) -> list[dict[str, Any]]:
+    """Retry or drop posts from `select`; return those that were still set aside."""
+    return [
+        post
+        for post in posts
+        if transaction.execute(
+            _CHANGES[action], kind=post["kind"], key=post["key"], id=post["id"]
+        )
+    ]
+
+
+def _moment(time: int) -> str:
+    return as_datetime(time, UTC).isoformat(timespec="seconds")

@@ -1,0 +1,85 @@
+"""Adds a post to a turn: to that of its sender, or to one of its receiver.
+
+A post from outside is a call to the receiver, whose turn only writes the row. Middleware
+sees neither turn as the post; it sees the delivery.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from clusterkit.actors.entity import REMIND
+from clusterkit.actors.handler_errors import unknown_handler
+from clusterkit.actors.metadata import metadata_of
+from clusterkit.entities.durable.outcome import Refusal, keep_answer
+from clusterkit.entities.durable.posts.parts import POSTED
+from clusterkit.entities.durable.posts.post import Content
+from clusterkit.errors import CallError, EncodeError, MessageTooLarge
+from clusterkit.wire import messages as m
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from clusterkit.entities.durable.turn import Turn
+    from clusterkit.wire.messages import Record
+
+
+def post_in_turn(
+    turn: Turn,
+    receiver: str,
+    event: str,
+    args: Sequence[Any],
+    kwargs: Mapping[str, Any],
+    metadata: Mapping[str, str],
+) -> None:
+    """Let a post to `kind/key` join the turn of its sender.
+
+    Raises:
+        MailboxFull: The turn is that of a call, and the receiver has too many posts.
+        EncodeError, MessageTooLarge: The arguments cannot be stored.
+    """
+    node = turn.activation.runtime.name
+    content = Content(event, "member", node, {**metadata}, [*args], {**kwargs})
+    _add(turn, receiver, turn.activation.name, content)
+
+
+def accept_post(turn: Turn, record: Record, origin: Any) -> None:
+    """Let a turn of the receiver write a post from outside, and answer None.
+
+    Raises:
+        Refusal: No handler takes the post, or the receiver has too many.
+    """
+    activation = turn.activation
+    event, args, kwargs = record[m.EVENT], record[m.ARGS], record[m.KWARGS] or {}
+    role = activation.runtime.middleware.role_of(origin)
+    metadata = {**metadata_of(record)}
+    content = Content(event, role, origin.name, metadata, [*args], kwargs)
+    handler = activation.server._clusterkit_handlers.get(event)  # noqa: SLF001
+    if handler is None:
+        raise Refusal(unknown_handler(activation.server, event, "call"))
+    try:
+        handler.check(args, kwargs)
+        _add(turn, activation.name, origin.name, content)
+    except (CallError, EncodeError, MessageTooLarge) as error:
+        raise Refusal(error) from None
+    keep_answer(turn, None)
+
+
+def _add(turn: Turn, receiver: str, sender: str, content: Content) -> None:
+    activation = turn.activation
+    office = activation.durables.posts
+    if is_bounded(turn):
+        office.expect_room(receiver)
+    kind, _, key = receiver.partition("/")
+    turn.add(POSTED, (kind, key, sender, content.encode(activation.host.store)))
+    turn.after_commit(partial(office.wake, receiver))
+
+
+def is_bounded(turn: Turn) -> bool:
+    """Return whether a full backlog refuses the posts of a turn.
+
+    Only a caller can wait and try again. Two full entities must still drain each other.
+    """
+    record = turn.record
+    return turn.is_call and record is not None and record[m.EVENT] != REMIND

@@ -1,0 +1,63 @@
+"""The row of `posts` in the command table."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from clusterkit.node.commands.spec import Argument, Command, Kind, Option, View
+
+PAGE: Final = 100
+MAX_POSTS: Final = 1000
+"""Posts that one command lists or changes by default, and at most."""
+
+POSTS: Final = Command(
+    name="posts",
+    help="List the posts that wait or have failed; retry or drop those set aside.",
+    data='`{"action", "posts", "after"}`; `posts` is a list of `{"id", "kind", "key", '
+    '"handler", "sender", "state", "posted", "tries", "next_try", "error"}`, as they '
+    "were before a change; `state` is `waiting`, `retrying` or `set_aside`; `after` is "
+    "the `--after` of the next page, or `null`",
+    example=("posts retry --id 17", "1 post is tried again"),
+    arguments=(
+        Argument(
+            name="action",
+            kind=Kind.WORD,
+            help="By default `list`. `retry` and `drop` take only posts that are set "
+            "aside, and need `--id`, `--kind`, `--key` or `--all`.",
+            times="perhaps",
+            words=("list", "retry", "drop"),
+        ),
+    ),
+    options=(
+        Option(
+            flags=("--kind",),
+            name="kind",
+            help="Only posts to this kind.",
+            kind=Kind.ENTITY_KIND,
+        ),
+        Option(
+            flags=("--key",), name="key", help="Only posts to this key.", kind=Kind.KEY
+        ),
+        Option(flags=("--id",), name="id", help="Only this post.", kind=Kind.COUNT),
+        Option(flags=("--failed",), name="failed", help="Only posts that have failed."),
+        Option(flags=("--all",), name="all", help="Retry or drop posts of any kind."),
+        Option(
+            flags=("--limit",),
+            name="limit",
+            help=f"How many posts, up to {MAX_POSTS}.",
+            kind=Kind.COUNT,
+            default=PAGE,
+        ),
+        Option(
+            flags=("--after",),
+            name="after",
+            help="Only posts with a higher id: the next page.",
+            kind=Kind.WHOLE,
+        ),
+    ),
+    details="It reads the store of the connected node, the oldest post first, and shows "
+    "no arguments. A post that is retried gets all its tries again, and passes "
+    "middleware with its sender's role. The node logs each post that it changes.",
+    changes="the store, with `retry` and `drop`",
+    view=View.POSTS,
+)
