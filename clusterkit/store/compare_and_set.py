@@ -129,7 +129,7 @@ def load_all(
         return [_load_one(*keys[0], transaction)]
     found: list[Versioned] = [(0, None)] * len(keys)
     if transaction.dialect.engine == "postgresql":
-        kinds, names = map(list, zip(*keys, strict=True))
+        kinds, names = zip(*keys, strict=True)
         for n, version, data in transaction.execute(
             _POSTGRES_LOAD, kinds=kinds, keys=names
         ):
@@ -167,13 +167,13 @@ def save_all(saves: Sequence[Save], transaction: Transaction) -> dict[int, int]:
     }
     saved = transaction.execute(
         _postgres_save(tuple(parts)),
-        kinds=list(kinds),
-        keys=list(keys),
-        versions=list(versions),
-        stamps=list(stamps),
-        values=[value or b"" for value in values],
-        nulls=[value is None for value in values],
-        keeps=list(keeps),
+        kinds=kinds,
+        keys=keys,
+        versions=versions,
+        stamps=stamps,
+        values=tuple([value or b"" for value in values]),
+        nulls=tuple([value is None for value in values]),
+        keeps=keeps,
         **arrays,
     )
     return dict(saved)
@@ -183,7 +183,7 @@ def find_saved(saves: Sequence[Save], transaction: Transaction) -> dict[int, int
     """Return the versions of the rows that have the stamps of these saves, by stamp."""
     if transaction.dialect.engine == "sqlite":
         return {}  # `save_all` has read the stamps, and counts these saves as its own
-    kinds, keys, _, stamps, *_ = map(list, zip(*saves, strict=True))
+    kinds, keys, _, stamps, *_ = zip(*saves, strict=True)
     found = transaction.execute(_POSTGRES_STAMPS, kinds=kinds, keys=keys, stamps=stamps)
     return dict(found)
 
@@ -213,9 +213,9 @@ def _rows_by_part(saves: Iterable[tuple[Save, Row]]) -> dict[Part, list[Row]]:
     for save, owner in saves:
         for part, rows in (save.parts or {}).items():
             if rows:
-                found.setdefault(part, []).extend(
-                    owner + r for r in part.distinct(rows)
-                )
+                listed = found.setdefault(part, [])
+                for row in part.distinct(rows):
+                    listed.append(owner + row)
     return dict(sorted(found.items(), key=lambda item: item[0].name))
 
 

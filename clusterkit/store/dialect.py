@@ -17,7 +17,7 @@ prefix and schema replace `ck_`. All times are microseconds. These words are rep
     {schema}      the name of the schema
 
 A parameter that is cast to an array is sent in binary, which is much faster. It needs at
-least one item that is not None.
+least one item that is not None. A tuple is faster than a list, but has no None at all.
 """
 
 from __future__ import annotations

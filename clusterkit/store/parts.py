@@ -82,9 +82,9 @@ class Part:
         """Return how many bytes the rows have in the columns of that type."""
         return sum(len(row[n]) for n in self._blobs for row in rows)
 
-    def arrays(self, rows: Sequence[Row]) -> dict[str, list[Any]]:
+    def arrays(self, rows: Sequence[Row]) -> dict[str, Row]:
         """Return the parameters of `postgres`, for rows that begin with a save's stamp."""
-        return dict(zip(self._arrays, map(list, zip(*rows, strict=True)), strict=True))
+        return dict(zip(self._arrays, zip(*rows, strict=True), strict=True))
 
     def run_in_sqlite(self, rows: Sequence[Row], transaction: Transaction) -> None:
         """Run the statement, for rows that begin with a save's kind, key and version."""

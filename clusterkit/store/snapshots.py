@@ -83,7 +83,7 @@ def _select(
     keys: Sequence[tuple[str, str]], columns: tuple[str, ...], transaction: Transaction
 ) -> list[Row]:
     if transaction.dialect.engine == "postgresql":
-        kinds, names = map(list, zip(*keys, strict=True))
+        kinds, names = zip(*keys, strict=True)
         return transaction.execute(_query(_POSTGRES, columns), kinds=kinds, keys=names)
     [(found,)] = transaction.execute(_query(_SQLITE, columns), keys=to_json(keys))
     return [tuple(row[1:]) for row in sorted(json.loads(found))]

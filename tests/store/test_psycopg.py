@@ -55,3 +55,18 @@ def test_a_name_that_psycopg_lacks_is_not_reported_as_a_missing_driver(monkeypat
     monkeypatch.delattr("psycopg.conninfo.conninfo_attempts")
     with pytest.raises(ConfigError, match=r"version of psycopg.*conninfo_attempts"):
         real_engine(parse_location("postgresql:///app"), 1)
+
+
+@pytest.mark.parametrize(
+    ("cast", "column"),
+    [
+        ("bigint", (0, -(2**63), 2**63 - 1)),
+        ("boolean", (False, True)),
+        ("text", ("", "NULL", 'ключ {"a",\\}')),
+        ("bytea", (b"", b"\0\xff" * 40_000)),
+    ],
+)
+async def test_a_tuple_arrives_as_an_array(postgres_url, cast, column):
+    async with node_with(postgres_url) as node:
+        rows = await node.store.database().read(f"select :a::{cast}[]", a=column)
+    assert rows == [(list(column),)]

@@ -24,6 +24,7 @@ from psycopg.waiting import Ready, Wait
 
 from clusterkit.net.fork_safety import Descriptor, keep_from_children
 from clusterkit.store.engine import Attempt, ReadOnly, Unavailable, unfit_psycopg
+from clusterkit.store.postgres.arrays import ColumnDumper
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -238,6 +239,7 @@ class Session(psycopg.Connection["Row"]):
         # Integers as in SQLite: parameters have 64 bits, and a sum is an `int`.
         self.adapters.register_dumper(int, Int8Dumper)
         self.adapters.register_dumper(int, Int8BinaryDumper)
+        self.adapters.register_dumper(tuple, ColumnDumper)
         self.adapters.register_loader("numeric", IntLoader)
         self.add_notice_handler(self._note_warning)
         self.pgconn.notify_handler = None  # psycopg would keep those of shared backends
