@@ -18,7 +18,7 @@ from contextlib import suppress
 from enum import Enum
 from functools import cached_property, lru_cache, partial
 from types import MemberDescriptorType
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.wire.class_codecs import (
     BESIDE,
@@ -27,7 +27,8 @@ from clusterkit.wire.class_codecs import (
     Aside,
     Conversion,
 )
-from clusterkit.wire.declared_types import fits, hints_of
+from clusterkit.wire.class_fields import Field, fields_of
+from clusterkit.wire.declared_types import fits
 from clusterkit.wire.fingerprint import Fingerprint
 from clusterkit.wire.messages import LEAVES
 
@@ -44,29 +45,20 @@ _ODD_EXTRAS: Final = BESIDE + BESIDE
 """The key for those extra values of a model whose names cannot be keys."""
 
 
-class _Field(NamedTuple):
-    annotation: Any
-    default: Any  # `MISSING` if there is none
-    factory: Callable[[], Any] | None
-    constraints: Any = ()
+def _make_default(field: Field) -> Any:
+    return _copy(field.default) if field.factory is None else field.factory()
 
-    @property
-    def is_required(self) -> bool:
-        return self.default is MISSING and self.factory is None
 
-    def make_default(self) -> Any:
-        return _copy(self.default) if self.factory is None else self.factory()
-
-    def allows(self, value: Any) -> bool:
-        """Return whether a value has the declared type, or that of the default."""
-        if fits(value, self.annotation):
-            return True
-        with suppress(Exception):  # a factory may need the other fields
-            default = self.make_default()
-            if isinstance(default, _CONTAINERS):
-                return _equal(value, default)
-            return type(value) is type(default)
-        return False
+def _allows(field: Field, value: Any) -> bool:
+    """Return whether a value has the declared type, or that of the default."""
+    if fits(value, field.annotation):
+        return True
+    with suppress(Exception):  # a factory may need the other fields
+        default = _make_default(field)
+        if isinstance(default, _CONTAINERS):
+            return _equal(value, default)
+        return type(value) is type(default)
+    return False
 
 
 class _Fields(ABC):
@@ -86,7 +78,7 @@ class _Fields(ABC):
     def _build(self, content: Any, reader: Reader) -> Any: ...
 
     @abstractmethod
-    def _declared(self) -> dict[str, _Field]:
+    def _declared(self) -> dict[str, Field]:
         """Return the fields that the constructor takes."""
 
     @abstractmethod
@@ -101,7 +93,7 @@ class _Fields(ABC):
         return None
 
     @cached_property
-    def _fields(self) -> dict[str, _Field]:
+    def _fields(self) -> dict[str, Field]:
         # Not at `register`: an annotation may name a class that is defined later.
         return self._declared()
 
@@ -167,7 +159,7 @@ class _Fields(ABC):
             return False
         unchanged = self._fingerprint.same_fields(content.get(FINGERPRINT, b""))
         return all(
-            name in unchanged or name not in values or field.allows(values[name])
+            name in unchanged or name not in values or _allows(field, values[name])
             for name, field in fields.items()
         )
 
@@ -220,22 +212,12 @@ class DataclassFields(_Fields):
                 object.__setattr__(instance, name, value)
         return instance
 
-    def _declared(self) -> dict[str, _Field]:
+    def _declared(self) -> dict[str, Field]:
         return {name: self._all_fields[name] for name in self._arguments}
 
     @cached_property
-    def _all_fields(self) -> dict[str, _Field]:
-        if self._is_pydantic:
-            return _pydantic_fields(self._cls.__pydantic_fields__)
-        hints, none = hints_of(self._cls), dataclasses.MISSING
-        return {
-            f.name: _Field(
-                hints.get(f.name, f.type),
-                MISSING if f.default is none else f.default,
-                None if f.default_factory is none else f.default_factory,
-            )
-            for f in dataclasses.fields(self._cls)
-        }
+    def _all_fields(self) -> dict[str, Field]:
+        return fields_of(self._cls) or {}
 
     def _construct(self, values: dict[str, Any]) -> Any:
         if not self._validates_by_name:
@@ -253,7 +235,7 @@ class DataclassFields(_Fields):
             if name in values:
                 object.__setattr__(instance, name, values[name])
             elif not field.is_required:
-                object.__setattr__(instance, name, field.make_default())
+                object.__setattr__(instance, name, _make_default(field))
         with suppress(Exception):  # it sets what is not a field, until it refuses again
             instance.__post_init__()
         return instance
@@ -297,9 +279,8 @@ class ModelFields(_Fields):
                 setattr(model, name, value)
         return model
 
-    def _declared(self) -> dict[str, _Field]:
-        self._cls.model_rebuild(raise_errors=False)  # as its first validation does
-        return _pydantic_fields(self._cls.model_fields)
+    def _declared(self) -> dict[str, Field]:
+        return fields_of(self._cls) or {}
 
     def _construct(self, values: dict[str, Any], *, strict: bool = True) -> Any:
         cls = self._cls
@@ -351,18 +332,6 @@ class ModelFields(_Fields):
 
 def _pydantic_version() -> list[int]:
     return [int(part) for part in sys.modules["pydantic"].VERSION.split(".")[:2]]
-
-
-def _pydantic_fields(infos: Mapping[str, Any]) -> dict[str, _Field]:
-    return {
-        name: _Field(
-            info.annotation,
-            MISSING if info.is_required() or info.default_factory else info.default,
-            info.default_factory,
-            info.metadata,
-        )
-        for name, info in infos.items()
-    }
 
 
 def _own_methods(cls: type) -> list[Any]:

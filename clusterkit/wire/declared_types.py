@@ -1,17 +1,18 @@
-"""Whether a value is of the type that its field declares.
+"""Reads annotations, and tells whether a value is of the type that one declares.
 
-Only types count here, not constraints or validators. An annotation that this module
-does not understand allows any value.
+Only types count here, not constraints or validators. For `fits`, an annotation that this
+module does not understand allows any value.
 """
 
 from __future__ import annotations
 
+import sys
 import typing
 from collections.abc import Collection, Mapping
 from datetime import date, datetime
 from decimal import Decimal
 from enum import Enum
-from types import UnionType
+from types import SimpleNamespace, UnionType
 from typing import Annotated, Any, Final, Literal, get_args, get_origin
 
 from clusterkit.introspection import annotations_of
@@ -21,6 +22,8 @@ _ALSO: Final[dict[type, type]] = {float: int, Decimal: int}
 
 _MARKERS: Final = {"Datetime": datetime, "Date": date, "EmailStr": str}
 """The types behind pydantic's `FutureDatetime` and the like, by the end of the name."""
+
+_QUALIFIERS: Final = frozenset({"Final", "NotRequired", "ReadOnly", "Required"})
 
 
 def hints_of(cls: type) -> dict[str, Any]:
@@ -37,6 +40,41 @@ def hints_of(cls: type) -> dict[str, Any]:
             except Exception:  # noqa: BLE001 - an annotation is any expression
                 hints[name] = annotations_of(base, as_written=True)[name]
     return hints
+
+
+def evaluated(annotation: Any, names: dict[str, Any]) -> Any:
+    """Return an annotation with the text in it evaluated, among the global `names`.
+
+    Raises:
+        Exception: Whatever the text raises, as an expression.
+    """
+    if isinstance(annotation, typing.ForwardRef):  # it may hold an earlier result
+        module = sys.modules.get(annotation.__forward_module__ or "")
+        names = names | vars(module) if module else names
+        annotation = annotation.__forward_arg__
+    if isinstance(annotation, str):
+        annotation = typing.ForwardRef(annotation, is_argument=False, is_class=True)
+    alone = SimpleNamespace(__annotations__={"it": annotation})
+    return typing.get_type_hints(alone, names, {}, include_extras=True)["it"]
+
+
+def qualifiers_of(annotation: Any) -> tuple[Any, set[str]]:
+    """Return the type inside `Annotated`, `NotRequired` and the like, and their names."""
+    found = set()
+    while True:
+        origin = get_origin(annotation)
+        name = getattr(origin, "_name", "")
+        if origin is not Annotated and name not in _QUALIFIERS:
+            return annotation, found
+        found.add(name)
+        annotation = get_args(annotation)[0]
+
+
+def marked_type(cls: type) -> type | None:
+    """Return the type of the values for a marker of pydantic, such as `PastDate`."""
+    if not cls.__module__.startswith("pydantic."):
+        return None
+    return next((t for end, t in _MARKERS.items() if cls.__name__.endswith(end)), None)
 
 
 def is_typed_dict(annotation: Any) -> bool:
@@ -58,9 +96,8 @@ def aliased(annotation: Any) -> Any:
 
 def fits(value: Any, annotation: Any) -> bool:
     """Return whether `value` can be of the type `annotation`."""
+    annotation, _ = qualifiers_of(annotation)
     origin, arguments = get_origin(annotation), get_args(annotation)
-    if origin in (Annotated, typing.Required, typing.NotRequired):
-        return fits(value, arguments[0])
     if origin in (typing.Union, UnionType):
         return any(fits(value, member) for member in arguments)
     if origin is Literal:
@@ -82,8 +119,7 @@ def _is_instance(value: Any, cls: Any) -> bool:
     if issubclass(cls, Enum):  # `use_enum_values` keeps the value of the member
         return isinstance(value, cls) or value in [member.value for member in cls]
     if cls.__module__.startswith("pydantic.") and not hasattr(cls, "model_fields"):
-        meant = [kind for end, kind in _MARKERS.items() if cls.__name__.endswith(end)]
-        return not meant or isinstance(value, meant[0])
+        return isinstance(value, marked_type(cls) or object)
     if type(value) in (dict, list, set, tuple) and issubclass(cls, type(value)):
         return True  # a `Counter` is stored as a `dict`
     try:

@@ -158,6 +158,18 @@ def register_conversion(
     return holder.cls
 
 
+def registered_name(cls: type) -> str | None:
+    """Return the name that stored values have for a class; None if it has none."""
+    entry = _names.get(cls)
+    return None if entry is None else entry.stored_name
+
+
+def registered_class(name: str) -> type | None:
+    """Return the class that is registered under a name, if any."""
+    entry = _registered.get(name)
+    return None if entry is None else entry.cls
+
+
 def same_source(one: type, other: type) -> bool:
     """Return whether two modules of one file define a class each.
 

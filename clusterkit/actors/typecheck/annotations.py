@@ -12,20 +12,16 @@ from decimal import Decimal
 from enum import Enum, Flag
 from itertools import chain
 from numbers import Number
-from types import SimpleNamespace, UnionType
+from types import UnionType
 from typing import (
-    Annotated,
     Any,
     Final,
     Literal,
-    NewType,
     TypeVar,
     Union,
     Unpack,
     get_args,
     get_origin,
-    get_type_hints,
-    is_typeddict,
 )
 
 from clusterkit.actors.typecheck.values import (
@@ -38,6 +34,12 @@ from clusterkit.actors.typecheck.values import (
     Test,
     annotation_text,
     shortened,
+)
+from clusterkit.wire.declared_types import (
+    aliased,
+    evaluated,
+    is_typed_dict,
+    qualifiers_of,
 )
 
 _KINDS: Final[tuple[tuple[type, ...], ...]] = (
@@ -64,10 +66,8 @@ def compile_test(annotation: object, names: dict[str, Any]) -> Test | None:
         names: The global names of the module that it was written in.
     """
     text = annotation if isinstance(annotation, str) else annotation_text(annotation)
-    alone = SimpleNamespace(__annotations__={"it": annotation})
     try:
-        # Alone, because `get_type_hints` fails for all if one cannot be resolved.
-        return _test(get_type_hints(alone, names)["it"], shortened(text), 0)
+        return _test(evaluated(annotation, names), shortened(text), 0)
     except Exception:  # noqa: BLE001 - an annotation may be anything, and raise anything
         return None
 
@@ -107,7 +107,7 @@ def _takes_all(cls: type) -> bool:
 
 
 def _test_of_class(cls: type, text: str) -> Test:
-    if is_typeddict(cls):
+    if is_typed_dict(cls):
         return OfType(text, (dict,))
     if issubclass(cls, Flag):  # the value of a combination is not that of a member
         return OfType(text, (cls, str, *_classes(int)))
@@ -142,14 +142,11 @@ def _any_of(tests: list[Test | None], text: str) -> Test | None:
 def _plain(annotation: Any) -> Any:
     """Return what an alias, a `NewType`, a `TypeVar` or `Annotated` stands for."""
     for _ in range(MAX_DEPTH):
-        if get_origin(annotation) is Annotated:
-            annotation = get_args(annotation)[0]
-        elif isinstance(annotation, TypeVar):
+        annotation, _ = qualifiers_of(annotation)
+        if isinstance(annotation, TypeVar):
             annotation = annotation.__bound__ or Any
-        elif isinstance(annotation, NewType):
-            annotation = annotation.__supertype__
-        elif hasattr(annotation, "__value__"):
-            annotation = annotation.__value__
+        elif (named := aliased(get_origin(annotation) or annotation)) is not None:
+            annotation = named
         else:
             return annotation
     return Any

@@ -1,20 +1,34 @@
-"""`StateCodec` loads the states of one class; `State` is that of one running entity."""
+"""`StateCodec` loads the states of one class; `State` is that of one running entity.
+
+A row is `{"version":2,"state":…}`. Any other row is what `dump` has stored, in msgpack,
+and has version 0. A load migrates in memory only, so a rollback still reads the row.
+"""
 
 from __future__ import annotations
 
-import json
-from dataclasses import asdict, is_dataclass
+from contextlib import suppress
+from functools import cached_property
 from types import NoneType
-from typing import TYPE_CHECKING, Any, get_args
+from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.errors import EncodeError, NewerState
+from clusterkit.errors import ConfigError, DecodeError, EncodeError, NewerState
 from clusterkit.wire.class_codecs import Findings
+from clusterkit.wire.state.builder import form_of
+from clusterkit.wire.state.form import Misfit, Reading, Unsupported
+from clusterkit.wire.state.json_text import bytes_of, plain_of
+from clusterkit.wire.state.objects import Object
+from clusterkit.wire.state.unions import Union
 from clusterkit.wire.stored_values import decode_stored
+from clusterkit.wire.validation import MAX_DEPTH, Undecodable
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.wire.codec import Codec
+    from clusterkit.wire.state.form import Form, Unknown
+
+MAX_ROW: Final = 16 * 1024 * 1024
+"""Bytes to which a row may grow. Every turn encodes all of it, and the node waits."""
 
 
 class StateCodec:
@@ -36,20 +50,51 @@ class StateCodec:
         migrate: Callable[[Any, int], Any] | None = None,
     ) -> None:
         self.version = version
+        self._annotation = annotation
         self._owner = owner
         self._migrate = migrate
-        self._members = get_args(annotation) or (annotation,)
+        self._head = f'{{"version":{version},"state":'
+
+    @cached_property
+    def _form(self) -> Form:
+        return form_of(self._annotation, self._owner)
 
     def check(self, *, is_early: bool = False) -> None:
         """Raise `ConfigError` if the annotation is no type of a state.
 
         Args:
-            is_early: Whether names in annotations may still be undefined.
+            is_early: Whether classes may still be undefined, or not registered yet.
         """
+        try:
+            _ = self._form
+        except Unsupported as error:
+            if is_early and error.may_pass:
+                return
+            where = f"{error.field}: " if error.field else ""
+            raise ConfigError(
+                f"the state of {self._owner.__name__} cannot be stored: {where}{error}"
+            ) from None
+
+    def check_initial(self) -> None:
+        """Raise `ConfigError` if `initial` has no value to return."""
+        form = self._form
+        if NoneType in form.types:
+            return
+        if isinstance(form, Object) and form.required:
+            problem = f"{form.name}.{form.required[0]} has no default"
+        elif isinstance(form, Union):
+            problem = "it may be of several types"
+        else:
+            return
+        raise ConfigError(
+            f"{self._owner.__name__} has no state for a new key, because {problem}; "
+            f"define initial(self), or declare the state as {form.name} | None"
+        )
 
     def initial(self) -> Any:
         """Return `S()`, or None for `S | None`."""
-        return None if NoneType in self._members else self._members[0]()
+        types = self._form.types
+        return None if NoneType in types else types[0]()
 
     def load(
         self, row: bytes | None, codec: Codec, initial: Callable[[], Any] | None = None
@@ -64,26 +109,107 @@ class StateCodec:
         Raises:
             NewerState: The row has a higher version.
             DecodeError: The row does not fit the class, or `migrate` has failed.
+            EncodeError: The initial value does not fit its annotation.
         """
-        state = State(self, initial or self.initial)
-        if row is None:
-            state.reset()
-        else:
-            if row.startswith(b"{"):
-                version, plain = json.loads(row).values()
-            else:
-                version, plain = 0, decode_stored(codec, row, Findings())
-            if version > self.version:
-                raise NewerState(f"the state has version {version}")
-            for step in range(version, self.version):
-                plain = self._migrate(plain, step) if self._migrate else plain
-            state.value = self.read(plain)
-        state.keep(state.encode())
+        initial = initial or self.initial
+        state, is_made = self._load_once(row, codec, initial)
+        if is_made:
+            _save_if_random(state, self._load_once(row, codec, initial)[0])
         return state
 
-    def read(self, plain: Any) -> Any:
-        """Return the value for plain data."""
-        return None if plain is None else self._members[0](**plain)
+    def write(self, value: Any, unknown: Unknown) -> bytes:
+        """Return the row for a value.
+
+        Raises:
+            EncodeError: The value does not fit its annotation.
+        """
+        try:
+            text = self._form.write(value, MAX_DEPTH, unknown)
+        except (Misfit, Unsupported) as error:
+            raise EncodeError(str(error)) from error.__cause__
+        return bytes_of(f"{self._head}{text}}}")
+
+    def read(self, plain: Any) -> tuple[Any, Reading]:
+        """Return the value for plain data of this version, and what was noticed."""
+        reading = Reading()
+        return self._form.read(plain, reading), reading
+
+    def _load_once(
+        self, row: bytes | None, codec: Codec, initial: Callable[[], Any]
+    ) -> tuple[State, bool]:
+        """Return a state, and whether the application's code has made a part of it."""
+        if row is None:
+            return State(self, initial, initial(), {}), True
+        version, plain = _opened(row, codec)
+        self._refuse_newer(version)
+        plain = self._migrated(plain, version)
+        try:
+            value, reading = self.read(plain)
+            state = State(self, initial, value, reading.unknown)
+        except Exception as error:  # also that of a default's factory
+            raise self._unreadable(version, error) from error
+        return state, reading.has_defaults or version < self.version
+
+    def _refuse_newer(self, version: int) -> None:
+        if version > self.version:
+            raise NewerState(
+                f"the stored state has version {version}, and {self._owner.__name__} on "
+                f"this host has version {self.version}; deploy the newer release here"
+            )
+
+    def _migrated(self, plain: Any, version: int) -> Any:
+        if self._migrate is None or (plain is None and NoneType in self._form.types):
+            return plain
+        for step in range(version, self.version):
+            call = f"{self._owner.__name__}.migrate(old, {step})"
+            try:
+                new = self._migrate(plain, step)
+            except Exception as error:
+                raise DecodeError(f"{call} raised {_text(error)}") from error
+            if (
+                new is None and plain is not None
+            ):  # for `S | None` it would erase the state
+                raise DecodeError(
+                    f"{call} returned None; return the data for each version"
+                )
+            plain = new
+        return plain
+
+    def _unreadable(self, version: int, error: Exception) -> DecodeError:
+        remedy = "raise version=, and convert it in migrate"
+        if version < self.version:
+            remedy = "convert it in migrate"
+        return DecodeError(
+            f"{self._owner.__name__} cannot read its stored state of version {version}: "
+            f"{_text(error)}; {remedy}"
+        )
+
+
+def _opened(row: bytes, codec: Codec) -> tuple[int, Any]:
+    """Return the version and the plain data of a row."""
+    if not row.startswith(b"{") or len(row) == 1:  # in msgpack, `{` alone is 123
+        value = decode_stored(codec, row, Findings())
+        if isinstance(value, Undecodable):
+            raise DecodeError(f"what dump has stored cannot be decoded: {value.reason}")
+        return 0, value
+    try:
+        plain = plain_of(row)
+    except (ValueError, RecursionError) as error:
+        raise DecodeError(f"the stored state is damaged: {error}") from None
+    version = plain.get("version")
+    if type(version) is not int or version < 1 or "state" not in plain:
+        raise DecodeError('the stored state is damaged: it needs "version" and "state"')
+    return version, plain["state"]
+
+
+def _save_if_random(state: State, again: State) -> None:
+    """Let the next turn write a state that the next load would make differently."""
+    state.is_unsaved = state.row != again.row
+
+
+def _text(error: Exception) -> str:
+    is_ours = isinstance(error, Misfit | EncodeError)
+    return str(error) if is_ours else f"{type(error).__name__}: {error}"
 
 
 class State:
@@ -92,15 +218,31 @@ class State:
     Attributes:
         value: What handlers see as `self.state`, and may assign.
         row: Its encoding after the last turn that counts, or after the load.
+        is_unsaved: Whether the next turn has to write `row`, even without a change.
     """
 
-    __slots__ = ("_codec", "_initial", "row", "value")
+    __slots__ = (
+        "_codec",
+        "_initial",
+        "_root",
+        "_unknown",
+        "is_unsaved",
+        "row",
+        "value",
+    )
 
-    def __init__(self, codec: StateCodec, initial: Callable[[], Any]) -> None:
+    def __init__(
+        self,
+        codec: StateCodec,
+        initial: Callable[[], Any],
+        value: Any,
+        unknown: Unknown,
+    ) -> None:
         self._codec = codec
         self._initial = initial
-        self.value: Any = None
-        self.row = b""
+        self._take(value, unknown)
+        self.row = codec.write(value, unknown)
+        self.is_unsaved = False
 
     def encode(self) -> bytes:
         """Return the row for `value`.
@@ -108,34 +250,53 @@ class State:
         Raises:
             EncodeError: A value does not fit its annotation, or the row is too large.
         """
-        value: Any = self.value
-        plain = asdict(value) if is_dataclass(type(value)) else value
-        try:
-            return json.dumps({"version": self._codec.version, "state": plain}).encode()
-        except TypeError as error:
-            raise EncodeError(str(error)) from error
+        row = self._codec.write(self.value, self._unknown_fields())
+        # A row that a migration has taken beyond the limit can still be read, and shrink.
+        if len(row) > MAX_ROW and len(row) > len(self.row):
+            raise EncodeError(
+                f"the state would have {len(row):,} bytes, and the limit is {MAX_ROW:,}; "
+                "spread it over several keys, or keep a part in a table"
+            )
+        return row
 
     def is_change(self, row: bytes) -> bool:
         """Return whether a turn that ends with this row has to write it."""
-        return row != self.row
+        return self.is_unsaved or row != self.row
 
     def keep(self, row: bytes) -> None:
         """Note that a turn which ends with this row counts."""
         self.row = row
+        self.is_unsaved = False
+        if self.value is None:
+            self._take(None, {})
 
     def undo(self) -> None:
         """Go back to `row`. A value that has not changed stays the same object."""
-        try:
+        with suppress(EncodeError):
             if self.encode() == self.row:
                 return
-        except EncodeError:
-            pass
         self.renew()
 
     def renew(self) -> None:
         """Replace `value` by new objects that are read from `row`."""
-        self.value = self._codec.read(json.loads(self.row)["state"])
+        value, reading = self._codec.read(plain_of(self.row)["state"])
+        self._take(value, reading.unknown)
 
     def reset(self) -> None:
         """Replace `value` by the initial one, for a delete; `undo` takes that back."""
-        self.value = self._initial()
+        self._take(self._initial(), {})
+
+    def _take(self, value: Any, unknown: Unknown) -> None:
+        self.value = value
+        self._unknown = unknown or _NO_FIELDS
+        self._root = unknown.get(id(value))
+
+    def _unknown_fields(self) -> Unknown:
+        """Return them; those of the root stay when a handler replaces that object."""
+        if self._root is None or self._root.owner is self.value:
+            return self._unknown
+        return {id(self.value): self._root} | self._unknown
+
+
+_NO_FIELDS: Final[Unknown] = {}
+"""Shared by all states without unknown fields, for memory."""

@@ -1,0 +1,235 @@
+"""The forms of lists, tuples, sets and maps, and of `Any`."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING, Any, Final
+
+from clusterkit.wire.state.form import ALL_KINDS, Form, Misfit, shown, too_deep
+from clusterkit.wire.state.leaves import BOOL, INT, NONE, STR, Float
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from clusterkit.wire.state.form import Reading, Unknown
+
+SEQUENCES: Final = (list, tuple, set, frozenset, deque)
+"""What is read in place of a list."""
+
+
+class Items(Form):
+    """A list, set or tuple of any length. A set is sorted by the JSON of its items."""
+
+    def __init__(self, cls: type, item: Form) -> None:
+        self.name = cls.__name__
+        self.types = (cls,)
+        self.kinds = (list,)
+        self._cls = cls
+        self._item = item
+        self._is_set = cls in (set, frozenset)
+
+    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+        if type(value) is not self._cls:
+            raise self.misfit(value)
+        if room < 1:
+            raise too_deep()
+        room -= 1
+        write = self._item.write
+        texts: list[str] = []
+        try:
+            for item in value:  # type: ignore[attr-defined]
+                texts.append(write(item, room, unknown))  # noqa: PERF401 - it counts
+        except Misfit as misfit:
+            misfit.inside("{…}" if self._is_set else f"[{len(texts)}]")
+            raise
+        if self._is_set:
+            texts.sort()
+        return f"[{','.join(texts)}]"
+
+    def read(self, plain: Any, reading: Reading) -> Any:
+        if not isinstance(plain, SEQUENCES):
+            raise self.misfit(plain)
+        read = self._item.read
+        items: list[Any] = []
+        try:
+            for item in plain:
+                items.append(read(item, reading))  # noqa: PERF401 - it counts
+        except Misfit as misfit:
+            misfit.inside(f"[{len(items)}]")
+            raise
+        return items if self._cls is list else self._cls(items)
+
+
+class Deque(Items):
+    """A `deque`. One with a `maxlen` is an object of that and its `items`."""
+
+    def __init__(self, item: Form) -> None:
+        super().__init__(deque, item)
+        self.kinds = (list, dict)
+
+    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+        text = super().write(value, room, unknown)
+        limit = value.maxlen
+        return text if limit is None else f'{{"maxlen":{limit},"items":{text}}}'
+
+    def read(self, plain: Any, reading: Reading) -> Any:
+        limit = getattr(plain, "maxlen", None)
+        if type(plain) is dict and plain.keys() == {"maxlen", "items"}:
+            plain, limit = plain["items"], plain["maxlen"]
+        return deque(super().read(plain, reading), limit)
+
+
+class FixedTuple(Form):
+    """A tuple with a type for each place."""
+
+    def __init__(self, *items: Form) -> None:
+        self.name = f"tuple of {len(items)}"
+        self.types = (tuple,)
+        self.kinds = (list,)
+        self._items = items
+
+    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+        if type(value) is not tuple or len(value) != len(self._items):
+            raise self.misfit(value)
+        if room < 1:
+            raise too_deep()
+        texts: list[str] = []
+        try:
+            for form, item in zip(self._items, value, strict=True):
+                texts.append(form.write(item, room - 1, unknown))
+        except Misfit as misfit:
+            misfit.inside(f"[{len(texts)}]")
+            raise
+        return f"[{','.join(texts)}]"
+
+    def read(self, plain: Any, reading: Reading) -> Any:
+        if not isinstance(plain, list | tuple) or len(plain) != len(self._items):
+            raise self.misfit(plain)
+        items: list[Any] = []
+        try:
+            for form, item in zip(self._items, plain, strict=True):
+                items.append(form.read(item, reading))
+        except Misfit as misfit:
+            misfit.inside(f"[{len(items)}]")
+            raise
+        return tuple(items)
+
+    def misfit(self, value: Any) -> Misfit:
+        if type(value) in (list, tuple):
+            given = f"{type(value).__name__} of {len(value)}"
+            return Misfit(f"{given} where {self.name} is declared")
+        return super().misfit(value)
+
+
+class Map(Form):
+    """A `dict`, in its order.
+
+    It is an object if its keys are written as text or are integers, and otherwise a
+    list of pairs.
+    """
+
+    def __init__(self, cls: type[dict[Any, Any]], key: Form, item: Form) -> None:
+        self.name = cls.__name__
+        self.types = (cls,)
+        self.kinds = (dict,)
+        self._cls = cls
+        self._key = STR if isinstance(key, _Anything) else key
+        self._item = item
+        self._has_numbers = self._has_pairs = False
+
+    def finish(self) -> None:
+        key = self._key.resolved()
+        key.finish()
+        self._has_numbers = key.kinds == (int,)
+        self._has_pairs = key.kinds not in ((str,), (int,))
+        self.kinds = (list,) if self._has_pairs else (dict,)
+
+    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+        if type(value) is not self._cls:
+            raise self.misfit(value)
+        if room < 1:
+            raise too_deep()
+        room -= 1
+        write_key, write = self._key.write, self._item.write
+        texts = []
+        for key, item in value.items():
+            try:
+                label = write_key(key, room, unknown)
+            except Misfit as misfit:
+                misfit.inside(f" at the key {shown(key)}")
+                raise
+            try:
+                text = write(item, room, unknown)
+            except Misfit as misfit:
+                misfit.inside(f"[{shown(key)}]")
+                raise
+            if self._has_pairs:
+                texts.append(f"[{label},{text}]")
+            else:
+                texts.append(
+                    f'"{label}":{text}' if self._has_numbers else f"{label}:{text}"
+                )
+        joined = ",".join(texts)
+        return f"[{joined}]" if self._has_pairs else f"{{{joined}}}"
+
+    def read(self, plain: Any, reading: Reading) -> Any:
+        value = self._cls()
+        for key, item in self._pairs(plain):
+            try:
+                is_number = self._has_numbers and type(key) is str
+                found = self._key.read(_number(key) if is_number else key, reading)
+                if found in value:
+                    raise Misfit("the key is there twice")  # noqa: TRY301 - for its path
+                value[found] = self._item.read(item, reading)
+            except Misfit as misfit:
+                misfit.inside(f"[{shown(key)}]")
+                raise
+        return value
+
+    def _pairs(self, plain: Any) -> Iterable[Any]:
+        if isinstance(plain, dict):
+            return plain.items()
+        is_list = self._has_pairs and type(plain) is list
+        if is_list and all(type(pair) is list and len(pair) == 2 for pair in plain):
+            return list(plain)
+        raise self.misfit(plain)
+
+
+def _number(text: str) -> int | str:
+    try:
+        return int(text)
+    except ValueError:
+        return text  # the form of the key names the problem
+
+
+class _Anything(Form):
+    """`Any`. Nothing says what to read, so it takes only what JSON has."""
+
+    def __init__(self) -> None:
+        self.name = "Any"
+        self.types = self.kinds = ALL_KINDS
+        forms = (
+            NONE,
+            BOOL,
+            INT,
+            Float(taken=[str]),
+            STR,
+            Items(list, self),
+            Map(dict, STR, self),
+        )
+        self._forms = {form.types[0]: form for form in forms}
+
+    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+        form = self._forms.get(type(value))
+        if form is None:
+            raise Misfit(
+                f"{type(value).__name__} where Any is declared, which takes only the "
+                "types of JSON; declare the type"
+            )
+        return form.write(value, room, unknown)
+
+    def read(self, plain: Any, reading: Reading) -> Any:
+        return plain
+
+
+ANY: Final = _Anything()

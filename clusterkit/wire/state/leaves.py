@@ -1,0 +1,287 @@
+"""The forms of numbers, text, bytes, enums and other values without parts."""
+
+from __future__ import annotations
+
+import json
+import math
+from base64 import b64decode, b64encode
+from decimal import Decimal
+from enum import Enum, Flag
+from json.encoder import encode_basestring as quoted
+from types import NoneType
+from typing import TYPE_CHECKING, Any, Final
+from uuid import UUID
+
+from clusterkit.wire.state import times
+from clusterkit.wire.state.form import Form, Misfit, Unsupported, shown
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Container, Iterable
+
+    from clusterkit.wire.state.form import Reading, Unknown
+
+MAX_DIGITS: Final = 4_000
+"""Digits of an integer. Python's `json` reads 4,300, and PostgreSQL more."""
+
+_ABOVE: Final = 10**MAX_DIGITS
+_BELOW: Final = -_ABOVE
+_NOT_FINITE: Final = ("NaN", "Infinity", "-Infinity")
+_SCALARS: Final = (NoneType, bool, int, float, str)
+
+
+class _Native(Form):
+    """A type that JSON has, too."""
+
+    def __init__(self, cls: type) -> None:
+        self.name = cls.__name__
+        self.types = self.kinds = (cls,)
+
+    def read(self, plain: Any, reading: Reading) -> Any:
+        if type(plain) not in self.types:
+            raise self.misfit(plain)
+        return plain
+
+
+class _Str(_Native):
+    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+        if type(value) is not str:
+            raise self.misfit(value)
+        return quoted(value)
+
+
+class _Bool(_Native):
+    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+        if type(value) is not bool:
+            raise self.misfit(value)
+        return "true" if value else "false"
+
+
+class _Int(_Native):
+    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+        if type(value) is not int:
+            raise self.misfit(value)
+        if not _BELOW < value < _ABOVE:
+            raise Misfit(f"the integer has more than {MAX_DIGITS:,} digits")
+        return f"{value}"
+
+
+class Float(Form):
+    """A `float`. An `int` may stand for it and stays one; NaN and infinity are text.
+
+    Args:
+        taken: The kinds of plain data that mean something else here, as in a union.
+    """
+
+    def __init__(self, taken: Container[type] = ()) -> None:
+        self.name = "float"
+        self.kinds = (float, *(kind for kind in (int, str) if kind not in taken))
+        self.types = (float, int) if int in self.kinds else (float,)
+
+    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+        if type(value) is not float:
+            if type(value) in self.types:
+                return INT.write(value, room, unknown)
+            raise self.misfit(value)
+        if math.isfinite(value):
+            return repr(value)
+        if str not in self.kinds:
+            raise Misfit(f"{value} would load as text here; declare only float")
+        return f'"{json.dumps(value)}"'
+
+    def read(self, plain: Any, reading: Reading) -> Any:
+        if type(plain) in self.types:
+            return plain
+        if str in self.kinds and plain in _NOT_FINITE:
+            return float(plain)
+        raise self.misfit(plain)
+
+
+class Text(Form):
+    """A type that is written as text.
+
+    Args:
+        cls: The type.
+        to_text: Returns the text of a value, or raises `Misfit`.
+        of_text: Returns the value of a text, or raises `ValueError` or the like.
+    """
+
+    def __init__(
+        self, cls: type, to_text: Callable[[Any], str], of_text: Callable[[str], Any]
+    ) -> None:
+        self.name = cls.__name__
+        self.types = (cls,)
+        self.kinds = (str,)
+        self._cls = cls
+        self._to_text = to_text
+        self._of_text = of_text
+
+    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+        if type(value) is not self._cls:
+            raise self.misfit(value)
+        return quoted(self._to_text(value))
+
+    def read(self, plain: Any, reading: Reading) -> Any:
+        if type(plain) is self._cls:
+            return plain
+        if type(plain) is not str:
+            raise self.misfit(plain)
+        try:
+            return self._of_text(plain)
+        except (ValueError, ArithmeticError):
+            raise Misfit(f"{shown(plain)} is no {self.name}") from None
+
+
+class _Decimal(Text):
+    """An `int` may stand for a `Decimal`, as `sum([])` does."""
+
+    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+        return super().write(
+            Decimal(value) if type(value) is int else value, room, unknown
+        )
+
+    def read(self, plain: Any, reading: Reading) -> Any:
+        return Decimal(plain) if type(plain) is int else super().read(plain, reading)
+
+
+class Constants(Form):
+    """None, a `Literal` or an enum: a few values, each with its plain data.
+
+    Attributes:
+        pairs: The values, each with its plain data.
+    """
+
+    def __init__(self, name: str, pairs: Iterable[tuple[Any, Any]]) -> None:
+        self.name = name
+        self.pairs = list(pairs)
+        self.types = tuple({type(value): 0 for value, _ in self.pairs})
+        self.kinds = tuple({type(plain): 0 for _, plain in self.pairs})
+        # With the type, because 1, 1.0 and True are equal.
+        self._texts = {
+            (type(value), value): json.dumps(plain, ensure_ascii=False)
+            for value, plain in self.pairs
+        }
+        self._values = {(type(value), value): value for value, _ in self.pairs}
+        self._values |= {(type(plain), plain): value for value, plain in self.pairs}
+        for value, plain in self.pairs:
+            if (other := self._values[type(plain), plain]) != value:
+                raise Unsupported(f"{value!r} and {other!r} look alike in JSON")
+
+    def has(self, plain: Any) -> bool:
+        """Return whether `read` takes this."""
+        kind = type(plain)
+        return (kind in self.kinds or kind in self.types) and (
+            kind,
+            plain,
+        ) in self._values
+
+    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+        try:
+            return self._texts[type(value), value]
+        except (KeyError, TypeError):
+            raise self.misfit(value) from None
+
+    def read(self, plain: Any, reading: Reading) -> Any:
+        try:
+            return self._values[type(plain), plain]
+        except (KeyError, TypeError):
+            raise self.misfit(plain) from None
+
+    def misfit(self, value: Any) -> Misfit:
+        if type(value) in self.types or type(value) in self.kinds:
+            return Misfit(f"{shown(value)} where {self.name} is declared")
+        return super().misfit(value)
+
+
+class _Flags(Form):
+    def __init__(self, cls: type[Flag]) -> None:
+        self.name = cls.__name__
+        self.types = (cls,)
+        self.kinds = (int,)
+        self._cls = cls
+
+    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+        if type(value) is not self._cls:
+            raise self.misfit(value)
+        return INT.write(value.value, room, unknown)
+
+    def read(self, plain: Any, reading: Reading) -> Any:
+        if type(plain) not in (int, self._cls):
+            raise self.misfit(plain)
+        try:
+            return self._cls(plain)
+        except ValueError:
+            raise Misfit(f"{shown(plain)} is no {self.name}") from None
+
+
+STR: Final = _Str(str)
+BOOL: Final = _Bool(bool)
+INT: Final = _Int(int)
+FLOAT: Final = Float()
+DECIMAL: Final = _Decimal(Decimal, str, Decimal)
+NONE: Final = Constants("None", [(None, None)])
+
+
+def _base64(data: bytes) -> str:
+    return b64encode(data).decode()
+
+
+LEAVES: Final[dict[type, Form]] = {
+    form.types[0]: form
+    for form in (
+        *(STR, BOOL, INT, FLOAT, DECIMAL, NONE),
+        Text(bytes, _base64, lambda text: b64decode(text, validate=True)),
+        Text(
+            bytearray, _base64, lambda text: bytearray(b64decode(text, validate=True))
+        ),
+        Text(UUID, str, UUID),
+        Text(complex, str, complex),
+        *(Text(*row) for row in times.TEXTS),
+    )
+}
+
+
+def leaf_of(cls: type, *, enum_values: bool) -> Form | None:
+    """Return the form of a class without parts; None for other classes.
+
+    Args:
+        cls: The class.
+        enum_values: Whether a field holds the value of a member in its place, as in a
+            pydantic model with `use_enum_values`.
+    """
+    if cls in LEAVES:
+        return LEAVES[cls]
+    if issubclass(cls, Flag):
+        return INT if enum_values else _Flags(cls)
+    if issubclass(cls, Enum):
+        return constants(cls.__name__, cls, enum_values=enum_values)
+    # By name, so that these modules need no import.
+    module = cls.__module__.partition(".")[0]
+    if module == "pathlib":
+        return Text(type(cls()), str, cls)  # a `Path` is a `PosixPath`
+    if module in ("fractions", "ipaddress"):
+        return Text(cls, str, cls)
+    return None
+
+
+def constants(name: str, values: Iterable[Any], *, enum_values: bool) -> Constants:
+    """Return the form for the members of an enum, or the values of a `Literal`."""
+    pairs = [(value, _plain_constant(value)) for value in values]
+    if enum_values:
+        # pydantic leaves a default as it is. The last pair decides what is read.
+        pairs = [pair for pair in pairs if pair[0] == pair[1]] + [
+            (value.value, plain) for value, plain in pairs if isinstance(value, Enum)
+        ]
+    return Constants(name, pairs)
+
+
+def _plain_constant(value: Any) -> Any:
+    if isinstance(value, Enum):
+        has_values = all(_is_scalar(member.value) for member in type(value))
+        return value.value if has_values else value.name
+    if not _is_scalar(value):
+        raise Unsupported(f"JSON has no constant {shown(value)}; use text or a number")
+    return value
+
+
+def _is_scalar(value: Any) -> bool:
+    return math.isfinite(value) if type(value) is float else type(value) in _SCALARS

@@ -1,0 +1,355 @@
+"""The forms of classes with fields. Each is a JSON object, by the names of the fields.
+
+An instance is read without its constructor and its validators: they have run when it was
+made, and may refuse today what they accepted then.
+"""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from copy import deepcopy
+from dataclasses import is_dataclass
+from functools import cached_property
+from json.encoder import encode_basestring as quoted
+from types import MemberDescriptorType
+from typing import TYPE_CHECKING, Any, Final
+
+from clusterkit.wire.class_codecs import MISSING
+from clusterkit.wire.class_fields import is_model, is_named_tuple
+from clusterkit.wire.declared_types import is_typed_dict
+from clusterkit.wire.state.containers import ANY
+from clusterkit.wire.state.form import (
+    Form,
+    Misfit,
+    UnknownFields,
+    Unsupported,
+    shown,
+    too_deep,
+)
+from clusterkit.wire.state.leaves import STR
+from clusterkit.wire.validation import MAX_DEPTH
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+    from clusterkit.wire.class_fields import Field
+    from clusterkit.wire.state.form import Reading, Unknown
+
+_CACHED_HASH: Final = "_attrs_cached_hash"
+
+
+class Object(Form):
+    """What the forms of all classes with fields share.
+
+    Attributes:
+        forms: The form of each field. They are added later, as a class may contain itself.
+        optional: The fields that an instance may lack.
+        extra: The form of fields that an instance may have without declaring them.
+    """
+
+    def __init__(self, cls: Any, fields: dict[str, Field]) -> None:
+        self.name = cls.__name__
+        self.types = (cls,)
+        self.kinds = (dict,)
+        self.forms: dict[str, Form] = {}
+        self.optional: set[str] = set()
+        self.extra: Form | None = None
+        self._cls = cls
+        self._fields = fields
+        self._writers: list[tuple[str, str, Callable[[Any, int, Unknown], str]]] = []
+
+    @property
+    def required(self) -> list[str]:
+        """The fields without a default."""
+        fields = self._fields.items()
+        return [
+            n for n, field in fields if field.is_required and n not in self.optional
+        ]
+
+    def finish(self) -> None:
+        self._writers = [
+            (name, f"{quoted(name)}:", form.resolved().write)
+            for name, form in self.forms.items()
+        ]
+
+    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+        values = self._values(value)
+        if room < 1:
+            raise too_deep()
+        room -= 1
+        texts = []
+        for name, label, write in self._writers:
+            try:
+                item = values[name]
+            except KeyError:
+                if name in self.optional:
+                    continue
+                raise Misfit("the field has no value").inside(f".{name}") from None
+            try:
+                texts.append(label + write(item, room, unknown))
+            except Misfit as misfit:
+                misfit.inside(f".{name}")
+                raise
+        if len(values) > len(texts):
+            texts += self._undeclared(values, room, unknown)
+        if unknown and (found := unknown.get(id(value))) and found.cls is self._cls:
+            texts += found.members
+        return f"{{{','.join(texts)}}}"
+
+    def read(self, plain: Any, reading: Reading) -> Any:
+        if not isinstance(plain, dict):
+            if type(plain) in self.types:
+                return plain
+            raise self.misfit(plain)
+        values = {}
+        for name, form in self.forms.items():
+            if name in plain:
+                try:
+                    values[name] = form.read(plain[name], reading)
+                except Misfit as misfit:
+                    misfit.inside(f".{name}")
+                    raise
+        if len(values) == len(plain) == len(self.forms):
+            return self._instance(values)
+        return self._read_other_fields(plain, values, reading)
+
+    @abstractmethod
+    def _values(self, value: Any) -> dict[str, Any]:
+        """Return the attributes of an instance, or raise `Misfit` for another value."""
+
+    @abstractmethod
+    def _instance(self, values: dict[str, Any]) -> Any:
+        """Return an instance with these attributes."""
+
+    def _undeclared(
+        self, values: dict[str, Any], room: int, unknown: Unknown
+    ) -> list[str]:
+        """Return the members for attributes that are no fields, or refuse these."""
+        names = [n for n in values if n not in self.forms and not self._is_cache(n)]
+        if names and self.extra is None:
+            problem = f"{self.name} has no such field, so it would be lost; declare it"
+            raise Misfit(problem).inside(f".{names[0]}")
+        return _members(values, names, self.extra or ANY, room, unknown)
+
+    def _is_cache(self, name: Any) -> bool:
+        """Return whether an attribute is one that need not be stored."""
+        if name in (_CACHED_HASH, "__orig_class__"):
+            return True
+        return isinstance(getattr(self._cls, str(name), None), cached_property)
+
+    def _read_other_fields(
+        self, plain: dict[str, Any], values: dict[str, Any], reading: Reading
+    ) -> Any:
+        """Return the instance for data that another version of the class has written."""
+        others = [name for name in plain if name not in self.forms]
+        lacking = [n for n in self.forms if n not in plain and n not in self.optional]
+        if self.extra is None:
+            self._refuse_rename(others, lacking)
+        for name in lacking:
+            values[name] = self._default(name, values)
+            reading.has_defaults = True
+        if self.extra is not None:
+            values |= {name: self.extra.read(plain[name], reading) for name in others}
+            return self._instance(values)
+        instance = self._instance(values)
+        if others:
+            self._keep_unknown(instance, plain, others, reading)
+        return instance
+
+    def _refuse_rename(self, others: list[str], lacking: list[str]) -> None:
+        if others and lacking:
+            raise Misfit(
+                f"the row lacks {shown(lacking[0])}, and has {shown(others[0])}, which "
+                f"{self.name} does not declare, as after a rename"
+            )
+
+    def _keep_unknown(
+        self, instance: Any, plain: dict[str, Any], names: list[str], reading: Reading
+    ) -> None:
+        members = _members(plain, names, ANY, MAX_DEPTH, {})
+        reading.unknown[id(instance)] = UnknownFields(instance, self._cls, members)
+
+    def _default(self, name: str, values: dict[str, Any]) -> Any:
+        field = self._fields[name]
+        if field.is_required:
+            raise Misfit("the row lacks this field, which has no default").inside(
+                f".{name}"
+            )
+        if field.factory is None:
+            return deepcopy(field.default)
+        if field.takes == "instance":
+            return field.factory(self._instance(values))
+        return field.factory(dict(values)) if field.takes else field.factory()
+
+
+def _members(
+    values: dict[str, Any],
+    names: Iterable[str],
+    form: Form,
+    room: int,
+    unknown: Unknown,
+) -> list[str]:
+    texts = []
+    for name in names:
+        try:
+            label = STR.write(name, room, unknown)
+            texts.append(f"{label}:{form.write(values[name], room, unknown)}")
+        except Misfit as misfit:
+            misfit.inside(f".{name}")
+            raise
+    return texts
+
+
+class _Attributes(Object):
+    """A dataclass or an attrs class, with slots or without."""
+
+    def __init__(self, cls: Any, fields: dict[str, Field]) -> None:
+        super().__init__(cls, fields)
+        try:
+            object.__new__(cls)
+        except TypeError:
+            raise Unsupported(
+                f"{self.name} is abstract, or has a built-in class as a base"
+            ) from None
+        slots = {
+            name
+            for base in cls.__mro__
+            for name, member in vars(base).items()
+            if type(member) is MemberDescriptorType
+        }
+        # attrs keeps the results of cached properties in further slots.
+        self._names = {*fields, *(slots if is_dataclass(cls) else ())}
+        self._has_dict = bool(cls.__dictoffset__)
+        self._has_only_dict = self._has_dict and not slots
+        code = getattr(cls.__hash__, "__code__", None)
+        self._caches_hash = _CACHED_HASH in getattr(code, "co_names", ())
+
+    def _values(self, value: Any) -> dict[str, Any]:
+        if type(value) is not self._cls:
+            raise self.misfit(value)
+        values: dict[str, Any] = value.__dict__ if self._has_dict else {}
+        if self._has_only_dict and values.keys() == self._names:
+            return values
+        values = values.copy()
+        for name in self._names:  # in a slot, or a default that only the class has
+            if (item := getattr(value, name, MISSING)) is not MISSING:
+                values[name] = item
+        return values
+
+    def _instance(self, values: dict[str, Any]) -> Any:
+        instance = object.__new__(self._cls)
+        if self._has_only_dict:
+            instance.__dict__.update(values)
+        else:
+            for name, item in values.items():
+                object.__setattr__(instance, name, item)
+        if self._caches_hash:
+            object.__setattr__(instance, _CACHED_HASH, None)
+        return instance
+
+
+class _Model(Object):
+    """A pydantic model. Its aliases, serializers and excluded fields do not count."""
+
+    def __init__(self, cls: Any, fields: dict[str, Field]) -> None:
+        super().__init__(cls, fields)
+        if cls.__private_attributes__:
+            raise Unsupported(
+                f"{self.name} has the private attribute {next(iter(cls.__private_attributes__))}"
+                ", which would be lost; make it a field or a cached property"
+            )
+        self.types = (cls, _generic_origin(cls))
+        if cls.model_config.get("extra") == "allow":
+            self.extra = ANY
+
+    def _values(self, value: Any) -> dict[str, Any]:
+        cls = type(value)
+        # To pydantic, a `Page[int]` is equal to a `Page` with the same fields.
+        if cls is not self._cls and _generic_origin(cls) is not self.types[1]:
+            raise self.misfit(value)
+        values: dict[str, Any] = value.__dict__
+        if self.extra is None or not (extra := value.__pydantic_extra__):
+            return values
+        if both := values.keys() & extra.keys():
+            raise Misfit("an extra value has the name of a field").inside(
+                f".{min(both)}"
+            )
+        return values | dict(extra)
+
+    def _instance(self, values: dict[str, Any]) -> Any:
+        # Not `model_construct`, which reads aliases and runs `model_post_init`.
+        model = object.__new__(self._cls)
+        own = {name: values[name] for name in self.forms}
+        object.__setattr__(model, "__dict__", own)
+        object.__setattr__(model, "__pydantic_fields_set__", set(values))
+        if not self._cls.__pydantic_root_model__:
+            extra = {n: item for n, item in values.items() if n not in own}
+            object.__setattr__(model, "__pydantic_extra__", self.extra and extra)
+            object.__setattr__(model, "__pydantic_private__", None)
+        return model
+
+
+def _generic_origin(cls: type) -> type:
+    return getattr(cls, "__pydantic_generic_metadata__", {}).get("origin") or cls
+
+
+class RootModel(_Model):
+    """A `RootModel` of pydantic, which is written as its `root`."""
+
+    def finish(self) -> None:
+        root = self.forms["root"].resolved()
+        root.finish()
+        self.kinds = root.kinds
+
+    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+        return self.forms["root"].write(self._values(value)["root"], room, unknown)
+
+    def read(self, plain: Any, reading: Reading) -> Any:
+        if type(plain) in self.types:
+            return plain
+        return self._instance({"root": self.forms["root"].read(plain, reading)})
+
+
+class _TypedDict(Object):
+    def __init__(self, cls: Any, fields: dict[str, Field]) -> None:
+        super().__init__(cls, fields)
+        self.types = (dict,)
+
+    def _values(self, value: Any) -> dict[str, Any]:
+        if type(value) is not dict:
+            raise self.misfit(value)
+        return value
+
+    def _instance(self, values: dict[str, Any]) -> Any:
+        return values
+
+    def _is_cache(self, name: Any) -> bool:
+        return False
+
+
+class _NamedTuple(Object):
+    def read(self, plain: Any, reading: Reading) -> Any:
+        if type(plain) in (list, tuple) and len(plain) <= len(self.forms):
+            plain = dict(
+                zip(self.forms, plain, strict=False)
+            )  # as `dump` has stored it
+        return super().read(plain, reading)
+
+    def _values(self, value: Any) -> dict[str, Any]:
+        if type(value) is not self._cls:
+            raise self.misfit(value)
+        return dict(
+            zip(self.forms, value, strict=True), **getattr(value, "__dict__", {})
+        )
+
+    def _instance(self, values: dict[str, Any]) -> Any:
+        return tuple.__new__(self._cls, [values[name] for name in self.forms])
+
+
+def object_of(cls: Any, fields: dict[str, Field]) -> Object:
+    """Return the form of a class, still without the forms of its fields."""
+    if is_model(cls):
+        return (RootModel if cls.__pydantic_root_model__ else _Model)(cls, fields)
+    if is_typed_dict(cls):
+        return _TypedDict(cls, fields)
+    return (_NamedTuple if is_named_tuple(cls) else _Attributes)(cls, fields)
