@@ -191,6 +191,8 @@ def state_codec(cls: type[DurableEntity[Any]]) -> StateCodec:
     if cls._clusterkit_codec is None:
         codec = _new_codec(cls, _state_type(cls))
         codec.check()
+        if cls.initial is DurableEntity.initial:
+            codec.check_initial()
         cls._clusterkit_codec = codec
     return cls._clusterkit_codec
 

@@ -60,7 +60,7 @@ def evaluated(annotation: Any, names: dict[str, Any]) -> Any:
 
 def qualifiers_of(annotation: Any) -> tuple[Any, set[str]]:
     """Return the type inside `Annotated`, `NotRequired` and the like, and their names."""
-    found = set()
+    found: set[str] = set()
     while True:
         origin = get_origin(annotation)
         name = getattr(origin, "_name", "")

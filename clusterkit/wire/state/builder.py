@@ -130,7 +130,7 @@ class _Builder:
         annotation, _ = qualifiers_of(NoneType if annotation is None else annotation)
         origin, arguments = get_origin(annotation), get_args(annotation)
         if isinstance(annotation, str | typing.ForwardRef):
-            text = getattr(annotation, "__forward_arg__", annotation)
+            text = str(getattr(annotation, "__forward_arg__", annotation))
             return self._alias((text, scope), text, scope.evaluate(annotation), scope)
         if isinstance(annotation, TypeVar):
             bound = dict(scope.variables).get(annotation)

@@ -107,8 +107,9 @@ class Converted(Form):
 
 def _differ(one: Any, other: Any) -> bool:
     """Return whether the class has an `==` of its own, and that says no."""
+    cls: Any = type(one)
     with suppress(Exception):
-        return type(one).__eq__ is not object.__eq__ and (one == other) is False
+        return cls.__eq__ is not object.__eq__ and (one == other) is False
     return False
 
 
