@@ -237,20 +237,32 @@ class SwimState:
         does that gossip takes to reach them. With a single accuser it is three times as
         long (Lifeguard).
         """
-        least = max(1.0, log10(len(self._claims))) * self._interval
         confirmed = min(len(claim.by) - 1, CONFIRMATIONS) if claim.by else 0
         part = log(confirmed + 1) / log(CONFIRMATIONS + 1)
-        return least * (LONGEST - (LONGEST - 1.0) * part)
+        return self._shortest_time * (LONGEST - (LONGEST - 1.0) * part)
+
+    @property
+    def _shortest_time(self) -> float:
+        return max(1.0, log10(len(self._claims))) * self._interval
 
     @property
     def deadline(self) -> float:
         """The time at which the next suspect is declared dead, unless it refutes."""
         return min(map(self._end_of, self._suspects), default=inf)
 
-    def expire(self, now: float) -> list[Turn]:
-        """Declare suspects dead that did not refute in time."""
-        turns = []
-        for name in [n for n in self._suspects if self._end_of(n) <= now]:
+    def expire(self, now: float, confirmed: Collection[str] = ()) -> list[Turn]:
+        """Declare suspects dead that did not refute in time.
+
+        Args:
+            now: The time, in seconds.
+            confirmed: Members that get the shortest time, however few accuse them.
+        """
+        turns, long_ago = [], now - self._shortest_time
+        for name in [
+            n
+            for n in self._suspects
+            if self._end_of(n) <= now or (n in confirmed and self._since[n] <= long_ago)
+        ]:
             turns += self.merge({name: self._claims[name]._replace(state=DEAD)}, now)
         return turns
 

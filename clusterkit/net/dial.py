@@ -20,7 +20,7 @@ from clusterkit.net.dial_timeout import TimedDial
 from clusterkit.net.handshake_io import ask, open_session, secure
 from clusterkit.net.refusal import refusal_error
 from clusterkit.net.retry_policy import Verdict
-from clusterkit.net.transport import StreamBroken
+from clusterkit.net.transport import PortClosed, StreamBroken
 from clusterkit.wire.handshake import Challenged, Dialer, Refused, Welcomed
 
 if TYPE_CHECKING:
@@ -210,6 +210,8 @@ class Dial:
         """Keep the reason of a failed attempt in `Link.failure`; count a refusal."""
         link, kernel, address = self._link, self._kernel, self._address
         kernel.addresses.drop_old_hint(link.name, address)
+        if address == link.address:
+            link.is_port_closed = isinstance(error, PortClosed)
         if isinstance(error, ProtocolError) and error.reason == "cookie":
             kernel.refusals.by_us(link.name, "cookie", address=address)
             self._keep(WrongCookie(f"{link.name} has another cookie"))

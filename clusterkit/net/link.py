@@ -65,6 +65,7 @@ class Link(Peer):
             dial.
         ended_with_bye: Whether the last session ended with a Bye, even one that came too
             late to count for `said_bye`.
+        is_port_closed: Whether the last dial has found no process at `address`.
         retry_policy: Computes the pauses between dials, and when to stop.
     """
 
@@ -82,7 +83,7 @@ class Link(Peer):
         self.reconnects = -1
         self.ring = ""
         self.said_bye = False
-        self.ended_with_bye = False
+        self.ended_with_bye = self.is_port_closed = False
         self.retry_policy = RetryPolicy(kernel.config)
         self._kernel = kernel
         self._traffic = Traffic()
@@ -340,7 +341,7 @@ class Link(Peer):
         )
         self._end_rest()
         self.down = self.said_bye = self.ended_with_bye = False
-        self.failure = None
+        self.failure, self.is_port_closed = None, False
         self.reconnects += 1
         self._requested_at = 0
         self._session_began = trio.current_time()

@@ -18,7 +18,7 @@ import trio
 from clusterkit.names import Address
 from clusterkit.net.fork_safety import keep_from_children
 from clusterkit.net.host_lookup import LookupFailed, host_lookups
-from clusterkit.net.transport import StreamBroken, always
+from clusterkit.net.transport import PortClosed, StreamBroken, always
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -192,8 +192,9 @@ class TcpTransport:
         except BaseException as error:
             host_lookups().doubt(address.host)
             if isinstance(error, OSError):
-                reason = _describe(_last_error(error))
-                raise StreamBroken(f"{address}: {reason}") from error
+                last = _last_error(error)
+                broken = PortClosed if _is_refusal(last) else StreamBroken
+                raise broken(f"{address}: {_describe(last)}") from error
             raise
         try:
             return _stream(socket.socket(fileno=stream.socket.detach()))
@@ -343,8 +344,12 @@ def _last_error(error: OSError) -> Exception:
     return cause if isinstance(cause, OSError) else error
 
 
+def _is_refusal(error: Exception) -> bool:
+    return isinstance(error, OSError) and error.errno == errno.ECONNREFUSED
+
+
 def _describe(error: Exception) -> str:
-    if isinstance(error, OSError) and error.errno == errno.ECONNREFUSED:
+    if _is_refusal(error):
         return "refused the connection"
     if isinstance(error, OSError) and error.errno == errno.ECONNRESET:
         return "connection reset"

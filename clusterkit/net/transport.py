@@ -19,6 +19,10 @@ class StreamBroken(Exception):
     """The connection is gone: it was reset, refused, or closed on this side."""
 
 
+class PortClosed(StreamBroken):
+    """The host has refused the connection, since no process listens at the port."""
+
+
 def always() -> bool:
     """Return True."""
     return True

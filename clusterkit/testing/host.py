@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.names import Address
-from clusterkit.net.transport import StreamBroken
+from clusterkit.net.transport import PortClosed, StreamBroken
 from clusterkit.testing.stream import MemoryListener, MemoryStream
 
 if TYPE_CHECKING:
@@ -135,7 +135,7 @@ class MemoryTransport:
         listener = host.listeners.get(address.port)
         if listener is None:
             network.trace(f"{self.name} -> {address} refused")
-            raise StreamBroken(f"{address} refused the connection")
+            raise PortClosed(f"{address} refused the connection")
         return None if listener.full else self._join(host, address, listener)
 
     def _host(self, name: str) -> MemoryTransport:

@@ -6,6 +6,10 @@ members are asked whether they reach the neighbour. If none of them does, it is 
 
 Each member is monitored by its neighbours only, so the load of a node does not grow
 with the ring.
+
+Callers of durable entities wait until a killed host is dead. So if the port of such a host
+is closed, it is probed at once, and has the shortest time to refute. A mistake costs little
+there, since two hosts of one key cannot both commit.
 """
 
 from __future__ import annotations
@@ -111,12 +115,15 @@ class FailureDetector:
 
     def _can_skip_check(self, when: float) -> bool:
         """Return whether a check at time `when` would find nothing new."""
+        if self._runtime.durable.hosts:
+            return False
         later = when + TICK  # the next check; nothing may fall due before it
         silence = self._silence_detector.next_silence
         return silence >= later and self._liveness.deadline >= later
 
     def _check(self, now: float) -> None:
-        self._sync.publish(self._liveness.expire(now), self._runtime.name)
+        killed = self._killed_hosts()
+        self._sync.publish(self._liveness.expire(now, killed), self._runtime.name)
         watched = self._watched(now)
         self._silence_detector.watch(watched, now)
         links = self._runtime.kernel.peers
@@ -127,10 +134,21 @@ class FailureDetector:
                 if (link := links.get(name)) and link.connection
             ]
         )
-        for name in self._silence_detector.silent(now):
+        for name in (*self._silence_detector.silent(now), *killed):
             if self._may_accuse(name) and name not in self._probing:
                 self._probing.add(name)
                 self._background.spawn(self._probe, name)
+
+    def _killed_hosts(self) -> list[str]:
+        """Return the hosts of durable entities whose process seems to have ended."""
+        links = self._runtime.kernel.peers
+        return [
+            name
+            for name in self._runtime.durable.hosts or ()
+            if (link := links.get(name))
+            and link.is_port_closed
+            and link.reconnects >= 0
+        ]
 
     def _may_accuse(self, name: str) -> bool:
         """Return whether an accusation by this node would change a member's claim."""
