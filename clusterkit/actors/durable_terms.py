@@ -73,7 +73,7 @@ def checked_key(key: object, name: str, node: str | None) -> str:
     _require_entity("idempotent", name, node)
     if (why := why_no_key(key)) is not None:
         raise ConfigError(f"an idempotency key {why}")
-    return str.__str__(key)  # type: ignore[arg-type]  # the text of a subclass
+    return str.__str__(key)  # the text of a subclass
 
 
 def keyed_event(handler: object) -> str:

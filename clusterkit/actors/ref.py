@@ -303,7 +303,7 @@ class ActorRef(Generic[S_co]):
             if not kwargs and (done := burst(handler, args)) is not None:
                 return done
             self._burst = None
-        if not isinstance(handler, CastHandler) or handler.is_durable:
+        if not isinstance(handler, CastHandler) or handler.is_durable:  # type: ignore[redundant-expr]
             raise not_a_cast(handler)
         runtime = self._runtime
         quick = runtime.quick_casts
@@ -327,7 +327,7 @@ class ActorRef(Generic[S_co]):
             NodeDown: The link to the node was given up (`LinkGivenUp`).
             NodeUnknown, EncodeError, MessageTooLarge: Nothing was sent.
         """
-        if not isinstance(handler, CastHandler) or handler.is_durable:
+        if not isinstance(handler, CastHandler) or handler.is_durable:  # type: ignore[redundant-expr]
             raise not_a_cast(handler)
         runtime = self._runtime
         here = runtime if runtime.thread.ours else runtime.foreign

@@ -138,7 +138,7 @@ class BlockingRef(Generic[S_co]):
         self, handler: CastHandler[S_co, P], /, *args: P.args, **kwargs: P.kwargs
     ) -> None:
         """Send a message without waiting for the handler; see `ActorRef.cast`."""
-        if not isinstance(handler, CastHandler) or handler.is_durable:
+        if not isinstance(handler, CastHandler) or handler.is_durable:  # type: ignore[redundant-expr]
             raise not_a_cast(handler)
         self._cast(handler.event, args, kwargs)
 
@@ -150,7 +150,7 @@ class BlockingRef(Generic[S_co]):
         self, handler: CastHandler[S_co, P], /, *args: P.args, **kwargs: P.kwargs
     ) -> None:
         """Send like `cast`, but raise if there is no room; see `ActorRef.cast_nowait`."""
-        if not isinstance(handler, CastHandler) or handler.is_durable:
+        if not isinstance(handler, CastHandler) or handler.is_durable:  # type: ignore[redundant-expr]
             raise not_a_cast(handler)
         bridge, _ = self._bridge.within(None, "busy_wait")
         bridge.cast(self._target(bridge), handler.event, args, kwargs, CastNowait)

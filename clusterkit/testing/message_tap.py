@@ -8,6 +8,7 @@ is recognised. A cast has none, but casts from one node to an actor arrive in or
 from __future__ import annotations
 
 from collections import deque
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -16,12 +17,14 @@ import trio
 
 from clusterkit.actors.stream import OpenStream
 from clusterkit.cluster.reserved_names import OWN
+from clusterkit.errors import BadArguments
 from clusterkit.names import OWNER
 from clusterkit.runtime.faults import describe, from_fault
 from clusterkit.runtime.send.streams import ClientEnd
 from clusterkit.testing.recording import Kind, Moment, Recording, shown, shown_call
 from clusterkit.wire import messages as m
-from clusterkit.wire.frame import MAX_FRAME
+from clusterkit.wire.frame import MAX_FRAME, array_header
+from clusterkit.wire.turn import TURN, Answered, unwrap
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -151,6 +154,9 @@ class _NodeTap:
         inbound = runtime.inbound
         self._deliver = inbound.deliver
         inbound.deliver = self.deliver  # type: ignore[method-assign]
+        calls = runtime.inbound_calls
+        self._send_encoded = calls.send_encoded
+        calls.send_encoded = self.send_encoded  # type: ignore[method-assign]
 
     def _observe(self, envelope: Envelope) -> None:
         """Record that a call or a cast is sent; `stream` does so for streams."""
@@ -158,7 +164,7 @@ class _NodeTap:
         if _is_internal(actor) or envelope.kind == m.OPEN:
             return
         text = shown_call(actor, envelope.event, envelope.args, envelope.kwargs)
-        sent = self._send(node, text)
+        sent = self._send(node, f"post {text}" if envelope.is_post else text)
         call = _Call(self._name, sent)
         if node != self._name and envelope.kind == m.CALL:
             self._tap.unnumbered[envelope] = call
@@ -202,6 +208,15 @@ class _NodeTap:
             self._answer(record)
         return data
 
+    def send_encoded(self, origin: Any, record: Record, answer: bytes) -> None:
+        call_id = record[m.CALL_ID]
+        if origin.name != self._name and origin.open_calls.get(call_id) is record:
+            codec = self._runtime.kernel.codec
+            [[kind, _, *fields]] = codec.decode(array_header(1) + answer)
+            codec.take_undecodable()  # or the next frame would be blamed
+            self._answer([kind, call_id, *fields])
+        self._send_encoded(origin, record, answer)
+
     def deliver(self, peer: Peer, records: list[Record], size: int) -> None:
         for record in records:
             kind = record[m.KIND]
@@ -218,7 +233,7 @@ class _NodeTap:
 
     def _take(self, sender: str, record: Record) -> None:
         """Record that a call, a cast or the request for a stream has arrived."""
-        text = shown_call(*record[m.ACTOR : m.KWARGS + 1])
+        text = _message_text(*record[m.ACTOR : m.KWARGS + 1])
         if record[m.KIND] == m.CAST:
             sent = self._tap.sent_cast(sender, self._name, text)
             self._recording.add(Kind.ARRIVAL, self._name, text, cause=sent)
@@ -271,11 +286,23 @@ class _NodeTap:
         self._recording.add(Kind.ERROR, self._name, what)
 
 
+def _message_text(actor: str, event: str, args: list[Any], kwargs: Any) -> str:
+    """Return a received message as its sender has written it."""
+    if event == TURN:
+        with suppress(BadArguments):  # it is shown as it is
+            head, args = unwrap(args)
+            event = head.event
+            if head.is_post:
+                return f"post {shown_call(actor, event, args, kwargs)}"
+    return shown_call(actor, event, args, kwargs)
+
+
 def _answer_text(record: Record) -> str:
     if record[m.KIND] == m.REPLY:
         return shown(record[m.VALUE])
     _, _, code, details, *beside = record
-    return describe(from_fault(code, details, {}, beside))
+    error = from_fault(code, details, {}, beside)
+    return describe(error.error if isinstance(error, Answered) else error)
 
 
 def _is_internal(actor: str) -> bool:

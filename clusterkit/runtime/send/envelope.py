@@ -61,7 +61,8 @@ class Envelope:
         patience: Seconds from `began` to the deadline.
         asked: The timeout that the sender has named; None for the default.
         durable: The state of a call to a durable entity.
-        is_post: Whether it is a post that joins the commit of a turn, and is not sent.
+        is_post: Whether it is a post: a call from outside, or a cast in a turn, which is
+            never sent.
         began: When the message began to wait.
         metadata: What middleware has added.
         may_wait: Whether a cast waits, rather than raise, if it cannot be queued.

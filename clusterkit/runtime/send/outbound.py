@@ -90,6 +90,7 @@ class Outbound:
         if node == OWNER:
             made.asked = timeout
             if terms is not None:
+                made.is_post = terms.is_post
                 made.durable = DurableCall(runtime, made, terms)
         return made
 
