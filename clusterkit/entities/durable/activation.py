@@ -11,15 +11,19 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Final, cast as typed
 
 from clusterkit.actors.durable import later_refused, state_codec
+from clusterkit.actors.entity import REMIND
 from clusterkit.actors.runner import call_method, run_method
 from clusterkit.actors.server import Caller
 from clusterkit.actors.turn import current_turn
 from clusterkit.entities.activation import Activation
-from clusterkit.entities.durable import outcome
+from clusterkit.entities.durable import outcome, reminders
+from clusterkit.entities.durable.answers.answers import Answers
+from clusterkit.entities.durable.answers.ticket import unwrap
 from clusterkit.entities.durable.gate import Gate
 from clusterkit.entities.durable.posts.inbox import Inbox
+from clusterkit.entities.durable.posts.sending import accept_post
 from clusterkit.entities.durable.turn import Turn
-from clusterkit.errors import NewerState, NotSaved
+from clusterkit.errors import BadArguments, NewerState, NotSaved
 from clusterkit.runtime.process.dispatch import is_wanted
 from clusterkit.runtime.process.loop import INFO
 from clusterkit.wire import messages as m
@@ -28,6 +32,8 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from clusterkit.actors.durable import DurableEntity, DurableKeeper
+    from clusterkit.actors.entity import Entity, Reminder
+    from clusterkit.entities.durable.answers.ticket import Ticket
     from clusterkit.entities.durable.host import DurableHost
     from clusterkit.entities.kind import Kind
     from clusterkit.errors import CallError, RemoteFault, StoreError
@@ -47,16 +53,18 @@ class DurableActivation(Activation):
         name: `kind/key`.
 
     Attributes:
+        answers: What it remembers of its callers; only in a run.
         gate: The turns that are not confirmed yet. Each run has a new one.
         inbox: Delivers its posts; None while it knows of none.
         kept: The entity's `state`, and its encoding after the last turn; only in a run.
         turn: The turn that has begun and not ended.
     """
 
-    __slots__ = ("durables", "gate", "inbox", "kept", "turn")
+    __slots__ = ("answers", "durables", "gate", "inbox", "kept", "turn")
 
     has_gate: ClassVar[bool] = True
 
+    answers: Answers
     kept: State
 
     def __init__(self, durables: DurableHost, kind: Kind, name: str) -> None:
@@ -78,6 +86,7 @@ class DurableActivation(Activation):
         loaded = await self.durables.load(self.kind.name, self.key)
         self.gate = Gate(self, loaded.version)
         self.kept = self.state_of(loaded.data)
+        self.answers = Answers(self, loaded)
         turn = self.begin()
         try:
             await run_method(self.server, self.server.init)
@@ -103,12 +112,41 @@ class DurableActivation(Activation):
         is_call = record[m.KIND] != m.CAST
         if is_call and not is_wanted(self, record, origin, deadline):
             return
+        try:
+            ticket = unwrap(record)
+        except BadArguments as error:
+            self.runtime.inbound_calls.fail(origin, record, error)
+            origin.wake()
+            return
         turn = self.begin(record, origin)
         turn.is_call, turn.is_cast = is_call, not is_call
-        await outcome.run_turn(turn)
+        if ticket is None:
+            await outcome.run_turn(turn)
+        else:
+            await self._run_once(turn, ticket)
         self.end(turn)
         if self.gate.is_full:
             await self.wait_for_room()
+
+    async def _run_once(self, turn: Turn, ticket: Ticket) -> None:
+        """Run a try of a call, unless its answer is known; and record the answer."""
+        if ticket.head.is_post:  # middleware sees it when it is delivered
+            await outcome.run_unseen(turn, partial(self._accept_post, turn, ticket))
+        else:
+            turn.message_id = partial(ticket.message_id, self.name)
+            await outcome.run_turn(turn, partial(self.answers.recall, turn, ticket))
+        self.answers.record(turn, ticket)
+
+    async def _accept_post(self, turn: Turn, ticket: Ticket) -> None:
+        handler = self.server._clusterkit_handlers.get(ticket.head.event)  # noqa: SLF001
+        if not await self.answers.recall(turn, ticket, handler):
+            accept_post(turn, turn.record or [], turn.origin)
+
+    def handle_call(self, event: str, args: list[Any], kwargs: dict[str, Any]) -> Any:
+        """Answer the calls that every entity has, or pass a call to the entity."""
+        if event == REMIND:
+            return reminders.handle(self.open_turn(self.server, "a reminder"), args)
+        return super().handle_call(event, args, kwargs)
 
     async def _handle_internal(self, record: list[Any]) -> None:
         if record[m.KIND] == _STEP:
@@ -206,10 +244,26 @@ class DurableActivation(Activation):
         self.kept.value = value
 
     def delete_state(self, entity: DurableEntity[Any]) -> None:
-        """Reset the state, and let the commit remove the value."""
+        """Reset the state, and let the commit remove the value and the reminders."""
         turn = self.open_turn(entity, "self.delete()")
         self.kept.reset()
         turn.deleted = self.kept.encode()
+        reminders.clear(turn)
+
+    async def set_reminder(
+        self, entity: Entity, name: str, times: tuple[object, object, object, object]
+    ) -> None:
+        """Set a reminder, with the commit of this turn."""
+        await reminders.remind(self.open_turn(entity, "self.remind()"), name, times)
+
+    async def cancel_reminder(self, entity: Entity, name: str) -> None:
+        """Remove a reminder, with the commit of this turn."""
+        reminders.cancel(self.open_turn(entity, "self.cancel_reminder()"), name)
+
+    async def list_reminders(self) -> tuple[Reminder, ...]:
+        """Return the reminders as this turn has left them so far."""
+        turn = self.open_turn(self.server, "self.list_reminders()")
+        return await reminders.list_all(turn)
 
     async def wait_committed(self, entity: DurableEntity[Any]) -> None:
         """Wait until the earlier turns are confirmed."""
@@ -270,6 +324,8 @@ class DurableActivation(Activation):
             self.durables.posts.wake(self.name)
         if hasattr(self, "kept"):
             del self.kept
+        if hasattr(self, "answers"):
+            del self.answers
 
 
 class _GatedCaller(Caller):

@@ -10,10 +10,13 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.errors import EncodeError, MessageTooLarge
-from clusterkit.runtime.faults import fault_forms
+from clusterkit.errors import EncodeError, MessageTooLarge, RemoteFault
+from clusterkit.runtime.faults import fault_forms, from_fault
 from clusterkit.runtime.local_peer import LocalPeer
 from clusterkit.wire import messages as m
+from clusterkit.wire.stream_values import decode_value
+from clusterkit.wire.turn import Answered
+from clusterkit.wire.validation import Undecodable
 
 if TYPE_CHECKING:
     from clusterkit.runtime.runtime import Runtime
@@ -39,6 +42,18 @@ def encode_error(runtime: Runtime, origin: Any, error: BaseException) -> bytes:
         with suppress(EncodeError, MessageTooLarge):
             return encode([m.FAULT, 0, *fields])
     return encode([m.FAULT, 0, *shortest])
+
+
+def error_in(runtime: Runtime, answer: bytes) -> BaseException | None:
+    """Return the error that an answer is; None if it is a value."""
+    if answer[1] != m.FAULT:
+        return None
+    fault = decode_value(runtime.kernel.codec, answer)
+    if isinstance(fault, Undecodable):
+        return RemoteFault("Undecodable", fault.reason)
+    _, _, code, details, *beside = fault
+    error = from_fault(code, details, {}, beside)
+    return error.error if isinstance(error, Answered) else error
 
 
 def _encode(runtime: Runtime, origin: Any, record: list[Any]) -> bytes:

@@ -88,6 +88,14 @@ async def run_turn(
             show(activation, handler, record, origin, None, around)
 
 
+async def run_unseen(turn: Turn, work: Callable[[], Awaitable[None]]) -> None:
+    """Answer a call without its handler and middleware; `work` may raise a `Refusal`."""
+    try:
+        await work()
+    except Refusal as refusal:
+        _fail(turn, refusal.error, is_answer=True)
+
+
 async def run_info(turn: Turn, handle: Callable[[], Awaitable[None]]) -> None:
     """Run a turn that has no sender, and that middleware does not see."""
     try:

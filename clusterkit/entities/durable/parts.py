@@ -23,6 +23,13 @@ CALLERS: Final = Branch(
 )
 """The answers of all callers that have not expired."""
 
+PAGES: Final = Branch(
+    {"id": str, "expires": int},
+    """select id, expires from ck_answer where kind = wanted.kind
+    and key = wanted.key and id >= 'p' and id < 'q' and expires > wanted.now""",
+)
+"""The pages of answers that have not expired, without their data."""
+
 KEYS: Final = Branch(
     {"id": str},
     f"""select id from ck_answer where kind = wanted.kind and key = wanted.key

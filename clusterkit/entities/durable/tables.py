@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 import trio
 
-from clusterkit.entities.durable.parts import CALLERS, KEYS
+from clusterkit.entities.durable.parts import CALLERS, KEYS, PAGES
 from clusterkit.errors import StoreError
 from clusterkit.logs import log
 from clusterkit.store.batch import BatchQueue
@@ -121,7 +121,7 @@ class Tables:
     """
 
     def __init__(
-        self, store: Store, branches: tuple[Branch, ...] = (CALLERS, KEYS)
+        self, store: Store, branches: tuple[Branch, ...] = (CALLERS, PAGES, KEYS)
     ) -> None:
         self._database = database = store.database()
         self._rows = store.rows()

@@ -28,9 +28,12 @@ from clusterkit.logs import log
 from clusterkit.names import is_key
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from clusterkit.actors.entity import Reminder
     from clusterkit.entities.activation import Activation
     from clusterkit.entities.host import EntityHost
+    from clusterkit.entities.reminders.schedule import Schedule
     from clusterkit.entities.reminders.table import ReminderTable
 
 logger = logging.getLogger("clusterkit.entities")
@@ -74,7 +77,7 @@ class Reminders:
         times: tuple[object, object, object, object],
     ) -> None:
         """Set a reminder with `at`, `after`, `every` and `zone`; see `Entity.remind`."""
-        table = self._table_of(activation)
+        table = self.table_of(activation)
         name, timing = checked_name(name), checked_timing(*times)
         expect_running(activation, entity)
         stamp = self._host.store.database().rng.getrandbits(STAMP_BITS)
@@ -88,8 +91,8 @@ class Reminders:
             return
         if stored is not None:
             self._unsaved.add(stored, name, kept, now)
-        if is_in_init and kept.stamp == stamp and kept.due <= now and not kept.repeats:
-            self._warn_of_past_time(activation, name)
+        if is_in_init and kept.stamp == stamp:
+            self.warn_if_past(activation, name, kept, now)
 
     async def after_save(self, activation: Activation) -> None:
         """Set again the due reminders of this save that another entity has removed."""
@@ -99,7 +102,7 @@ class Reminders:
 
     async def cancel(self, activation: Activation, entity: Entity, name: str) -> None:
         """Remove a reminder; see `Entity.cancel_reminder`."""
-        table, name = self._table_of(activation), checked_name(name)
+        table, name = self.table_of(activation), checked_name(name)
         expect_running(activation, entity)
         self._unsaved.discard(activation.stored, name)
         if delivery := self._delivery_of(activation, name):
@@ -109,13 +112,12 @@ class Reminders:
 
     async def of(self, activation: Activation, key: str) -> tuple[Reminder, ...]:
         """Return the reminders of an entity; see `Entity.list_reminders`."""
-        found, now = await self._table_of(activation).of_key(key)
-        reminders = []
+        found, now = await self.table_of(activation).of_key(key)
+        seen: dict[str, Schedule | None] = {}
         for name, kept in found.items():
             delivery = self._delivery_of(activation, name)
-            if seen := kept if delivery is None else delivery.as_set(kept):
-                reminders.append(seen.reminder(name, now))
-        return tuple(sorted(reminders, key=lambda r: (r.due, r.name)))
+            seen[name] = kept if delivery is None else delivery.as_set(kept)
+        return listed(seen, now)
 
     async def handle(self, activation: Activation, args: list[Any]) -> bool:
         """Answer `REMIND`: run the hook if the reminder is still due, and record that.
@@ -126,18 +128,15 @@ class Reminders:
                 reminder's zone.
             Exception: Whatever the hook or the save raised.
         """
-        if len(args) != 1 or type(args[0]) is not str or not is_key(args[0]):
-            raise BadArguments("the name of a reminder is needed")
+        name = name_in(args)
         try:
-            delivery = await Delivery.begin(
-                activation, self._table_of(activation), *args
-            )
+            delivery = await Delivery.begin(activation, self.table_of(activation), name)
         except ConfigError as error:
             raise NoSuchHandler(str(error)) from error
         except StoreError as error:
             raise Rejected(f"the reminder cannot be read: {error}") from error
         if delivery is not None:
-            self._unsaved.discard(activation.stored, args[0])
+            self._unsaved.discard(activation.stored, name)
             self._deliveries[activation.name] = delivery
             try:
                 await delivery.run()
@@ -149,8 +148,12 @@ class Reminders:
         delivery = self._deliveries.get(activation.name)
         return delivery if delivery and delivery.reminder.name == name else None
 
-    def _warn_of_past_time(self, activation: Activation, name: str) -> None:
-        if (kind := activation.kind.name) not in self._warned:
+    def warn_if_past(
+        self, activation: Activation, name: str, new: Schedule, now: int
+    ) -> None:
+        """Warn once for each kind if `init` has set a single time that has passed."""
+        kind = activation.kind.name
+        if new.due <= now and not new.repeats and kind not in self._warned:
             self._warned.add(kind)
             log(
                 logger,
@@ -163,7 +166,8 @@ class Reminders:
                 "handler, or only while the saved value says that it is needed",
             )
 
-    def _table_of(self, activation: Activation) -> ReminderTable:
+    def table_of(self, activation: Activation) -> ReminderTable:
+        """Return the reminders of an entity's kind; a `ConfigError` says why it has none."""
         kind = activation.kind
         if not _has_hook(kind.cls):
             raise ConfigError(
@@ -172,6 +176,19 @@ class Reminders:
             )
         self._host.store.database()  # raises without a store, or in another thread
         return self._tables[kind.name]
+
+
+def name_in(args: list[Any]) -> str:
+    """Return the name of the reminder that a `REMIND` is for, or raise `BadArguments`."""
+    if len(args) != 1 or type(args[0]) is not str or not is_key(args[0]):
+        raise BadArguments("the name of a reminder is needed")
+    return args[0]
+
+
+def listed(found: Mapping[str, Schedule | None], now: int) -> tuple[Reminder, ...]:
+    """Return schedules by name as `Entity.list_reminders` does."""
+    reminders = [kept.reminder(name, now) for name, kept in found.items() if kept]
+    return tuple(sorted(reminders, key=lambda r: (r.due, r.name)))
 
 
 def _has_hook(cls: type[Entity]) -> bool:

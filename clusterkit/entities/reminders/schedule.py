@@ -105,6 +105,11 @@ class Timing(NamedTuple):
     every: int
     cron: str = ""
 
+    @property
+    def has_first_time(self) -> bool:
+        """Whether it has `at` or `after`. Then `replaced` needs no stored schedule."""
+        return self.at is not None or self.after is not None
+
     def schedule(self, stamp: int, now: int) -> Schedule:
         """Return the schedule of a reminder that is set now."""
         if self.at is not None:

@@ -108,6 +108,11 @@ def of_key(
     return {name: one for name, one in kept.items() if one}, _now(transaction)
 
 
+def of_id(kind: str, id: Id, transaction: Transaction) -> tuple[Schedule | None, int]:
+    """Return one reminder, and the time."""
+    return schedule_of(kind, _read(transaction, kind, [id])[id]), _now(transaction)
+
+
 def ahead(kind: str, latest: int, most: int, transaction: Transaction) -> list[Id]:
     """Return reminders that were written at a time after `latest`."""
     query = (

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
+
+import trio
 
 from clusterkit.entities.reminders import sql
 from clusterkit.entities.reminders.clock_watch import ClockWatch
@@ -17,6 +19,10 @@ if TYPE_CHECKING:
     from clusterkit.entities.reminders.rows import Id
     from clusterkit.entities.reminders.schedule import Schedule
     from clusterkit.store.database import Database
+
+FRESH: Final = 2.0
+"""Seconds for which a reading of the store's clock serves. The scheduler makes one each
+second."""
 
 
 class ReminderTable:
@@ -40,6 +46,7 @@ class ReminderTable:
         self._kind = kind
         self._expect = expect
         self._changes = BatchQueue(database, self.change_all)
+        self._asked_at, self._told = -inf, 0
 
     def __repr__(self) -> str:
         return f"<ReminderTable {self._kind} waiting={self._changes.waiting}>"
@@ -54,10 +61,29 @@ class ReminderTable:
         """Apply changes in one transaction."""
         work = partial(sql.change_all, self._kind, requests)
         results = await self._database.transact(work)
-        now, changed = results[0].now, [r.kept for r in results if r.kept is not None]
+        self.note([r.kept for r in results if r.kept is not None], results[0].now)
+        return results
+
+    def note(self, changed: list[Schedule], now: int) -> None:
+        """Tell the scheduler of schedules that the store has at its time `now`."""
         self.clock.see(now, changed)
         self._expect(min((kept.retry - now for kept in changed), default=inf) / SECOND)
-        return results
+
+    async def now(self) -> int:
+        """Return the store's time, or one that is a little later; mostly without a read."""
+        if trio.current_time() > self._asked_at + FRESH:
+            await self.next_claim()
+        return self.estimate()
+
+    def estimate(self) -> int:
+        """Return the store's time, counted on from before the last look at it."""
+        return self._told + round((trio.current_time() - self._asked_at) * SECOND)
+
+    async def of_id(self, id: Id) -> tuple[Schedule | None, int]:
+        """Return one reminder, and the store's time. It locks nothing."""
+        work = partial(sql.of_id, self._kind, id)
+        found, _ = await self._database.request(work, "read")
+        return found
 
     async def of_key(self, key: str) -> tuple[dict[str, Schedule], int]:
         """Return the reminders of an entity by name, and the store's time."""
@@ -67,8 +93,9 @@ class ReminderTable:
 
     async def next_claim(self) -> float:
         """Return the seconds until a reminder can be claimed."""
-        work = partial(sql.next_claim, self._kind)
+        work, asked_at = partial(sql.next_claim, self._kind), trio.current_time()
         (first, now), _ = await self._database.request(work, "read")
+        self._asked_at, self._told = asked_at, now
         self.clock.see(now)
         return inf if first is None else (first - now) / SECOND
 

@@ -1,0 +1,241 @@
+"""`Answers`: decides whether a try of a call runs, and records what it has answered.
+
+    unwrap ──► middleware ──► recall ──► handler ──► record ──► the gate
+
+So a guard sees each try, also one that gets a stored answer. A try that a guard or `recall`
+refuses is recorded nowhere, and its error does not settle a call that is in doubt.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from clusterkit.entities.durable.answers.callers import (
+    CallerRow,
+    Page,
+    answers_in,
+    caller_of,
+)
+from clusterkit.entities.durable.answers.digest import DIGEST_BYTES, digest_of
+from clusterkit.entities.durable.answers.keys import Keys
+from clusterkit.entities.durable.encoded_answer import error_in
+from clusterkit.entities.durable.outcome import Refusal
+from clusterkit.entities.durable.parts import ANSWERED, CALLERS, FORGOTTEN, KEYS, PAGES
+from clusterkit.errors import ActorDown, KeyReused, NotSaved, Rejected, StoreError
+from clusterkit.wire import messages as m
+from clusterkit.wire.turn import LINGER, LONGEST_CALL, WrongTime
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from clusterkit.actors.handlers import Handler
+    from clusterkit.entities.durable.activation import DurableActivation
+    from clusterkit.entities.durable.answers.ticket import Ticket
+    from clusterkit.entities.durable.tables import Loaded
+    from clusterkit.entities.durable.turn import Turn
+    from clusterkit.store.engine import Row
+    from clusterkit.store.parts import Part
+    from clusterkit.wire.turn import Head
+
+_SECOND: Final = 1_000_000
+
+KEY_LIFE: Final = 86_400 * _SECOND
+"""How long an idempotency key stays after the end of its first call."""
+
+MARGIN: Final = 10 * _SECOND
+"""How long a caller's row stays after the last end. A load reads the clock a moment
+before the rows."""
+
+FURTHEST_END: Final = int(LONGEST_CALL + 2 * LINGER) * _SECOND
+"""A later end comes from a clock that is ahead, and would keep its row for too long."""
+
+PRUNE_INTERVAL: Final = 300 * _SECOND
+"""Between two searches of an entity's memory for callers that have expired."""
+
+
+class Answers:
+    """The answers that one run of an entity knows of. Times are the store's microseconds.
+
+    Args:
+        activation: The entity.
+        loaded: What it has loaded.
+    """
+
+    __slots__ = ("_activation", "_callers", "_changed", "_keys", "_pruned_at")
+
+    def __init__(self, activation: DurableActivation, loaded: Loaded) -> None:
+        self._activation = activation
+        self._callers: dict[bytes, CallerRow] = {}
+        self._changed: dict[bytes, CallerRow] = {}
+        self._pruned_at = loaded.now  # what had expired by then may be gone
+        keys = [row_id for (row_id,) in loaded.rows[KEYS]]
+        self._keys = Keys(activation, keys) if keys else None
+        self._load_callers(loaded)
+
+    def __repr__(self) -> str:
+        return f"<Answers of {self._activation.name} callers={len(self._callers)}>"
+
+    def _load_callers(self, loaded: Loaded) -> None:
+        for row_id, expires, data in loaded.rows[CALLERS]:
+            self._row_of(caller_of(row_id)).load(expires, data)
+        for row_id, expires in loaded.rows[PAGES]:
+            caller, page = Page.parse(row_id, expires)
+            self._row_of(caller).add_page(page)
+
+    def _row_of(self, caller: bytes) -> CallerRow:
+        if (row := self._callers.get(caller)) is None:
+            row = self._callers[caller] = CallerRow()
+        return row
+
+    # Before the handler.
+
+    async def recall(self, turn: Turn, ticket: Ticket, handler: Handler | None) -> bool:
+        """Give a turn its stored answer; return False if its handler shall run.
+
+        Raises:
+            Refusal: The try may not run, or the stored answer is an error.
+        """
+        head = ticket.head
+        try:
+            self._prune()
+            if (row := self._callers.get(head.caller)) is not None:
+                row.floor = max(row.floor, head.floor)
+                self._refuse_below_floor(row, head)
+                ticket.found = await self._earlier_answer(row, head.number)
+                ticket.is_duplicate = ticket.found is not None
+            if ticket.found is None:
+                self._refuse_past_end(head)
+                self._refuse_far_end(head)
+                if head.key is not None:
+                    ticket.found = await self._answer_of_key(turn, ticket, handler)
+        except (StoreError, NotSaved) as error:  # the caller tries again
+            raise Refusal(error) from None
+        turn.is_repeatable = True
+        if ticket.found is None:
+            return False
+        if (stored := error_in(self._activation.runtime, ticket.found)) is not None:
+            raise Refusal(stored)  # so that middleware sees it
+        return True
+
+    def _refuse_below_floor(self, row: CallerRow, head: Head) -> None:
+        """Refuse a late try of a call whose answer may be forgotten."""
+        if head.number < row.floor:
+            raise Refusal(ActorDown("the caller no longer awaits this call"))
+
+    def _refuse_past_end(self, head: Head) -> None:
+        """Refuse a late try of a call whose row may be pruned."""
+        if _end_of(head) <= (now := self._now()):
+            raise Refusal(WrongTime(now // 1000))
+
+    def _refuse_far_end(self, head: Head) -> None:
+        if _end_of(head) > (now := self._now()) + FURTHEST_END and not head.is_repeat:
+            raise Refusal(WrongTime(now // 1000))
+
+    def _now(self) -> int:
+        """Return the store's time. If that goes back, what is pruned stays past."""
+        return max(self._activation.durables.tables.now(), self._pruned_at)
+
+    async def _earlier_answer(self, row: CallerRow, number: int) -> bytes | None:
+        """Return the answer of an earlier try of a call."""
+        if number in row.answers:
+            return row.answers[number]
+        if not (pages := row.pages_with(number)):
+            return None
+        activation, ids = self._activation, [page.id for page in pages]
+        await activation.committed()  # a page may be on its way
+        tables = activation.durables.tables
+        read = await tables.read_keys(activation.kind.name, activation.key, ids)
+        stored = {row_id: data for row_id, _, data in read}
+        for page in pages:
+            if page.id not in stored:
+                self._note_missing(page)
+            elif (answer := answers_in(stored[page.id]).get(number)) is not None:
+                return answer
+        return None
+
+    def _note_missing(self, page: Page) -> None:
+        """Refuse the calls that may have had their answer in a page that is pruned.
+
+        If another host has removed it, no turn of this run is confirmed any more.
+        """
+        self._pruned_at = max(self._pruned_at, page.expires)
+
+    async def _answer_of_key(
+        self, turn: Turn, ticket: Ticket, handler: Handler | None
+    ) -> bytes | None:
+        """Return the answer of the first call with the same idempotency key."""
+        head, record, activation = ticket.head, turn.record or [], self._activation
+        assert head.key is not None  # noqa: S101 - `recall` has checked
+        if self._keys is None:
+            self._keys = Keys(activation, ())
+        data = await self._keys.find(head.key)
+        turn.is_repeatable = True
+        codec, kwargs = activation.runtime.kernel.codec, record[m.KWARGS] or {}
+        ticket.digest = digest_of(codec, head, handler, record[m.ARGS], kwargs)
+        if data is None:
+            ticket.takes_key = True
+            return None
+        self._refuse_other_call(ticket, data[:DIGEST_BYTES])
+        return data[DIGEST_BYTES:]
+
+    def _refuse_other_call(self, ticket: Ticket, digest: bytes) -> None:
+        if digest != ticket.digest:
+            text = (
+                f"the idempotency key {ticket.head.key!r:.100} was used for another "
+                "handler or other arguments; give each request a key of its own"
+            )
+            raise Refusal(KeyReused(text))
+
+    # After the handler.
+
+    def record(self, turn: Turn, ticket: Ticket) -> None:
+        """Let the answer of a turn join its commit, if a further try would need it."""
+        if ticket.found is not None:
+            turn.answer = ticket.found
+        if not turn.is_repeatable or ticket.is_duplicate or turn.answer is None:
+            return
+        head, keys = ticket.head, self._keys
+        if ticket.takes_key and self._is_kept_by_key(turn) and keys and head.key:
+            expires = _end_of(head) + KEY_LIFE
+            keys.add(turn, head.key, expires, ticket.digest + turn.answer)
+        elif turn.has_changes or self._may_have_rival(head):
+            row = self._changed[head.caller] = self._row_of(head.caller)
+            row.floor = max(row.floor, head.floor)
+            row.expires = max(row.expires, _end_of(head) + MARGIN)
+            row.answers[head.number] = turn.answer
+            turn.add_source(self)
+
+    def _is_kept_by_key(self, turn: Turn) -> bool:
+        """Return whether the outcome is the handler's decision, and no failure."""
+        return turn.error is None or isinstance(turn.error, Rejected)
+
+    def _may_have_rival(self, head: Head) -> bool:
+        """Return whether another try, or its commit, may still be on its way.
+
+        Even an error is written then. The commit fences the other one, and the row
+        answers the other try.
+        """
+        return head.is_repeat
+
+    def take_rows(self, _: Sequence[Turn], /) -> Mapping[Part, Sequence[Row]]:
+        """Return the rows of the callers that have new answers."""
+        changed, self._changed = self._changed, {}
+        written: list[Row] = []
+        removed: list[Row] = []
+        for caller, row in changed.items():
+            own, passed = row.rows(caller)
+            written += own
+            removed += passed
+        return (
+            {ANSWERED: written, FORGOTTEN: removed} if removed else {ANSWERED: written}
+        )
+
+    def _prune(self) -> None:
+        """Forget the callers whose calls have all ended, every few minutes."""
+        if (now := self._now()) >= self._pruned_at + PRUNE_INTERVAL:
+            self._callers = {c: r for c, r in self._callers.items() if r.expires > now}
+            self._pruned_at = now
+
+
+def _end_of(head: Head) -> int:
+    return head.end * 1000

@@ -1,0 +1,162 @@
+"""The digest by which an idempotency key tells its own call from another one.
+
+Two ways to write one call have the same digest: by position or by keyword, with or without
+a default, in any order of a set or a dict. A value that equals its default is left out, so
+the digest also outlasts a release that adds a parameter or a field with a default.
+
+Digests are stored. Any change of this form makes repeated calls raise `KeyReused`.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from contextlib import suppress
+from functools import lru_cache
+from hashlib import blake2b
+from typing import TYPE_CHECKING, Any, Final
+
+import msgpack
+
+from clusterkit.errors import BadArguments, EncodeError, MessageTooLarge
+from clusterkit.wire.class_codecs import BESIDE, Aside
+from clusterkit.wire.messages import LEAVES
+from clusterkit.wire.registration import record_parts
+from clusterkit.wire.stream_values import encode_value
+from clusterkit.wire.validation import MAX_DEPTH
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping, Sequence
+
+    from clusterkit.actors.handlers import Handler
+    from clusterkit.wire.codec import Codec
+    from clusterkit.wire.turn import Head
+
+DIGEST_BYTES: Final = 16
+
+_LEVELS: Final = 2 * MAX_DEPTH + 4
+"""An instance and its content take a level each."""
+
+_UNFIT: Final = (EncodeError, MessageTooLarge, ValueError, OverflowError)
+_EMPTY: Final = (list, tuple, dict, set, frozenset)
+
+
+def digest_of(
+    codec: Codec,
+    head: Head,
+    handler: Handler | None,
+    args: Sequence[Any],
+    kwargs: Mapping[str, Any],
+) -> bytes:
+    """Return the digest of a call.
+
+    Raises:
+        BadArguments: An argument could not be sent to another node.
+    """
+    form = _Canonical(codec)
+    try:
+        given = _bound(handler, args, kwargs)
+        defaults = {} if handler is None else _parameters(handler)[1]
+        whole = form.of([head.event, head.is_post], 0) + form.fields(given, defaults, 0)
+    except _UNFIT as error:
+        raise BadArguments(
+            f"a call with an idempotency key needs arguments that can be sent: {error}"
+        ) from None
+    return blake2b(whole, digest_size=DIGEST_BYTES).digest()
+
+
+def _bound(
+    handler: Handler | None, args: Sequence[Any], kwargs: Mapping[str, Any]
+) -> dict[int | str, Any]:
+    """Return the arguments by position, or by name if their parameter has none."""
+    positions = {} if handler is None else _parameters(handler)[0]
+    given: dict[int | str, Any] = dict(enumerate(args))
+    for name, value in kwargs.items():
+        position = positions.get(name, name)
+        given[name if position in given else position] = value
+    return given
+
+
+@lru_cache(maxsize=1024)
+def _parameters(handler: Handler) -> tuple[dict[str, int], dict[int | str, Any]]:
+    """Return the positions of the parameters that may be named, and the defaults."""
+    positions: dict[str, int] = {}
+    defaults: dict[int | str, Any] = {}
+    for n, one in enumerate(handler.parameters):
+        if one.kind is one.POSITIONAL_OR_KEYWORD:
+            positions[one.name] = n
+        if one.default is not one.empty:
+            defaults[one.name if one.kind is one.KEYWORD_ONLY else n] = one.default
+    return positions, defaults
+
+
+@lru_cache(maxsize=1024)
+def _field_defaults(cls: Any) -> dict[str, Any]:
+    """Return the defaults of a dataclass or model that are the same for each instance."""
+    if hasattr(cls, "__pydantic_fields__"):
+        fields = cls.__pydantic_fields__
+    elif dataclasses.is_dataclass(cls):
+        fields = {field.name: field for field in dataclasses.fields(cls)}
+    else:
+        return {}
+    # A field without a default has a marker there, which has no canonical form.
+    return {
+        name: field.default_factory()
+        if field.default_factory in _EMPTY
+        else field.default
+        for name, field in fields.items()
+    }
+
+
+class _Canonical:
+    """Writes values as bytes that are the same for equal values, in every process."""
+
+    def __init__(self, codec: Codec) -> None:
+        self._codec = codec
+
+    def of(self, value: Any, level: int) -> bytes:
+        if level > _LEVELS:
+            raise ValueError(f"a value is nested deeper than {MAX_DEPTH}")
+        cls, level = type(value), level + 1
+        if cls in LEAVES:
+            is_whole = cls is float and value.is_integer() and abs(value) < 2**63
+            return b"v" + msgpack.packb(int(value) if is_whole else value)  # type: ignore[no-any-return]
+        if cls is list or cls is tuple:
+            return _joined(b"l", [self.of(item, level) for item in value])
+        if cls is set or cls is frozenset:
+            return _joined(b"s", sorted(self.of(item, level) for item in value))
+        if cls is dict:
+            return self.fields(value, {}, level)
+        if (parts := record_parts(value, is_stored=True)) is not None:
+            return self._instance(cls, *parts, level=level)
+        return b"v" + encode_value(self._codec, value)
+
+    def fields(
+        self, given: Mapping[Any, Any], defaults: Mapping[Any, Any], level: int
+    ) -> bytes:
+        entries = []
+        for name, value in given.items():
+            form = self.of(value, level)
+            if name not in defaults or not self._is_form_of(defaults[name], form):
+                entries.append(self.of(name, level) + form)
+        return _joined(b"d", sorted(entries))
+
+    def _is_form_of(self, default: Any, form: bytes) -> bool:
+        with suppress(*_UNFIT):  # a default may be any object
+            return self.of(default, 0) == form
+        return False
+
+    def _instance(self, cls: Any, name: str, content: Any, *, level: int) -> bytes:
+        if type(content) is not dict:
+            return b"i" + self.of(name, level) + self.of(content, level)
+        # What stands beside the fields is not the caller's: the class sets it.
+        defaults = _field_defaults(cls)
+        own = {
+            field: value
+            for field, value in content.items()
+            if type(value) is not Aside and not (defaults and field == BESIDE)
+        }
+        return b"i" + self.of(name, level) + self.fields(own, defaults, level)
+
+
+def _joined(mark: bytes, forms: Iterable[bytes]) -> bytes:
+    return b"".join((mark, *forms, b"."))

@@ -1,0 +1,74 @@
+"""`Ticket`: what is left of `_turn` once its record is the call of a handler."""
+
+from __future__ import annotations
+
+from hashlib import blake2b
+from typing import TYPE_CHECKING
+
+from clusterkit.errors import BadArguments
+from clusterkit.wire import messages as m, turn
+
+if TYPE_CHECKING:
+    from clusterkit.wire.messages import Record
+
+
+class Ticket:
+    """One try of a call that takes effect once.
+
+    Args:
+        head: What the caller has sent.
+
+    Attributes:
+        digest: Of the handler and the arguments, if the call has an idempotency key.
+        found: The stored answer that it gets in place of a run of its handler.
+        is_duplicate: Whether that is the answer of an earlier try of this very call.
+        takes_key: Whether it is the first call with its idempotency key.
+    """
+
+    __slots__ = ("digest", "found", "head", "is_duplicate", "takes_key")
+
+    def __init__(self, head: turn.Head) -> None:
+        self.head = head
+        self.digest = b""
+        self.found: bytes | None = None
+        self.is_duplicate = self.takes_key = False
+
+    def __repr__(self) -> str:
+        return f"<Ticket {self.head.caller.hex()} number={self.head.number}>"
+
+    def message_id(self, entity: str) -> str:
+        """Return an id that all tries of the call share, and all calls with its key."""
+        head = self.head
+        if head.key is None:
+            return message_id("call", entity, head.caller.hex(), head.number)
+        return message_id("key", entity, head.key, self.digest.hex())
+
+
+def unwrap(record: Record) -> Ticket | None:
+    """Turn a `_turn` into the call of its handler, in place; None for any other record.
+
+    Raises:
+        BadArguments: It has no valid head.
+    """
+    if not _is_turn(record):
+        return None
+    head, record[m.ARGS] = turn.unwrap(record[m.ARGS])
+    record[m.EVENT] = head.event
+    return Ticket(head)
+
+
+def head_of(record: Record) -> turn.Head | None:
+    """Return the head of a `_turn` that waits in the mailbox; None without a valid one."""
+    try:
+        return turn.unwrap(record[m.ARGS])[0] if _is_turn(record) else None
+    except BadArguments:  # it is refused when it is taken
+        return None
+
+
+def _is_turn(record: Record) -> bool:
+    return bool(record[m.KIND] == m.CALL and record[m.EVENT] == turn.TURN)
+
+
+def message_id(*parts: str | int) -> str:
+    """Return 32 hex digits for the things that tell one message from all others."""
+    return blake2b("\0".join(map(str, parts)).encode(), digest_size=16).hexdigest()
