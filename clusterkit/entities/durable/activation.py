@@ -23,7 +23,8 @@ from clusterkit.entities.durable.gate import Gate
 from clusterkit.entities.durable.posts.inbox import Inbox
 from clusterkit.entities.durable.posts.sending import accept_post
 from clusterkit.entities.durable.turn import Turn
-from clusterkit.errors import BadArguments, NewerState, NotSaved
+from clusterkit.errors import BadArguments, DecodeError, NewerState, NotSaved
+from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.runtime.process.dispatch import is_wanted
 from clusterkit.runtime.process.loop import INFO
 from clusterkit.wire import messages as m
@@ -93,7 +94,7 @@ class DurableActivation(Activation):
             outcome.keep_value(turn)
         finally:
             self._leave(turn)
-        if turn.has_changes:  # otherwise the load is its check
+        if turn.has_effects:  # otherwise the load is its check
             self.gate.add(turn)
 
     def state_of(self, row: bytes | None) -> State:
@@ -200,8 +201,7 @@ class DurableActivation(Activation):
         """
         gate = self.gate
         await gate.wait_until_empty()
-        if gate.failure is not None:
-            raise gate.not_saved()
+        gate.require_sound()
 
     def open_turn(self, entity: object, what: str) -> Turn:
         """Return the turn of the current task, for an instance that uses `what`.
@@ -286,15 +286,21 @@ class DurableActivation(Activation):
     # End.
 
     def has_open_calls(self) -> bool:
-        """Return whether turns wait at the gate, or posts are being delivered."""
-        return self.gate.is_busy or self.inbox is not None
+        """Return whether calls or casts wait at the gate, or posts are being delivered."""
+        return self.gate.holds_messages or self.inbox is not None
 
     def report_crash(
         self, error: BaseException, record: list[Any] | None, origin: Any = None
     ) -> str:
         """Report a crash. An earlier commit that has failed is reported already."""
-        if self.gate.failure is not None and isinstance(error, NotSaved):
-            return "stale"
+        if self.gate.failure is not None and self.turn is not None:
+            errors = leaves(error) if isinstance(error, BaseExceptionGroup) else [error]
+            if all(isinstance(one, NotSaved) for one in errors):
+                return "stale"
+        if isinstance(error, (NewerState, DecodeError)) and not hasattr(self, "kept"):
+            # Callers repeat this until their deadline, so it is logged seldom.
+            self.host.report_failure(self.kind, self.name, error)
+            return type(error).__name__
         return super().report_crash(error, record, origin)
 
     def answer_crash(self, record: list[Any], origin: Any, fault: RemoteFault) -> None:
@@ -312,13 +318,19 @@ class DurableActivation(Activation):
     async def _drain(self, reason: str) -> str:
         """Wait for the turns at the gate, whatever has ended the run."""
         self.current, self.state = None, "closing"
+        self._abort_turn()
         await self.gate.wait_until_empty()
         return reason
 
+    def _abort_turn(self) -> None:
+        """Give up a turn that an error has kept from its `end`."""
+        if (turn := self.turn) is not None:
+            self._leave(turn)
+            self.gate.refuse_turn(turn, self.gate.not_saved())
+
     def _lose(self, lost: tuple[int, int], reason: str) -> None:
         super()._lose(lost, reason)
-        if self.turn is not None:
-            self._leave(self.turn)
+        self._abort_turn()
         inbox, self.inbox = self.inbox, None
         if inbox is not None and self.gate.failure is None:  # or else at the next look
             self.durables.posts.wake(self.name)

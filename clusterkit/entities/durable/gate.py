@@ -107,6 +107,12 @@ class Gate:
         return self.waiting is not None or self.sent is not None
 
     @property
+    def holds_messages(self) -> bool:
+        """Whether it holds the turn of a call or a cast."""
+        groups = filter(None, (self.sent, self.waiting))
+        return any(t.is_call or t.is_cast for group in groups for t in group.turns)
+
+    @property
     def holds_changes(self) -> bool:
         """Whether it holds turns that have changed something."""
         return self._last_change() is not None
@@ -128,7 +134,7 @@ class Gate:
     def add(self, turn: Turn) -> None:
         """Hold a turn that has ended. Only what begins from now on can confirm it."""
         if self.failure is not None:
-            self._refuse_turn(turn, self.not_saved())
+            self.refuse_turn(turn, self.not_saved())
             return
         if self.waiting is None:
             self.waiting = Group()
@@ -203,10 +209,11 @@ class Gate:
 
     def _refuse(self, group: Group, error: NotSaved) -> None:
         for turn in group.turns:
-            self._refuse_turn(turn, error)
+            self.refuse_turn(turn, error)
         self.activation.runtime.drop_counts.drop("actor_ended", n=len(group.casts))
 
-    def _refuse_turn(self, turn: Turn, error: NotSaved) -> None:
+    def refuse_turn(self, turn: Turn, error: NotSaved) -> None:
+        """Tell the caller of a turn that it is not confirmed; count a cast as lost."""
         activation, runtime = self.activation, self.activation.runtime
         if turn.is_call and turn.record is not None:
             runtime.inbound_calls.fail(turn.origin, turn.record, error)

@@ -175,6 +175,8 @@ def undo(turn: Turn) -> None:
     turn.changes_value, turn.value = False, None
     turn.drop_effects()
     call_method(activation.server, activation.kept.undo)
+    if activation.runtime.copies:
+        renew_state(turn)
 
 
 def answer_with(turn: Turn, error: BaseException) -> None:

@@ -124,6 +124,11 @@ class Turn:
         return self.changes_value or bool(self.rows or self.sources)
 
     @property
+    def has_effects(self) -> bool:
+        """Whether it has changes, or something to do after its commit."""
+        return self.has_changes or self._after_commit is not None
+
+    @property
     def is_held(self) -> bool:
         """Whether what it does directly has to wait, or to fail; see `actors.turn`."""
         gate = self.activation.gate

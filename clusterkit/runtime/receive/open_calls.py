@@ -12,7 +12,14 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from clusterkit.errors import ActorDown, EncodeError, MailboxFull, MessageTooLarge
+from clusterkit.errors import (
+    ActorDown,
+    EncodeError,
+    MailboxFull,
+    MessageTooLarge,
+    ProtocolError,
+    RemoteFault,
+)
 from clusterkit.runtime.faults import fault_forms, from_fault
 from clusterkit.runtime.local_peer import LocalPeer, Origin
 from clusterkit.runtime.streams.server import SERVER_END
@@ -22,6 +29,7 @@ from clusterkit.wire.encoded import renumbered
 from clusterkit.wire.frame import array_header
 from clusterkit.wire.messages import REPLY
 from clusterkit.wire.stream_flow_control import ASKED, about
+from clusterkit.wire.validation import holds_undecodable
 
 if TYPE_CHECKING:
     from collections.abc import Container
@@ -30,6 +38,7 @@ if TYPE_CHECKING:
     from clusterkit.net.peer import Peer
     from clusterkit.runtime.runtime import Runtime
 
+_UNDECODABLE: Final = "Undecodable"
 _TOO_MANY: Final = "too many calls from this node are open"
 _UNREAD: Final = "too many answers to this node are unread"
 
@@ -135,16 +144,31 @@ class InboundCalls:
             self.count_late_reply(origin)
         elif isinstance(origin, LocalPeer):
             del origin.open_calls[call_id]
-            [[kind, _, *fields]] = runtime.kernel.codec.decode(array_header(1) + answer)
+            kind, _, *fields = self._decoded(answer)
             if kind == REPLY:
                 runtime.calls.resolve(call_id, origin, fields[0])
             else:
-                self._send_fields(origin, [kind, call_id, *fields])
+                self._fail_here(origin, call_id, fields)
         elif len(data := renumbered(answer, call_id)) > origin.max_message:
-            self.fail(origin, record, too_large(len(data), origin.max_message))
+            # It was encoded for another peer. The call may have taken effect.
+            why = too_large(len(data), origin.max_message)
+            self.fail(origin, record, RemoteFault(_UNDECODABLE, str(why)))
         else:
             del origin.open_calls[call_id]
             origin.outbox.append(data, answer[1], call_id, about(call_id, ASKED))
+
+    def _decoded(self, answer: bytes) -> list[Any]:
+        """Return an encoded answer as another node would receive it."""
+        codec = self._runtime.kernel.codec
+        try:
+            record: list[Any] = codec.decode(array_header(1) + answer)[0]
+        except ProtocolError as error:
+            return [m.FAULT, 0, RemoteFault.code, [_UNDECODABLE, str(error)]]
+        if codec.take_undecodable() and (
+            bad := holds_undecodable(record[: m.VALUE + 2])
+        ):
+            return [m.FAULT, 0, RemoteFault.code, [_UNDECODABLE, bad.reason]]
+        return record
 
     def refuse(self, peer: Peer, record: list[Any], error: BaseException) -> None:
         """Answer a call that was never accepted, unless the peer reads no answers."""
@@ -193,15 +217,16 @@ class InboundCalls:
     def _send_fields(self, origin: Origin, record: list[Any]) -> None:
         runtime, call_id = self._runtime, record[m.ANSWERS]
         if isinstance(origin, LocalPeer):
-            _, _, code, details, *beside = runtime.localise(record)
-            pending = runtime.calls.pending.get(call_id)
-            where = pending.where() if pending is not None else {}
-            runtime.calls.fail(
-                call_id, origin, from_fault(code, details, where, beside)
-            )
+            self._fail_here(origin, call_id, runtime.localise(record)[2:])
         else:
             data = runtime.encode(record, origin.max_message)
             origin.outbox.append(data, m.FAULT, call_id, about(call_id, ASKED))
+
+    def _fail_here(self, origin: LocalPeer, call_id: int, fields: list[Any]) -> None:
+        calls, (code, details, *beside) = self._runtime.calls, fields
+        pending = calls.pending.get(call_id)
+        where = pending.where() if pending is not None else {}
+        calls.fail(call_id, origin, from_fault(code, details, where, beside))
 
     def expire(self, origin: Origin, record: list[Any]) -> None:
         """Forget a call that is past its timeout; its caller has timed out, too."""
