@@ -24,8 +24,8 @@ from clusterkit.testing.recording import Kind
 from clusterkit.testing.virtual_clock import (
     Scheduler,
     VirtualClock,
+    fast_sleeps,
     scheduled_by,
-    slept_by,
 )
 
 if TYPE_CHECKING:
@@ -243,7 +243,7 @@ def run(
     try:
         with (
             scheduled_by(simulation.scheduler),
-            slept_by(clock),
+            fast_sleeps(),
             without_outer_loop(),
             _seldom_collected(),
             _python_random(f"{simulation.seed}/global"),

@@ -21,6 +21,7 @@ from clusterkit.testing.virtual_clock import (
     VirtualClock,
     Waiter,
     scheduled_by,
+    virtual_sleep,
 )
 from clusterkit.trio_internals import expect, failure_of, without_task
 
@@ -130,13 +131,12 @@ async def _try_waiting(scheduler: Scheduler) -> None:
 
 
 async def _try_time() -> None:
-    clock: Any = trio.lowlevel.current_clock()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(clock.sleep, 2)
-        nursery.start_soon(clock.sleep, 4)
+        nursery.start_soon(virtual_sleep, 2)
+        nursery.start_soon(virtual_sleep, 4)
         await wait_all_tasks_blocked()
         expect("time stands still for a waiting test", holds=trio.current_time() == 0)
-        await clock.sleep(1)
+        await virtual_sleep(1)
         expect("time stops at the next sleeper", holds=trio.current_time() == 1)
         nursery.cancel_scope.deadline = 3
     expect("time stops at the next deadline", holds=trio.current_time() == 3)

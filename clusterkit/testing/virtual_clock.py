@@ -154,7 +154,7 @@ class VirtualClock(Clock):
 
     trio's `MockClock` jumps, too, but needs two passes of the event loop for it, and a
     task to deliver segments. This clock calls the courier itself, which makes a delayed
-    segment three times as fast. With `slept_by`, `trio.sleep` uses this clock instead
+    segment three times as fast. With `fast_sleeps`, `trio.sleep` uses this clock instead
     of a cancel scope, which is also three times as fast.
 
     Args:
@@ -199,20 +199,6 @@ class VirtualClock(Clock):
             else:
                 break
         return 0
-
-    async def sleep_until(self, deadline: float) -> None:
-        """Sleep as `trio.sleep_until` does."""
-        if self._now < deadline < inf:
-            await _Sleeper(self).until(deadline)
-        else:
-            await _sleep_until(deadline)
-
-    async def sleep(self, seconds: float) -> None:
-        """Sleep as `trio.sleep` does."""
-        if 0 < seconds < inf:
-            await _Sleeper(self).until(self._now + seconds)
-        else:
-            await _sleep(seconds)
 
     def timer(self) -> _Timer:
         """Return a timer whose deadline can move; see `clusterkit.net.timer`."""
@@ -305,11 +291,39 @@ class Scheduler:
 _sleep, _sleep_until = trio.sleep, trio.sleep_until
 
 
+def _virtual_clock() -> VirtualClock | None:
+    """Return the clock of the current run, if it is virtual.
+
+    A module that is imported during a simulation can keep the two functions below, with
+    `from trio import sleep`. So they must work in every later run.
+    """
+    runner = getattr(_run.GLOBAL_RUN_CONTEXT, "runner", None)
+    return runner.clock if runner and type(runner.clock) is VirtualClock else None
+
+
+async def virtual_sleep_until(deadline: float) -> None:
+    """Sleep as `trio.sleep_until` does."""
+    clock = _virtual_clock()
+    if clock is not None and clock.current_time() < deadline < inf:
+        await _Sleeper(clock).until(deadline)
+    else:
+        await _sleep_until(deadline)
+
+
+async def virtual_sleep(seconds: float) -> None:
+    """Sleep as `trio.sleep` does."""
+    clock = _virtual_clock()
+    if clock is not None and 0 < seconds < inf:
+        await _Sleeper(clock).until(clock.current_time() + seconds)
+    else:
+        await _sleep(seconds)
+
+
 @contextmanager
-def slept_by(clock: VirtualClock) -> Iterator[None]:
-    """Make tasks that call `trio.sleep` or `trio.sleep_until` sleep by `clock`."""
+def fast_sleeps() -> Iterator[None]:
+    """Make `trio.sleep` and `trio.sleep_until` use the run's `VirtualClock` directly."""
     before = trio.sleep, trio.sleep_until
-    trio.sleep, trio.sleep_until = clock.sleep, clock.sleep_until
+    trio.sleep, trio.sleep_until = virtual_sleep, virtual_sleep_until
     try:
         yield
     finally:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import logging
 import sys
+import traceback
 from collections import Counter
 from contextlib import AsyncExitStack, contextmanager, suppress
 from dataclasses import dataclass
@@ -365,7 +366,12 @@ def main(first, end=None):
     """Play the seeds from `first` to before `end`; return whether one has failed."""
     outcomes, failed = Counter(), []
     for seed in range(first, end or first + 1):
-        audit, text = play(Schedule.draw(seed))
+        try:
+            audit, text = play(Schedule.draw(seed))
+        except Exception:
+            failed.append(seed)
+            traceback.print_exc(file=sys.stdout)
+            continue
         outcomes.update(r.outcome for o in audit.operations for r in o.requests)
         if audit.violations:
             failed.append(seed)

@@ -6,6 +6,7 @@ import math
 
 import pytest
 import trio
+import trio.testing
 
 from clusterkit.net.timer import ScopeTimer, new_timer
 from clusterkit.testing import Simulation
@@ -33,6 +34,21 @@ def test_a_sleep_ends_exactly_at_its_deadline():
         assert sim.now == 7
 
     played(main)
+
+
+def test_a_sleep_that_was_imported_during_a_run_works_in_later_runs():
+    imported = []
+
+    async def main(sim):
+        imported.append((trio.sleep, trio.sleep_until))
+        sleep, sleep_until = imported[0]
+        await sleep(1)
+        await sleep_until(3)
+        assert trio.current_time() == 3
+
+    played(main)
+    played(main)
+    trio.run(main, None, clock=trio.testing.MockClock(autojump_threshold=0))
 
 
 def test_sleeps_and_scopes_end_in_the_order_of_their_deadlines():
