@@ -98,13 +98,13 @@ class DurableCall:
         )
         if self.is_plain and not self._may_fall_back():
             self._refuser = ""  # it may come back with another release
-            self._failure = NodeDown(
-                f"{self._actor} is not a DurableEntity on its host {node}; deploy the "
-                "durable class there",
-                "not sent",
-            )
+            self._failure = self._not_durable(node)
             return False
         return True
+
+    def _not_durable(self, node: str) -> NodeDown:
+        text = f"{self._actor} is not a DurableEntity on its host {node}"
+        return NodeDown(f"{text}; deploy the durable class there", "not sent")
 
     def _may_fall_back(self) -> bool:
         """Return whether a plain call, which runs at most once, keeps the promises."""
@@ -128,6 +128,17 @@ class DurableCall:
 
     # Its failure
 
+    def meaning(self, envelope: Envelope, error: BaseException) -> BaseException:
+        """Return the error of a try, or its cause if a plain entity has refused `_turn`."""
+        if (
+            type(error) is not NoSuchHandler
+            or envelope.pending is None
+            or self.is_plain
+        ):
+            return error
+        self._refuser = envelope.node
+        return self._not_durable(envelope.node)
+
     def verdict(self, envelope: Envelope, error: BaseException) -> BaseException | None:
         """Return what the call raises after a failed try; None if it is repeated."""
         if isinstance(error, Answered):
@@ -146,7 +157,7 @@ class DurableCall:
         if was_tried or self._failure is None:
             self._failure = error
         if was_tried:
-            self._note(envelope, error)
+            self._note(error)
         if not self._is_worth_repeating(error):
             return self._outcome(error)
         return None if self._has_time() else self._outcome(self._failure)
@@ -154,20 +165,13 @@ class DurableCall:
     def _is_unreadable_answer(self, error: ClusterError) -> bool:
         return isinstance(error, RemoteFault) and error.type == "Undecodable"
 
-    def _note(self, envelope: Envelope, error: ClusterError) -> None:
+    def _note(self, error: ClusterError) -> None:
         if _may_have_run(error):
             self.in_doubt = True
             self._lost_hosts += isinstance(error, NodeDown)
         if isinstance(error, CallTimeout):
             # Or a call that waits longer in the mailbox would lose its place each time.
             self.limit *= 2
-        elif self._is_refusal_of_turn(error):
-            self._refuser = envelope.node
-
-    def _is_refusal_of_turn(self, error: ClusterError) -> bool:
-        return (
-            type(error) is NoSuchHandler and bool(error.call_id) and not self.is_plain
-        )
 
     def _is_worth_repeating(self, error: ClusterError) -> bool:
         if self._has_lost_too_many() or self._runtime.kernel.ended:
@@ -176,7 +180,7 @@ class DurableCall:
             return self._correct_end(error.now)
         if self._waits_for_a_turn() or _may_have_run(error):
             return True
-        return _passes(error, is_plain=self.is_plain) or self._is_refusal_of_turn(error)
+        return _passes(error, is_plain=self.is_plain)
 
     def _waits_for_a_turn(self) -> bool:
         """Return whether only the answer of a turn can settle the call."""

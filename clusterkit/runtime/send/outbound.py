@@ -146,11 +146,12 @@ class Outbound:
         Raises:
             ClusterError: It is not, and its sender gets this in place of `error`.
         """
-        router = self._runtime.router
-        verdict = router.verdict(envelope, error)
+        router, durable = self._runtime.router, envelope.durable
+        failure = error if durable is None else durable.meaning(envelope, error)
+        verdict = router.verdict(envelope, failure)
         if verdict is None:
-            envelope.end_try(error)
-            router.readdress(envelope, error)
+            envelope.end_try(failure)
+            router.readdress(envelope, failure)
             return True
         envelope.end(verdict)
         if verdict is not error:

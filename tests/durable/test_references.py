@@ -1,0 +1,155 @@
+"""`idempotent` and `post` on references, and what these refuse."""
+
+from __future__ import annotations
+
+import enum
+import uuid
+
+import pytest
+import trio
+
+from clusterkit import DurableEntity, GenServer, call
+from clusterkit.errors import (
+    BadArguments,
+    ConfigError,
+    EncodeError,
+    KeyReused,
+    RemoteFault,
+)
+from clusterkit.runtime.faults import from_fault
+from clusterkit.testing import simulated
+from clusterkit.wire.turn import Head, unwrap
+
+from .tills import STORE, Money, PlainTill, Seen, Till, cluster, script
+
+once = simulated(seeds=[0])
+
+
+class Keys(enum.StrEnum):
+    ONE = "one"
+
+
+@once
+async def test_a_reference_with_a_key_can_be_used_again(sim):
+    web, a = await cluster(sim, "a")
+    keyed = web.entity(Till, "k").idempotent(Keys.ONE)
+    assert [await keyed.within(1).call(Till.add, 5) for _ in "12"] == [5, 5]
+    assert await a.entity(Till, "k").idempotent("one").call(Till.add, 5) == 5
+    with pytest.raises(KeyReused):
+        await keyed.call(Till.add, 6)
+    with pytest.raises(EncodeError, match="send the reference and the key"):
+        await web.entity(Till, "k").call(Till.pay, keyed, [1])
+    assert await web.entity(Till, "k").idempotent("鍵" * 170).call(Till.add, 1) == 6
+
+
+@once
+async def test_wrong_uses_raise_before_anything_is_sent(sim):
+    a = await sim.start("a", entities=[Till], store=STORE, middleware=[seen := Seen()])
+    till = a.entity(Till, "k")
+    for key, why in [
+        ("x" * 1_000_000, "512 bytes, not 1,000,000"),
+        ("鍵" * 171, "512 bytes, not 513"),
+        ("", "empty"),
+        (uuid.UUID(int=1), r"text, not UUID; write str\(key\)"),
+        (None, "text, not NoneType"),
+        (b"x", "text, not bytes"),
+        ("\ud800", "Unicode"),
+        ("a\0", "NUL"),
+    ]:
+        with pytest.raises(ConfigError, match=why):
+            till.idempotent(key)
+    named = a.ref(GenServer, "named")
+    for use, why in [
+        (lambda: till.cast(Till.tip, 1), r"can be lost; write ref.post\(Till.tip"),
+        (lambda: till.cast_nowait(Till.tip, 1), r"ref.post\(Till.tip"),
+        (lambda: a.proxy(Till, till).tip(1), r"ref.post\(Till.tip"),
+        (lambda: till.idempotent("x").call(Till.tip, 1), r"ref.post\(Till.tip"),
+        (lambda: till.idempotent("x").call(PlainTill.add, 1), "PlainTill.add is none"),
+        (lambda: till.post(PlainTill.add, 1), "PlainTill.add is none"),
+        (lambda: till.post("add", 1), "needs a @call or @cast"),
+        (lambda: named.post(Till.add, 1), "an actor with a name"),
+        (lambda: named.idempotent("x"), "an actor with a name"),
+    ]:
+        with pytest.raises(TypeError, match=why):
+            use()
+    assert seen.messages == []
+
+
+@once
+async def test_an_inherited_handler_takes_keys_and_posts(sim):
+    class Counting(GenServer):
+        @call
+        def count(self) -> int:
+            self.state.cents += 1
+            return self.state.cents
+
+    class Counter(Counting, DurableEntity[Money], kind="counter"):
+        pass
+
+    a = await sim.start("a", entities=[Counter], store=STORE)
+    counter = a.entity(Counter, "k")
+    await counter.post(Counter.count)
+    await trio.sleep(1)
+    assert await counter.idempotent("x").call(Counter.count) == 2
+
+
+@once
+async def test_a_post_in_a_turn_is_checked_and_seen_by_middleware(sim):
+    a = await sim.start("a", entities=[Till], store=STORE, middleware=[seen := Seen()])
+    ann, bob = a.entity(Till, "ann"), a.entity(Till, "bob")
+    await ann.call(Till.pay, bob, [5])
+    assert seen.messages[0] == ("cast", "add", 5)
+    with pytest.raises(
+        RemoteFault, match=r"TypeError: the post does not fit Till\.add"
+    ):
+        await ann.call(Till.pay, bob, [5, 6])
+    with pytest.raises(RemoteFault, match="leave out idempotent"):
+        await ann.call(Till.pay, bob, [5], "key")
+    await trio.sleep(1)
+    assert await bob.call(Till.add, 0) == 5
+
+
+@once
+async def test_a_turn_cannot_post_to_hosts_with_another_store(sim):
+    class Safe(Till, kind="safe"):
+        pass
+
+    web, a = await cluster(sim, "a")
+    await sim.start("b", seeds=[a.address], entities=[Safe], store="other.db")
+    await sim.converged()
+    await trio.sleep(2)
+    safe = web.entity(Safe, "k")
+    with pytest.raises(RemoteFault, match="b hosts 'safe' with another store than a"):
+        await web.entity(Till, "k").call(Till.pay, safe, [5])
+    await safe.post(Safe.add, 1)  # its own host stores a post from outside
+    await trio.sleep(1)
+    assert await safe.call(Safe.add, 0) == 1
+
+
+@pytest.mark.long
+@once
+async def test_each_run_of_a_node_is_another_caller(sim):
+    web, a = await cluster(sim, "a", seeds=["a@a:7022"])
+    heads = script(a)
+    assert await web.entity(Till, "k").call(Till.add, 1) == 1
+    web = await sim.restart("web")
+    assert await web.entity(Till, "k").call(Till.add, 1) == 2
+    assert heads[0].number == heads[-1].number
+
+
+def test_a_head_may_grow_but_must_be_valid():
+    head = Head("add", bytes(12), 2, 1, 5)
+    assert unwrap([7, [*head, "later"]]) == (head, [7])
+    wrong = {"caller": b"", "floor": 3, "end": -1, "number": 2.0, "key": "", "event": 1}
+    heads = [[*head._replace(**{name: value})] for name, value in wrong.items()]
+    for args in ([], [7], [[*head][:-1]], *([fields] for fields in heads)):
+        with pytest.raises(BadArguments):
+            unwrap(args)
+
+
+@pytest.mark.parametrize(
+    ("code", "details"),
+    [("answered", []), ("answered", ["answered", []]), ("wrong_time", ["noon"])],
+)
+def test_a_malformed_answer_is_a_fault(code, details):
+    assert type(from_fault(code, details, {})) is RemoteFault
