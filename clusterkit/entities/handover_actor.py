@@ -85,8 +85,7 @@ class Exchange(GenServer):
         if self.caller.node != self.node.name:
             self._sender_of(names)
         for name in names:
-            kind = self._host.kind_of(name) if type(name) is str else None
-            if kind and kind.is_durable and self._host.durables:
+            if type(name) is str and self._host.durables is not None:
                 self._host.durables.posts.wake_here(name)
 
     def _sender_of(self, batch: Any) -> str:

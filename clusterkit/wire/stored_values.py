@@ -52,3 +52,13 @@ def encoded_entries(data: bytes) -> dict[Any, Any] | None:
     except (ValueError, TypeError, msgpack.UnpackException):
         return None
     return entries if type(entries) is dict else None
+
+
+def first_item(data: bytes) -> Any:
+    """Return the first item of a stored array, whose rest may be cut off; else None."""
+    unpacker = msgpack.Unpacker(max_buffer_size=0)
+    unpacker.feed(data)
+    try:
+        return unpacker.unpack() if unpacker.read_array_header() else None
+    except (ValueError, TypeError, msgpack.UnpackException):
+        return None

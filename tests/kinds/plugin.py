@@ -26,6 +26,7 @@ IN_EVERY_RUN = [
     "unit/runtime/test_ending.py",
 ]
 IN_THE_LONG_RUN = [
+    "durable/test_posts.py",
     "locks/test_locks.py",
     "sim/test_autosave.py",
     "sim/test_entities.py",

@@ -122,7 +122,7 @@ def _candidates(
         return
     for option in command.options:
         if option.kind is not None and words[-1] in option.flags:
-            values = known.kinds if option.kind is Kind.ENTITY_KIND else option.words
+            values = known.kinds if option.kind is Kind.RECEIVER else option.words
             yield from ((word, "") for word in values)
             return
     places = _positionals(command, words[1:])

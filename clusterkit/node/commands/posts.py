@@ -62,21 +62,22 @@ async def run_posts(
 
 
 def _selection(action: str, values: Mapping[str, Any]) -> repairs.Selection:
-    kind, key = values.get("kind"), values.get("key")
+    kind, key = _receivers(values.get("to"))
     number = _number(values, "id", 1, _MAX_ID)
-    if kind is not None:
-        check_name(kind, "kind")
-    if key is not None:
-        entity_name("kind", key)
     least_due = SET_ASIDE if action != "list" else int(values.get("failed") is True)
-    if (
-        action != "list"
-        and kind is key is number is None
-        and values.get("all") is not True
-    ):
-        raise ConfigError(f"say which posts to {action}: --id, --kind, --key or --all")
+    if action != "list" and kind is number is None and values.get("all") is not True:
+        raise ConfigError(f"say which posts to {action}: --id, --to or --all")
     after = _number(values, "after", 0, _MAX_ID)
     return repairs.Selection(kind, key, number, after, least_due)
+
+
+def _receivers(to: object) -> tuple[str | None, str | None]:
+    """Return the kind and the key in `--to`."""
+    if isinstance(to, str) and "/" in to:
+        kind, _, key = to.partition("/")
+        entity_name(kind, key)
+        return kind, key
+    return None if to is None else check_name(to, "kind"), None
 
 
 def _number(values: Mapping[str, Any], name: str, least: int, most: int) -> int | None:

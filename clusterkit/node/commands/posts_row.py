@@ -23,20 +23,17 @@ POSTS: Final = Command(
             name="action",
             kind=Kind.WORD,
             help="By default `list`. `retry` and `drop` take only posts that are set "
-            "aside, and need `--id`, `--kind`, `--key` or `--all`.",
+            "aside, and need `--id`, `--to` or `--all`.",
             times="perhaps",
             words=("list", "retry", "drop"),
         ),
     ),
     options=(
         Option(
-            flags=("--kind",),
-            name="kind",
-            help="Only posts to this kind.",
-            kind=Kind.ENTITY_KIND,
-        ),
-        Option(
-            flags=("--key",), name="key", help="Only posts to this key.", kind=Kind.KEY
+            flags=("--to",),
+            name="to",
+            help="Only posts to this kind, or to this entity.",
+            kind=Kind.RECEIVER,
         ),
         Option(flags=("--id",), name="id", help="Only this post.", kind=Kind.COUNT),
         Option(flags=("--failed",), name="failed", help="Only posts that have failed."),

@@ -249,7 +249,7 @@ class CommandServer(CommandDispatcher):
         return await list_entities(runtime, self._everyone(), kind, limit, timeout)
 
     @command
-    async def posts(self, **values: Any) -> dict[str, Any]:
+    async def posts(self, /, **values: Any) -> dict[str, Any]:
         """List posts, or retry or drop some. A program's client may not."""
         from clusterkit.node.commands.posts import run_posts  # noqa: PLC0415 - large
 

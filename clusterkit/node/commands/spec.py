@@ -43,6 +43,7 @@ class Kind(StrEnum):
     ADDRESS = "id@host:port"
     CLASS = "name=module:Class"
     ENTITY_KIND = "kind"
+    RECEIVER = "kind[/key]"
     ENTITY_CLASS = "[kind=]module:Class"
     PLACE = "module:Class"
     LOG_FORMAT = "text|json"

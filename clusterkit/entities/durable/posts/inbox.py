@@ -8,14 +8,11 @@ committed, so no read returns a post that it has taken.
 
 from __future__ import annotations
 
-import logging
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.entities.durable.posts.delivery import Delivery
 from clusterkit.entities.durable.posts.post import AT_ONCE, SECOND
-from clusterkit.errors import StoreError
-from clusterkit.runtime.faults import describe
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.activation import DurableActivation
@@ -41,7 +38,7 @@ class Inbox:
         self._read_at = 0  # on the store's clock
         self._ahead = 0.0  # of the node's clock
         self._may_have_more = False
-        activation.runtime.spawn(self._read)
+        self._office.read_for(self)
 
     def __repr__(self) -> str:
         return f"<Inbox of {self._activation.name} posts={len(self._posts)}>"
@@ -54,21 +51,20 @@ class Inbox:
         """Return the store's time, counted on from the last read."""
         return round(self._activation.runtime.now() * SECOND + self._ahead)
 
-    async def _read(self) -> None:
-        activation, kind = self._activation, self._activation.kind.name
+    def begin_read(self) -> tuple[str, str]:
+        """Return the kind and the key for a query that begins now."""
         self._may_have_more = False
-        try:
-            page = await self._office.read(kind, activation.key)
-        except StoreError as error:  # the next look wakes it again
-            fields = {"entity": activation.name, "error": describe(error)}
-            self._office.report("posts_not_read", logging.WARNING, kind, **fields)
-            if activation.inbox is self:
-                activation.inbox = None
-        else:
-            if activation.inbox is self:
-                self._take(page)
+        return self._activation.kind.name, self._activation.key
 
-    def _take(self, page: Page) -> None:
+    def end(self) -> None:
+        """Deliver nothing more. A later wake-up or look makes a new inbox."""
+        if self._activation.inbox is self:
+            self._activation.inbox = None
+
+    def take(self, page: Page) -> None:
+        """Queue the posts that a query has returned, unless the run has ended."""
+        if self._activation.inbox is not self:
+            return
         self._reads += 1
         self._read_at = page.now
         self._ahead = page.now - self._activation.runtime.now() * SECOND
@@ -120,6 +116,6 @@ class Inbox:
 
     def _go_on(self) -> None:
         if self._may_have_more:
-            self._activation.runtime.spawn(self._read)
+            self._office.read_for(self)
         else:
-            self._activation.inbox = None
+            self.end()

@@ -12,7 +12,7 @@ from collections import Counter
 from contextlib import suppress
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast as typed
 
 import trio
 
@@ -24,12 +24,13 @@ from clusterkit.logs import LogThrottle, log
 from clusterkit.names import OWNER
 from clusterkit.runtime.faults import describe
 from clusterkit.runtime.send.entity_router import LOCATE
-from clusterkit.store.batch import BatchQueue
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from clusterkit.entities.durable.posts.reads import Backlog, Page
+    from clusterkit.entities.durable.activation import DurableActivation
+    from clusterkit.entities.durable.posts.inbox import Inbox
+    from clusterkit.entities.durable.posts.reads import Backlog
     from clusterkit.entities.durable.tables import Tables
     from clusterkit.entities.host import EntityHost
     from clusterkit.runtime.runtime import Runtime
@@ -46,6 +47,9 @@ COUNT_SET_ASIDE: Final = 10.0
 
 MAX_BACKLOG: Final = 10_000
 """Posts for one receiver from which on calls cannot add more."""
+
+MAX_READERS: Final = 256
+"""Receivers that share one query for their posts."""
 
 MAX_STARTING: Final = 256
 """Receivers that a host starts at a time; well below `Config.inbound_calls`."""
@@ -72,7 +76,8 @@ class PostOffice:
         self._tables = tables
         self._runtime = host.runtime
         self._database = host.store.database()
-        self._reads = BatchQueue(self._database, self._read_all)
+        self._readers: list[Inbox] = []
+        self._has_readers = trio.lowlevel.ParkingLot()
         self._backlogs: list[Backlog] = []
         self._set_aside: list[Backlog] = []
         self._counted_at = -inf
@@ -88,13 +93,33 @@ class PostOffice:
     def __repr__(self) -> str:
         return f"<PostOffice receivers={len(self._backlogs)}>"
 
-    async def read(self, kind: str, key: str) -> Page:
-        """Return the next posts of a receiver, from a query that begins after this call."""
-        return await self._reads.submit((kind, key))
+    def read_for(self, inbox: Inbox) -> None:
+        """Give an inbox its next posts, from a query that begins after this call."""
+        if not self._readers:
+            self._has_readers.unpark()
+        self._readers.append(inbox)
 
-    async def _read_all(self, receivers: list[tuple[str, str]]) -> list[Page]:
-        pages, _ = await self._database.request(partial(reads.pages, receivers), "read")
-        return pages
+    async def _serve_reads(self) -> None:
+        """The inboxes that ask during one query share the next."""
+        while True:
+            if not self._readers:
+                await self._has_readers.park()
+            batch = self._readers[:MAX_READERS]
+            del self._readers[:MAX_READERS]
+            query = partial(reads.pages, [inbox.begin_read() for inbox in batch])
+            try:
+                pages, _ = await self._database.request(query, "read")
+            except StoreError as error:
+                self._report_unread(error)
+                for inbox in batch:
+                    inbox.end()
+            else:
+                for inbox, page in zip(batch, pages, strict=True):
+                    inbox.take(page)
+
+    def _report_unread(self, error: StoreError) -> None:
+        self.look_soon()
+        self.report("posts_not_read", logging.WARNING, "", error=describe(error))
 
     def expect_room(self, name: str) -> None:
         """Raise `MailboxFull` if the last look has found too many posts for a receiver."""
@@ -152,15 +177,20 @@ class PostOffice:
     def _wake_running(self, name: str) -> bool:
         kind = self._host.kind_of(name)
         activation = None if kind is None else kind.activations.get(name)
-        return activation is not None and activation.wake_for_posts()
+        if activation is None or not activation.has_gate:
+            return False
+        return typed("DurableActivation", activation).wake_for_posts()
 
     def _owns(self, name: str) -> bool:
         return self._runtime.router.owner(name) == self._runtime.name
 
     def _may_start(self, name: str) -> bool:
         rests_until, _ = self._rests.get(name, (-inf, 0.0))
+        kind = self._host.kind_of(name)
         return (
-            self._runtime.ending is None
+            kind is not None
+            and kind.is_durable  # otherwise its posts wait for a deploy
+            and self._runtime.ending is None
             and name not in self._starting
             and self._runtime.now() >= rests_until
             and self._owns(name)
@@ -200,6 +230,7 @@ class PostOffice:
 
     async def run(self) -> None:
         """Look for due posts, until cancelled."""
+        self._runtime.spawn(self._serve_reads)
         self._runtime.spawn(self._follow_hosts)
         await self._host.discovery.complete.wait()
         while True:
@@ -207,10 +238,7 @@ class PostOffice:
             try:
                 await self.look()
             except StoreError as error:
-                self.look_soon()
-                self.report(
-                    "posts_not_read", logging.WARNING, "", error=describe(error)
-                )
+                self._report_unread(error)
             self._sleep = trio.move_on_after(self._pause)
             with self._sleep:
                 await trio.sleep_forever()

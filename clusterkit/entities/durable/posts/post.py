@@ -9,9 +9,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-import msgpack
-
 from clusterkit.errors import DecodeError
+from clusterkit.wire.stored_values import first_item
 
 if TYPE_CHECKING:
     from clusterkit.store.store import Store
@@ -84,13 +83,7 @@ class Content(NamedTuple):
 
 def event_of(data: bytes) -> str:
     """Return the handler's name from the beginning of `data`; "" if that is damaged."""
-    unpacker = msgpack.Unpacker(max_buffer_size=0)
-    unpacker.feed(data)
-    try:
-        unpacker.read_array_header()
-        event = unpacker.unpack()
-    except (ValueError, TypeError, msgpack.UnpackException):
-        return ""
+    event = first_item(data)
     return event if type(event) is str else ""
 
 

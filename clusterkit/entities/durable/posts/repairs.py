@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from clusterkit.entities.durable.posts.post import AT_ONCE, SET_ASIDE, event_of
 from clusterkit.locks.schedule import as_datetime
-from clusterkit.store.schema import has_durable
+from clusterkit.store.schema import exists
 
 if TYPE_CHECKING:
     from clusterkit.store.engine import Transaction
@@ -60,7 +60,7 @@ def select(
     which: Selection, limit: int, transaction: Transaction
 ) -> list[dict[str, Any]]:
     """Return the oldest posts of a selection, without their arguments."""
-    if not has_durable(transaction):
+    if not exists(transaction, "post"):
         return []
     given = {n: value for n, value in which._asdict().items() if value is not None}
     condition = " and ".join(_CONDITIONS[name] for name in given)
