@@ -173,6 +173,8 @@ class Handler:
         Raises:
             BadArguments: They do not fit. The text says why.
         """
+        if not kwargs and len(args) in (self.calls if self.is_call else self.casts):
+            return
         try:
             self._signature.bind(*(None,) * self._given, *args, **(kwargs or {}))
         except TypeError as error:

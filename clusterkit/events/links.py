@@ -111,8 +111,9 @@ DropReason: TypeAlias = Literal[
 - `mailbox_full`: a peer went on casting to a full mailbox beyond its allowance, or the
   mailbox has `drop_oldest` and is full of calls; the sender learns it from `Refused`.
 - `no_actor`, `no_handler`: a cast to an actor or event that does not exist.
-- `rejected`: middleware has refused a cast.
+- `rejected`: middleware has refused a cast, or a durable entity has raised `Rejected`.
 - `actor_ended`: a cast was queued when its actor crashed or stopped, or its node ended.
+  Or it belongs to a turn of a durable entity that the store has not confirmed.
 - `undecodable`: a cast has a value that cannot be decoded here.
 - `expired`, `abandoned`: a call was not run, because its time was over or its caller
   had given up.

@@ -196,6 +196,7 @@ class Loop:
                 # An idle actor must not keep its last message in memory.
                 self.current = self.current_caller = None
                 record = args = value = NOTHING
+                del queue
                 self.open_nurseries = len(me.child_nurseries)
                 self.awaits_message = True
                 try:
