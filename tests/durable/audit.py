@@ -53,6 +53,8 @@ class Request:
     outcome: str = UNKNOWN
     view: View | None = None
     error: str = ""
+    is_given_up: bool = False
+    """Whether it has failed without an answer, although it had no limit of its own."""
 
     def __str__(self):
         told = self.error or (self.view and f"{self.view.length} lines") or ""

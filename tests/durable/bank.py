@@ -17,7 +17,7 @@ from math import inf
 
 import trio
 
-from clusterkit import DurableEntity, aio, call
+from clusterkit import DurableEntity, aio, call, cast
 from clusterkit.errors import (
     ActorDown,
     CallTimeout,
@@ -187,13 +187,20 @@ def release(version, *, on_asyncio=False):
         @call
         async def report(self, number):
             witness, view = self.account(WITNESS).within(5), View.of(self.state.journal)
-            await witness.call(Account.saw, self.key, *view)
+            if number % 2:
+                await self.node.cast(witness.name, "told", self.key, *view)
+            else:
+                await witness.call(Account.saw, self.key, *view)
             await witness.idempotent(self.message_id).call(Account.note, number)
             return self.write(f"report {number}")
 
         @call
         def saw(self, account, length, checksum):
             self.write(f"saw {account} {length} {checksum}")
+
+        @cast
+        def told(self, *view):
+            self.saw(*view)
 
         @call
         async def close(self, number):
@@ -228,7 +235,7 @@ class Bank:
         else:
             operation, arguments = self._draw(rng)
         ref = node.entity(release(1), operation.account)
-        if rng.random() < 0.1:
+        if is_hasty := rng.random() < 0.1:
             ref = ref.within(rng.choice([0.01, 0.3, 6]))
         if operation.key is not None:
             ref = ref.idempotent(operation.key)
@@ -242,6 +249,7 @@ class Bank:
                 request.outcome, request.view = REJECTED, View.of(error.args[0])
             except ClusterError as error:
                 request.outcome, request.error = _outcome(error), repr(error)
+                request.is_given_up = not (is_hasty or isinstance(error, RemoteFault))
                 if not _may_fail(operation, error):
                     self.surprises.append(operation)
             else:

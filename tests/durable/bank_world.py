@@ -12,19 +12,22 @@ import logging
 import sys
 import traceback
 from collections import Counter
-from contextlib import AsyncExitStack, contextmanager, suppress
+from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import count
+from math import inf
 from random import Random
+from unittest.mock import patch
 
 import trio
 
-from clusterkit import GenServer, cast, create_client
+from clusterkit import Config, GenServer, cast, create_client
 from clusterkit.errors import NodeDown, StoreDown
 from clusterkit.testing import simulate
 from clusterkit.testing.sim import PORT
 
+from .audit import Violation
 from .bank import MIX, RUNS, SET_ASIDE, UNFINISHED, Bank, release
 
 STORE = "bank.db"
@@ -39,8 +42,26 @@ FAULTS = (
 LATE = 8.0
 """Most seconds that a commit is late."""
 
+OPEN_REQUESTS = 40
+DEADLINE = Config().durable_timeout
+
+RECOVERY = 20.0
+"""Seconds after the last fault from which on no call may time out."""
+
 SETTLED = 400.0
 """Seconds after the last fault in which all posts and reminders must be handled."""
+
+
+TIGHT = {
+    "answers.answers.PRUNE_INTERVAL": 1_000_000,
+    "answers.callers.ROW_BYTES": 40,
+    "answers.keys.MAX_KNOWN": 2,
+    "committer.BATCH": 2,
+    "gate.MAX_TURNS": 3,
+    "posts.reads.PAGE": 2,
+    "tables.PRUNE_INTERVAL": 2.0,
+}
+"""Limits that a small bank reaches only if they are lowered."""
 
 
 @dataclass(frozen=True)
@@ -52,10 +73,12 @@ class Schedule:
     mix: dict[str, float]
     on_asyncio: bool
     accounts: int
-    think: float
-    """The mean pause of a teller."""
     latency: float
-    seconds: float = 15.0
+    """Of the store, in seconds."""
+    call_timeout: float
+    """Of the clients. A short one makes them repeat calls that still run."""
+    is_tight: bool
+    seconds: float = 12.0
 
     @classmethod
     def draw(cls, seed):
@@ -68,8 +91,9 @@ class Schedule:
             mix={what: weight for what, weight in MIX.items() if what not in left_out},
             on_asyncio=seed % 2 == 1,
             accounts=rng.choice([1, 2, 4, 6]),
-            think=rng.choice([0.15, 0.4]),
-            latency=rng.choice([0.002, 0.02, 0.1]),
+            latency=rng.choice([0.002, 0.03, 0.1]),
+            call_timeout=rng.choice([0.1, 1, 5]),
+            is_tight=rng.random() < 0.5,
         )
 
 
@@ -83,8 +107,9 @@ class Teller(GenServer):
 
     @cast
     async def work(self):
-        await self.world.operate(self.node, self.name_in_bank, self.rng)
+        await trio.sleep(self.rng.choice([0, 0.5, 1]))
         if not self.world.is_over and self.node.name not in self.world.stopping:
+            await self.world.bank.operate(self.node, self.name_in_bank, self.rng)
             await self.node.cast("teller", "work")
 
 
@@ -101,7 +126,8 @@ class BankWorld:
         self.free = []  # the hosts that no fault has taken
         self.stopping, self.lasting = set(), set()
         self.store_ahead = 0.0
-        self.is_over = False
+        self.clients = {}
+        self.is_over, self.work_until, self.calm_since = False, inf, inf
 
     def tell(self, text):
         self.story.append(f"{self.sim.now:8.3f} {text}")
@@ -114,20 +140,45 @@ class BankWorld:
         await self.sim.converged()
         self.store.latency(self.schedule.latency / 2, spread=self.schedule.latency)
         async with AsyncExitStack() as stack:
-            clients = [await stack.enter_async_context(self.client(c)) for c in CLIENTS]
-            async with trio.open_nursery() as nursery:
-                for name, client in zip(CLIENTS, clients, strict=True):
-                    for n in range(3):
-                        nursery.start_soon(self.work, client, f"{name}.{n}")
-                await self.disturb(nursery)
-                self.is_over = True
+            for name in CLIENTS:
+                self.clients[name] = await stack.enter_async_context(self.client(name))
+            async with trio.open_nursery() as self.requests:
+                self.requests.start_soon(self.work)
+                async with trio.open_nursery() as faults:
+                    await self.disturb(faults)
+                    self.work_until = self.sim.now + 4
+                await self.replace_old_hosts()
+                self.store.set_clock(self.store_ahead)
+                self.tell("the faults are over")
+                self.is_over, self.calm_since = True, self.sim.now
             await self.settle()
-            return await self.bank.audit(clients[0], self.store.execute(SET_ASIDE))
+            set_aside = self.store.execute(SET_ASIDE)
+            audit = await self.bank.audit(self.clients["c0"], set_aside)
+        audit.violations += self.failed_calls()
+        return audit
+
+    def failed_calls(self):
+        """A fault is a pause: a client's call goes on until its deadline, and succeeds."""
+        for operation in self.bank.operations:
+            for request in operation.requests:
+                if request.is_given_up and request.caller in CLIENTS:
+                    is_early = request.ended - request.began < DEADLINE - 0.01
+                    is_late = request.ended > self.calm_since + RECOVERY
+                    if is_late or (is_early and not self.is_excused(request)):
+                        yield Violation("pause", "", str(operation))
+
+    def is_excused(self, request):
+        """A call must not be repeated after its end, nor kill one host after the other."""
+        has_ended = "store_clock" in self.schedule.faults and "clock" in request.error
+        return has_ended or "lost their host" in request.error
 
     def client(self, name):
         nodes = [f"{host}@{host}:{PORT}" for host in HOSTS]
         platform = self.sim.platform(name)
-        return create_client(name, nodes=nodes, cookie="simulated", platform=platform)
+        config = Config(call_timeout=self.schedule.call_timeout)
+        return create_client(
+            name, nodes=nodes, cookie="simulated", config=config, platform=platform
+        )
 
     async def start(self, host):
         """Start a host with the newest release, as soon as it reaches the store."""
@@ -152,23 +203,29 @@ class BankWorld:
         self.stopping.remove(host)
         self.tell(f"{host} has stopped")
 
-    async def work(self, client, name):
-        rng = self.sim.generator(name)
-        while not self.is_over:
-            await self.operate(client, name, rng)
+    async def work(self):
+        while not self.is_over and self.sim.now < self.work_until:
+            self.burst()
+            await trio.sleep(self.rng.expovariate(4))
 
-    async def operate(self, node, name, rng):
-        """Make a request. Half of them come in bursts, so that turns share commits."""
-        think = self.schedule.think
-        await trio.sleep(rng.choice([0, 2 * think - self.sim.now % (2 * think)]))
-        if not self.is_over:
-            await self.bank.operate(node, name, rng)
+    def burst(self):
+        """Begin a few requests at once, so that their turns share commits."""
+        for _ in range(self.rng.choice([1, 1, 2, 6])):
+            if len(self.requests.child_tasks) < OPEN_REQUESTS:
+                name = self.rng.choice(CLIENTS)
+                rng = self.sim.generator(f"request {next(self.numbers)}")
+                self.requests.start_soon(
+                    self.bank.operate, self.clients[name], name, rng
+                )
 
     async def disturb(self, nursery):
-        ends = self.sim.now + self.schedule.seconds
+        """Begin each fault while requests are under way."""
+        ends, rng = self.sim.now + self.schedule.seconds, self.rng
         while self.sim.now < ends and self.schedule.faults:
-            await trio.sleep(self.rng.choice([0.01, 0.3, 1, 2]) * self.rng.random() * 2)
-            nursery.start_soon(self.fault, self.rng.choice(self.schedule.faults))
+            await trio.sleep(rng.choice([0.02, 0.5, 2, 3]) * rng.random())
+            self.burst()
+            await trio.sleep(rng.uniform(0, 3 * self.schedule.latency))
+            nursery.start_soon(self.fault, rng.choice(self.schedule.faults))
         await trio.sleep_until(ends)
 
     async def fault(self, name):
@@ -179,10 +236,7 @@ class BankWorld:
             self.lasting.remove(name)
 
     async def settle(self):
-        self.tell("the faults are over")
-        await self.replace_old_hosts()
-        self.store.set_clock(self.store_ahead)
-        await trio.sleep(LATE)
+        await trio.sleep(LATE if "late_commits" in self.schedule.faults else 1)
         with trio.move_on_after(SETTLED):  # the audit names what is missing then
             while self.store.execute(UNFINISHED) != [(0,)]:
                 await trio.sleep(1)
@@ -358,7 +412,10 @@ def play(schedule):
         lines = [str(schedule), *world.story, audit.report(), repeat]
         results.extend([audit, "\n".join(lines)])
 
-    simulate(main, seed=schedule.seed)
+    with ExitStack() as stack:
+        for name, limit in TIGHT.items() if schedule.is_tight else ():
+            stack.enter_context(patch(f"clusterkit.entities.durable.{name}", limit))
+        simulate(main, seed=schedule.seed)
     return results
 
 
