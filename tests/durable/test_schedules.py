@@ -1,0 +1,17 @@
+"""A bank of durable entities keeps its promises through random schedules of faults."""
+
+import pytest
+
+from tests.marks import some_long
+
+from .bank_world import Schedule, play
+
+EACH = 10
+"""Schedules for each seed. The odd ones have their accounts on asyncio."""
+
+
+@pytest.mark.parametrize("number", some_long(range(EACH), *range(2, EACH)))
+def test_the_bank_keeps_its_promises_through_random_faults(sim_seed, number):
+    audit, story = play(Schedule.draw(sim_seed * EACH + number))
+    assert not audit.violations, story
+    assert any(operation.answers for operation in audit.operations), story
