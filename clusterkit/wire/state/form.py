@@ -128,6 +128,10 @@ class Form(ABC):
         """Return the form that does the work; only an alias returns another."""
         return self
 
+    def choices(self) -> list[Form]:
+        """Return the members of a union; for another form, that form."""
+        return [self]
+
     def misfit(self, value: Any) -> Misfit:
         """Return the error for a value of another type."""
         given = "None" if value is None else type(value).__name__

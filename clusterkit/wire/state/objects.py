@@ -9,7 +9,7 @@ from __future__ import annotations
 from abc import abstractmethod
 from copy import deepcopy
 from dataclasses import is_dataclass
-from functools import cached_property
+from functools import cached_property, partial
 from json.encoder import encode_basestring as quoted
 from types import MemberDescriptorType
 from typing import TYPE_CHECKING, Any, Final
@@ -27,10 +27,11 @@ from clusterkit.wire.state.form import (
     too_deep,
 )
 from clusterkit.wire.state.leaves import STR
+from clusterkit.wire.state.unrolled import unrolled
 from clusterkit.wire.validation import MAX_DEPTH
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Iterable
 
     from clusterkit.wire.class_fields import Field
     from clusterkit.wire.state.form import Reading, Unknown
@@ -56,7 +57,6 @@ class Object(Form):
         self.extra: Form | None = None
         self._cls = cls
         self._fields = fields
-        self._writers: list[tuple[str, str, Callable[[Any, int, Unknown], str]]] = []
 
     @property
     def required(self) -> list[str]:
@@ -67,10 +67,8 @@ class Object(Form):
         ]
 
     def finish(self) -> None:
-        self._writers = [
-            (name, f"{quoted(name)}:", form.resolved().write)
-            for name, form in self.forms.items()
-        ]
+        general = partial(Object.write, self)
+        self.write = unrolled(self.forms, self._values, general)  # type: ignore[method-assign, assignment]
 
     def write(self, value: Any, room: int, unknown: Unknown) -> str:
         values = self._values(value)
@@ -78,7 +76,7 @@ class Object(Form):
             raise too_deep()
         room -= 1
         texts = []
-        for name, label, write in self._writers:
+        for name, form in self.forms.items():
             try:
                 item = values[name]
             except KeyError:
@@ -86,7 +84,7 @@ class Object(Form):
                     continue
                 raise Misfit("the field has no value").inside(f".{name}") from None
             try:
-                texts.append(label + write(item, room, unknown))
+                texts.append(f"{quoted(name)}:{form.write(item, room, unknown)}")
             except Misfit as misfit:
                 misfit.inside(f".{name}")
                 raise
@@ -220,7 +218,15 @@ class _Attributes(Object):
         # attrs keeps the results of cached properties in further slots.
         self._names = {*fields, *(slots if is_dataclass(cls) else ())}
         self._has_dict = bool(cls.__dictoffset__)
-        self._has_only_dict = self._has_dict and not slots
+        self._is_all_in_dict = (
+            self._has_dict
+            and not slots
+            and all(
+                field.init
+                for field in getattr(cls, "__dataclass_fields__", {}).values()
+            )
+            and not any(hasattr(getattr(cls, name, None), "__set__") for name in fields)
+        )
         code = getattr(cls.__hash__, "__code__", None)
         self._caches_hash = _CACHED_HASH in getattr(code, "co_names", ())
 
@@ -228,7 +234,7 @@ class _Attributes(Object):
         if type(value) is not self._cls:
             raise self.misfit(value)
         values: dict[str, Any] = value.__dict__ if self._has_dict else {}
-        if self._has_only_dict and values.keys() == self._names:
+        if self._is_all_in_dict:
             return values
         values = values.copy()
         for name in self._names:  # in a slot, or a default that only the class has
@@ -238,7 +244,7 @@ class _Attributes(Object):
 
     def _instance(self, values: dict[str, Any]) -> Any:
         instance = object.__new__(self._cls)
-        if self._has_only_dict:
+        if self._is_all_in_dict:
             instance.__dict__.update(values)
         else:
             for name, item in values.items():

@@ -15,8 +15,6 @@ from clusterkit.wire.state.leaves import DECIMAL, FLOAT, Constants, Float
 from clusterkit.wire.state.objects import Object, RootModel
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
     from clusterkit.wire.state.form import Unknown
 
 
@@ -53,7 +51,9 @@ class Union(Form):
     def finish(self) -> None:
         if self.kinds:
             return
-        members = list(dict.fromkeys(self._flat()))
+        members = self.choices()
+        for member in members:
+            member.finish()
         pairs = [p for m in members if isinstance(m, Constants) for p in m.pairs]
         self._constants = Constants(self.name, pairs)
         others = _with_tags([m for m in members if not isinstance(m, Constants)])
@@ -92,14 +92,9 @@ class Union(Form):
             raise self.misfit(plain)
         return member.read(plain, reading)
 
-    def _flat(self) -> Iterator[Form]:
-        for each in self._members:
-            member = each.resolved()
-            if isinstance(member, Union):
-                yield from member._flat()  # noqa: SLF001 - of this class
-            else:
-                member.finish()
-                yield member
+    def choices(self) -> list[Form]:
+        forms = (form for each in self._members for form in each.resolved().choices())
+        return list(dict.fromkeys(forms))
 
     def _add(self, member: Form) -> None:
         for table, keys in (self._by_kind, member.kinds), (self._by_type, member.types):

@@ -1,0 +1,204 @@
+"""Laws of the converter, for random types and their values."""
+
+# ruff: noqa: DTZ001 - Hypothesis takes its bounds without a zone
+import enum
+import json
+import operator
+from collections import deque
+from contextlib import suppress
+from dataclasses import make_dataclass
+from datetime import UTC, date, datetime, time, timedelta, timezone
+from decimal import Decimal
+from functools import reduce
+from typing import Annotated, Any, Literal, NamedTuple, NewType
+from uuid import UUID
+from zoneinfo import ZoneInfo
+
+import attrs
+import pydantic
+from hypothesis import HealthCheck, given, settings, strategies as st
+from typing_extensions import TypedDict
+
+from clusterkit.errors import ConfigError, DecodeError, EncodeError
+from clusterkit.wire.state.json_text import bytes_of, plain_of
+from tests.durable.state.rows import assert_comes_back, codec_of, loaded, saved
+
+Level = enum.IntEnum("Level", "LOW HIGH")
+Size = enum.StrEnum("Size", "S M")
+Right = enum.Flag("Right", "READ WRITE")
+
+PIECES = [
+    "\0",
+    "\\",
+    "u0000",
+    "\ud83d",
+    "\ude00",
+    "\ufffd",
+    "0000",
+    "fffd",
+    "d83d",
+    '"',
+    "NaN",
+]
+TEXTS = st.lists(st.sampled_from(PIECES) | st.text(max_size=2), max_size=5).map("".join)
+ZONES = st.sampled_from(
+    [None, UTC, timezone(timedelta(seconds=-3723)), ZoneInfo("Australia/Lord_Howe")]
+)
+JSON = st.recursive(
+    st.none() | st.booleans() | st.integers() | TEXTS | st.floats(-1e300, 1e300),
+    lambda inner: (
+        st.lists(inner, max_size=3) | st.dictionaries(TEXTS, inner, max_size=3)
+    ),
+    max_leaves=4,
+)
+
+
+class Kind(NamedTuple):
+    annotation: Any
+    values: st.SearchStrategy
+
+
+LEAVES = st.sampled_from(
+    [
+        Kind(str, TEXTS),
+        Kind(int, st.integers()),
+        Kind(float, st.floats(allow_nan=False)),
+        Kind(type(None), st.none()),
+        Kind(bool, st.booleans()),
+        Kind(bytes, st.binary(max_size=5)),
+        Kind(Decimal, st.decimals(allow_nan=False)),
+        Kind(UUID, st.uuids()),
+        Kind(date, st.dates()),
+        Kind(time, st.times(timezones=ZONES)),
+        Kind(timedelta, st.timedeltas()),
+        Kind(
+            datetime,
+            st.datetimes(datetime(2, 1, 1), datetime(9998, 1, 1), timezones=ZONES),
+        ),
+        Kind(Level, st.sampled_from(Level)),
+        Kind(Size, st.sampled_from(Size)),
+        Kind(Right, st.sampled_from(Right)),
+        Kind(Literal["s", 1, False], st.sampled_from(["s", 1, False])),
+    ]
+)
+
+
+def a_dataclass(types):
+    return make_dataclass("Data", types.items())
+
+
+def a_slotted_dataclass(types):
+    return make_dataclass("Slots", types.items(), frozen=True, slots=True)
+
+
+def an_attrs_class(types):
+    fields = {name: attrs.field(type=kind) for name, kind in types.items()}
+    return attrs.make_class("Attrs", fields, slots=True)
+
+
+def a_model(types):
+    return pydantic.create_model(
+        "Model", **{n: (kind, ...) for n, kind in types.items()}
+    )
+
+
+def a_typed_dict(types):
+    return TypedDict("Keys", types)
+
+
+def a_named_tuple(types):
+    return NamedTuple("Named", types.items())
+
+
+def record(make, fields):
+    cls = make({name: kind.annotation for name, kind in fields.items()})
+    values = {name: kind.values for name, kind in fields.items()}
+    return Kind(cls, st.builds(getattr(cls, "model_construct", cls), **values))
+
+
+def union(kinds):
+    annotation = reduce(
+        operator.or_, [Annotated[kind.annotation, ""] for kind in kinds]
+    )
+    try:
+        codec_of(annotation)
+    except ConfigError:
+        return kinds[0]
+    return Kind(annotation, st.one_of([kind.values for kind in kinds]))
+
+
+def few(kind):
+    return st.lists(kind.values, max_size=3)
+
+
+def a_map(key, item):
+    values = st.dictionaries(key.values, item.values, max_size=3)
+    return Kind(dict[key.annotation, item.annotation], values)
+
+
+def larger(kinds):
+    makers = [
+        a_dataclass,
+        a_slotted_dataclass,
+        an_attrs_class,
+        a_model,
+        a_typed_dict,
+        a_named_tuple,
+    ]
+    fields = st.dictionaries(st.sampled_from("abc"), kinds, min_size=1)
+    return st.one_of(
+        st.builds(record, st.sampled_from(makers), fields),
+        st.lists(kinds, min_size=2, max_size=3).map(union),
+        kinds.map(lambda k: Kind(list[k.annotation], few(k))),
+        kinds.map(lambda k: Kind(deque[k.annotation], few(k).map(deque))),
+        kinds.map(lambda k: Kind(tuple[k.annotation, ...], few(k).map(tuple))),
+        kinds.map(lambda k: Kind(NewType("New", k.annotation), k.values)),
+        LEAVES.map(lambda k: Kind(set[k.annotation], few(k).map(set))),
+        st.builds(
+            a_map, LEAVES | st.lists(LEAVES, min_size=2, max_size=2).map(union), kinds
+        ),
+    )
+
+
+KINDS = st.recursive(LEAVES | st.just(Kind(Any, JSON)), larger, max_leaves=6)
+any_speed = settings(suppress_health_check=list(HealthCheck))
+
+
+@any_speed
+@given(KINDS, st.data())
+def test_a_value_of_the_declared_type_loads_equal(kind, data):
+    for value in data.draw(st.lists(kind.values, min_size=3, max_size=3)):
+        try:
+            back = assert_comes_back(kind.annotation, value)
+        except EncodeError as error:
+            if "inf would load as text" not in str(error):
+                raise
+        else:
+            assert type(back) is type(value)
+
+
+@any_speed
+@given(KINDS, KINDS.flatmap(lambda kind: kind.values))
+def test_any_value_is_refused_or_loads_equal(kind, value):
+    try:
+        saved(kind.annotation, value)
+    except EncodeError:
+        return
+    assert_comes_back(kind.annotation, value)
+
+
+@any_speed
+@given(KINDS, JSON)
+def test_any_row_is_refused_or_loads_what_can_be_saved(kind, stored):
+    with suppress(DecodeError):
+        state = loaded(kind.annotation, saved(Any, stored))
+        state.renew()
+        assert state.encode() == state.row
+
+
+@given(st.dictionaries(TEXTS, TEXTS))
+def test_any_text_comes_back_from_a_row_without_nul_and_surrogates(texts):
+    data = bytes_of(json.dumps(texts, ensure_ascii=False))
+    assert plain_of(data) == texts
+    for text in [part for pair in json.loads(data).items() for part in pair]:
+        assert b"\0" not in text.encode()
