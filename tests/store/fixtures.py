@@ -1,11 +1,15 @@
 """Stores for tests in any folder. `store_url` runs a test on SQLite and on PostgreSQL."""
 
 import os
+import subprocess
+from pathlib import Path
 
 import pytest
 
 from tests.store.pgbouncer import PgBouncer, find_program
 from tests.store.postgres import Postgres, find_programs
+
+RELEASE = "c94f369c"
 
 
 def _missing(program, package):
@@ -60,3 +64,16 @@ def sqlite_url(tmp_path):
 @pytest.fixture(params=["sqlite", "postgres"])
 def store_url(request):
     return request.getfixturevalue(f"{request.param}_url")
+
+
+@pytest.fixture(scope="session")
+def release(tmp_path_factory):
+    """A folder with the package of an earlier release, for `PYTHONPATH`."""
+    folder = tmp_path_factory.mktemp("release")
+    command = ["git", "archive", RELEASE, "clusterkit"]
+    root = Path(__file__).parents[2]
+    archive = subprocess.run(command, cwd=root, capture_output=True, check=False)
+    if archive.returncode:
+        pytest.skip(f"this checkout lacks the commit {RELEASE}")
+    subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
+    return folder

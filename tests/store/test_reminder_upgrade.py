@@ -4,11 +4,9 @@ As a program, this file is that host.
 """
 
 import os
-import subprocess
 import sys
 from datetime import UTC, datetime
 from functools import partial
-from pathlib import Path
 
 import pytest
 import trio
@@ -16,7 +14,6 @@ import trio
 from clusterkit import Entity, call, create_cluster
 from clusterkit.errors import Rejected
 
-RELEASE = "c94f369c"
 YEARLY = {"every": "@yearly", "at": datetime(2000, 1, 1, tzinfo=UTC)}
 
 
@@ -53,18 +50,6 @@ def host(name, store, cls=Bell, **options):
     return create_cluster(
         name, port=0, cookie="test", store=store, entities={"bell": cls}, **options
     )
-
-
-@pytest.fixture(scope="module")
-def release(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("release")
-    command = ["git", "archive", RELEASE, "clusterkit"]
-    root = Path(__file__).parents[2]
-    archive = subprocess.run(command, cwd=root, capture_output=True, check=False)
-    if archive.returncode:
-        pytest.skip(f"this checkout lacks the commit {RELEASE}")
-    subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
-    return folder
 
 
 async def rings(node, name):

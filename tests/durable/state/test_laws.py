@@ -16,6 +16,7 @@ from zoneinfo import ZoneInfo
 
 import attrs
 import pydantic
+import pytest
 from hypothesis import HealthCheck, given, settings, strategies as st
 from typing_extensions import TypedDict
 
@@ -97,9 +98,9 @@ def an_attrs_class(types):
 
 
 def a_model(types):
-    return pydantic.create_model(
-        "Model", **{n: (kind, ...) for n, kind in types.items()}
-    )
+    fields = {name: (kind, ...) for name, kind in types.items()}
+    config = {"arbitrary_types_allowed": True}
+    return pydantic.create_model("Model", __config__=config, **fields)
 
 
 def a_typed_dict(types):
@@ -177,6 +178,7 @@ def test_a_value_of_the_declared_type_loads_equal(kind, data):
             assert type(back) is type(value)
 
 
+@pytest.mark.long
 @any_speed
 @given(KINDS, KINDS.flatmap(lambda kind: kind.values))
 def test_any_value_is_refused_or_loads_equal(kind, value):
@@ -187,6 +189,7 @@ def test_any_value_is_refused_or_loads_equal(kind, value):
     assert_comes_back(kind.annotation, value)
 
 
+@pytest.mark.long
 @any_speed
 @given(KINDS, JSON)
 def test_any_row_is_refused_or_loads_what_can_be_saved(kind, stored):

@@ -510,7 +510,7 @@ class Failure(Exception):
         (Callable[[], int], "functions cannot be stored"),
         (type[int], "classes and functions cannot be stored"),
         (Literal[b"a"], "JSON has no constant"),
-        (tuple[int, *tuple[str, ...]], "*tuple[str, ...]"),
+        (tuple[int, *tuple[str, ...]], "tuple[str, ...]"),
         (Failure, "built-in class as a base"),
         (typing.Never, "no type that a state can have"),
     ],
