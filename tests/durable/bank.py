@@ -221,9 +221,10 @@ def release(version, *, on_asyncio=False):
 class Bank:
     """The operations of all tellers, who run on trio in one process."""
 
-    def __init__(self, accounts=4, mix=MIX):
+    def __init__(self, accounts=4, mix=MIX, *, is_patient=False):
         self.accounts = [f"a{n}" for n in range(accounts)]
         self.mix = mix
+        self.is_patient = is_patient  # then no teller gives up before the deadline
         self.operations = []
         self.surprises = []
         self._keyed = []
@@ -235,14 +236,15 @@ class Bank:
         else:
             operation, arguments = self._draw(rng)
         ref = node.entity(release(1), operation.account)
-        if is_hasty := rng.random() < 0.1:
+        if is_hasty := rng.random() < 0.1 and not self.is_patient:
             ref = ref.within(rng.choice([0.01, 0.3, 6]))
         if operation.key is not None:
             ref = ref.idempotent(operation.key)
         send = ref.post if operation.is_post else ref.call
         request = Request(caller, trio.current_time())
         operation.requests.append(request)
-        with trio.move_on_after(rng.choice([0.003, 0.1, *[inf] * 38])):
+        patience = rng.choice([0.003, 0.1, *[inf] * 38])
+        with trio.move_on_after(inf if self.is_patient else patience):
             try:
                 journal = await send(getattr(release(1), operation.handler), *arguments)
             except Refused as error:
