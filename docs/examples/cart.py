@@ -16,7 +16,7 @@ from clusterkit.events import HostsChanged
 cluster = partial(create_cluster, port=0, cookie="monster")
 
 
-class Cart(Entity):
+class Cart(Entity, kind="cart"):
     def __init__(self) -> None:
         self.items: dict[str, int] = {}
 
@@ -34,9 +34,7 @@ class Cart(Entity):
 
 
 async def host(name: str, seed: str, store: str) -> None:
-    async with cluster(
-        name, seeds=[seed], entities={"cart": Cart}, store=store
-    ) as node:
+    async with cluster(name, seeds=[seed], entities=[Cart], store=store) as node:
         await node.serve_forever()
 
 
@@ -52,7 +50,7 @@ async def shop(store: str) -> None:
                 if isinstance(event, HostsChanged) and len(event.hosts) == 3:
                     break
 
-        cart = web.ref(Cart, "cart", key="alice@example.com").within(30)
+        cart = web.entity(Cart, "alice@example.com").within(30)
         print(await cart.call(Cart.put, "tea", 1))
         for item in ("milk", "sugar"):
             owner = web.owner("alice@example.com", kind="cart").id

@@ -9,7 +9,7 @@ import trio
 from clusterkit import Entity, call, create_cluster
 
 
-class Limiter(Entity):
+class Limiter(Entity, kind="limit"):
     idle = 60
     hits: tuple[float, ...] = ()
 
@@ -31,17 +31,17 @@ async def main(store: str | None) -> None:
         create_cluster,
         port=0,
         cookie="monster",
-        entities={"limit": Limiter},
+        entities=[Limiter],
         store=store,
     )
     async with host("bar") as bar, host("foo", seeds=[bar.address]) as foo:
-        alice = foo.ref(Limiter, "limit", key="alice")
+        alice = foo.entity(Limiter, "alice")
         print("alice:", [await alice.call(Limiter.allow, 2) for _ in range(3)])
         print("her limiter is on", foo.owner("alice", kind="limit").id)
         await bar.shutdown()
         print("her limiter is on", foo.owner("alice", kind="limit").id)
         print("alice:", await alice.call(Limiter.allow, 2))
-        print("bob:", await foo.proxy(Limiter, "limit", key="bob").allow(2))
+        print("bob:", await foo.entity(Limiter, "bob").call(Limiter.allow, 2))
 
 
 trio.run(main, sys.argv[1] if sys.argv[1:] else None)

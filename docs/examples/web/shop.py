@@ -26,7 +26,7 @@ DATABASE = os.environ["DATABASE"]
 PRICE = "select price from prices where item = $1"
 
 
-class Cart(aio.Entity):
+class Cart(aio.Entity, kind="cart"):
     def __init__(self, pool: asyncpg.Pool) -> None:
         self.pool, self.total = pool, 0
 
@@ -52,7 +52,7 @@ async def lifespan(_: FastAPI) -> AsyncIterator[dict[str, aio.AioNode]]:
     options = load_settings(store=DATABASE).options
     async with (
         asyncpg.create_pool(DATABASE) as pool,
-        aio.create_cluster(**options, entities={"cart": partial(Cart, pool)}) as node,
+        aio.create_cluster(**options, entities=[partial(Cart, pool)]) as node,
     ):
         yield {"node": node}
 
@@ -64,7 +64,7 @@ app.mount("/cluster", web.app())
 @app.post("/carts/{user}/{item}")
 async def add(request: Request, user: str, item: str) -> int:
     node: aio.AioNode = request.state.node
-    return await node.ref(Cart, "cart", key=user).call(Cart.add, item)
+    return await node.entity(Cart, user).call(Cart.add, item)
 
 
 @app.exception_handler(Rejected)

@@ -1,0 +1,38 @@
+"""pyright agrees with mypy about durable entities."""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from importlib.util import find_spec
+
+import pytest
+
+from tests.docs.checkouts import ROOT, run_python
+
+FILES = [
+    "tests/typing/durable.py",
+    "docs/examples/bank.py",
+    "docs/examples/bank_day.py",
+]
+
+
+@pytest.mark.long
+@pytest.mark.skipif(
+    find_spec("pyright") is None and not os.environ.get("CI"), reason="needs pyright"
+)
+def test_pyright_finds_the_marked_errors_and_no_others(tmp_path):
+    config = {
+        "include": [os.path.relpath(ROOT / file, tmp_path) for file in FILES],
+        "extraPaths": [str(ROOT)],
+        "reportUnnecessaryTypeIgnoreComment": "error",
+    }
+    (tmp_path / "pyrightconfig.json").write_text(json.dumps(config))
+    # With --outputjson its wrapper does not ask the package index for a newer release.
+    options = ["--outputjson", "--pythonpath", sys.executable, "--project", tmp_path]
+    run = run_python("-m", "pyright", *options)
+    assert run.stdout, run.stderr
+    report = json.loads(run.stdout)
+    assert report["generalDiagnostics"] == []
+    assert report["summary"]["filesAnalyzed"] == len(FILES)
