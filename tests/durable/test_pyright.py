@@ -25,7 +25,7 @@ FILES = [
 def test_pyright_finds_the_marked_errors_and_no_others(tmp_path):
     config = {
         "include": [os.path.relpath(ROOT / file, tmp_path) for file in FILES],
-        "extraPaths": [str(ROOT)],
+        "extraPaths": [str(ROOT), str(ROOT / "docs" / "examples")],
         "reportUnnecessaryTypeIgnoreComment": "error",
     }
     (tmp_path / "pyrightconfig.json").write_text(json.dumps(config))
