@@ -22,12 +22,13 @@ from clusterkit import (
     cast,
     create_client,
     create_cluster,
+    later,
     stream,
 )
 from clusterkit.actors.class_keywords import kind_of, type_argument
 from clusterkit.actors.durable import state_codec
 from clusterkit.entities.kind import checked_entities
-from clusterkit.errors import ConfigError
+from clusterkit.errors import ConfigError, RemoteFault
 from clusterkit.testing import simulated
 
 T = TypeVar("T")
@@ -383,3 +384,64 @@ def test_entity_in_threads():
     ):
         for front in (node, client):
             assert front.entity(Echo, "k").within(60).call(Echo.who) == "echo/k"
+
+
+# The names of a durable entity, in a turn
+
+
+@both
+@simulated
+async def test_names_of_a_durable_entity_reach_its_turn(sim, base):
+    class Account(base[Wallet], kind="account"):
+        def initial(self):
+            return Wallet(len(self.key))
+
+        @call
+        async def add(self, cents):
+            await self.committed()
+            self.state = Wallet(self.state.cents + cents)
+            return self.state.cents, self.message_id
+
+        @call
+        def close(self):
+            self.delete()
+            return self.state.cents
+
+    node = await sim.start("a", entities=[Account], store="db")
+    ann = node.entity(Account, "ann")
+    (first, one), (second, other) = [await ann.call(Account.add, 1) for _ in range(2)]
+    assert (first, second, await ann.call(Account.close)) == (4, 5, 3)
+    assert one != other
+
+
+@both
+@pytest.mark.parametrize(
+    ("event", "remedy"),
+    [("saves", "post to self.ref"), ("waits", "a reminder"), ("replies", "a reminder")],
+)
+@simulated
+async def test_turn_that_would_be_split_is_undone(sim, base, event, remedy):
+    class Account(base[Wallet], kind="account"):
+        @call
+        async def saves(self):
+            self.state.cents += 1
+            await self.save()
+
+        @call
+        def waits(self):
+            self.state.cents += 1
+            return later()
+
+        @call
+        def replies(self):
+            self.state.cents += 1
+            self.caller.reply("early")
+
+        @call
+        def balance(self):
+            return self.state.cents
+
+    node = await sim.start("a", entities=[Account], store="db")
+    with pytest.raises(RemoteFault, match=remedy):
+        await node.call("account/ann", event)
+    assert await node.call("account/ann", "balance") == 0

@@ -1,0 +1,151 @@
+"""The classes on the pages about durable entities do what those pages say."""
+
+from __future__ import annotations
+
+import ast
+import sys
+from types import ModuleType
+
+import pytest
+import trio
+
+from clusterkit import DurableEntity, Entity, aio, call
+from clusterkit.errors import NewerState, RemoteFault
+from clusterkit.testing import simulated
+
+from .checkouts import ROOT
+from .pages import blocks
+
+DEPLOY = "how-to/deploy-a-change.md"
+
+
+@pytest.fixture
+def load(monkeypatch):
+    """Return a function that imports the block of a page which has a given text."""
+
+    def load(page, text, **names):
+        (block,) = [b for b in blocks(ROOT / "docs" / page) if text in b.text]
+        module = ModuleType(f"block_{block.line}")
+        monkeypatch.setitem(sys.modules, module.__name__, module)
+        vars(module).update(DurableEntity=DurableEntity, aio=aio, call=call, **names)
+        tree = ast.parse(block.text)
+        tree.body = [node for node in tree.body if not isinstance(node, ast.Expr)]
+        exec(compile(tree, str(block), "exec", dont_inherit=True), vars(module))
+        return module
+
+    return load
+
+
+def opened(cls):
+    """Return a subclass whose state a test can read and change."""
+
+    class Opened(cls):
+        @call
+        def put(self, **fields):
+            vars(self.state).update(fields)
+            return vars(self.state)
+
+    return Opened
+
+
+async def release(sim, cls, *calls):
+    """Run a release for some calls, each a key, a handler's name and its arguments."""
+    node = await sim.start(f"host{sim.now:.6f}", entities=[cls], store="db")
+    try:
+        return [
+            await node.entity(cls, key).call(getattr(cls, event), **arguments)
+            for key, event, arguments in calls
+        ]
+    finally:
+        await sim.stop(node.name)
+
+
+@simulated
+async def test_rollback_reads_unchanged_keys_and_the_next_version_all(sim, load):
+    page = load(DEPLOY, "class OldWallet")
+    first, second = opened(page.OldAccount), opened(page.Account)
+    third = opened(load(DEPLOY, "version=3").Account)
+    read, changed = ("read", "put", {}), ("changed", "put", {})
+
+    await release(
+        sim, first, *[(key, "put", {"euros": 5}) for key in ("read", "changed")]
+    )
+    answers = await release(sim, second, read, ("changed", "put", {"cents": 700}))
+    assert answers == [{"cents": 500}, {"cents": 700}]
+    assert await release(sim, first, read) == [{"euros": 5}]
+    with pytest.raises(NewerState):
+        await release(sim, first, changed)
+    assert await release(sim, third, read, changed) == [{"euros": 5}, {"euros": 7}]
+
+
+@simulated
+async def test_former_name_of_a_handler_takes_calls_and_posts(sim, load):
+    class Account(load(DEPLOY, "add = deposit").Account):
+        @call
+        def balance(self):
+            return self.state
+
+    node = await sim.start("a", entities=[Account], store="db")
+    ann = node.entity(Account, "ann")
+    await node.call("account/ann", "add", 5)
+    await ann.post(Account.add, 2)
+    await trio.sleep(5)
+    assert await ann.call(Account.balance) == 7
+
+
+class OldCart(Entity, kind="cart"):
+    items = None
+
+    def dump(self):
+        return self.items
+
+    def load(self, value):
+        self.items = value
+
+    @call
+    async def put(self, **items):
+        self.items = items
+        await self.save()
+
+
+@simulated
+async def test_entity_becomes_durable(sim, load):
+    cart = opened(load(DEPLOY, "class Basket").Cart)
+    await release(sim, OldCart, ("ann", "put", {"tea": 2}))
+    assert await release(sim, cart, ("ann", "put", {})) == [{"items": {"tea": 2}}]
+    await release(sim, OldCart, ("ann", "put", {"tea": 3}))
+
+    await release(sim, cart, ("ann", "put", {"items": {"milk": 1}}))
+    with pytest.raises(RemoteFault, match="DecodeError"):
+        await release(sim, OldCart, ("ann", "put", {}))
+
+
+@simulated
+async def test_cart_outlives_its_node(sim, load):
+    cart = load("how-to/state-that-survives.md", "class Basket").Cart
+    add = ("ann", "add", {"item": "tea"})
+    assert [await release(sim, cart, add) for _ in range(2)] == [[1], [2]]
+
+
+@simulated
+async def test_mail_that_goes_out_twice_has_one_id(sim, load):
+    sent, is_sent = [], trio.Event()
+
+    async def mail(to, *, idempotency_key):
+        sent.append((to, idempotency_key))
+        if len(sent) == 1:
+            sim.store("db").down()
+            is_sent.set()
+
+    invoice = load(
+        "explanation/durable-entities.md", "class Invoice", mail=mail
+    ).Invoice
+    node = await sim.start("a", entities=[invoice], store="db")
+    await node.entity(invoice, "ann").call(invoice.approve)
+    await is_sent.wait()
+    await sim.crash("a")
+    sim.store("db").up()
+    node = await sim.restart("a")
+    await node.entity(invoice, "ann").call(invoice.approve)
+    await trio.sleep(60)
+    assert sent == [("ann", sent[0][1])] * 2
