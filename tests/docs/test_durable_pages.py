@@ -11,7 +11,7 @@ import trio
 
 from clusterkit import DurableEntity, Entity, aio, call
 from clusterkit.errors import NewerState, RemoteFault
-from clusterkit.testing import simulated
+from tests.marks import few_seeds
 
 from .checkouts import ROOT
 from .pages import blocks
@@ -60,7 +60,7 @@ async def release(sim, cls, *calls):
         await sim.stop(node.name)
 
 
-@simulated
+@few_seeds
 async def test_rollback_reads_unchanged_keys_and_the_next_version_all(sim, load):
     page = load(DEPLOY, "class OldWallet")
     first, second = opened(page.OldAccount), opened(page.Account)
@@ -78,7 +78,7 @@ async def test_rollback_reads_unchanged_keys_and_the_next_version_all(sim, load)
     assert await release(sim, third, read, changed) == [{"euros": 5}, {"euros": 7}]
 
 
-@simulated
+@few_seeds
 async def test_former_name_of_a_handler_takes_calls_and_posts(sim, load):
     class Account(load(DEPLOY, "add = deposit").Account):
         @call
@@ -108,7 +108,7 @@ class OldCart(Entity, kind="cart"):
         await self.save()
 
 
-@simulated
+@few_seeds
 async def test_entity_becomes_durable(sim, load):
     cart = opened(load(DEPLOY, "class Basket").Cart)
     await release(sim, OldCart, ("ann", "put", {"tea": 2}))
@@ -120,14 +120,14 @@ async def test_entity_becomes_durable(sim, load):
         await release(sim, OldCart, ("ann", "put", {}))
 
 
-@simulated
+@few_seeds
 async def test_cart_outlives_its_node(sim, load):
     cart = load("how-to/state-that-survives.md", "class Basket").Cart
     add = ("ann", "add", {"item": "tea"})
     assert [await release(sim, cart, add) for _ in range(2)] == [[1], [2]]
 
 
-@simulated
+@few_seeds
 async def test_mail_that_goes_out_twice_has_one_id(sim, load):
     sent, is_sent = [], trio.Event()
 

@@ -143,7 +143,7 @@ STORED = ["bank_day.py", "cart.py"]
 
 SLOW = [
     EXAMPLES / f"{name}.py"
-    for name in ("cart", "master", "pressure", "simulate", "workers")
+    for name in ("bank", "cart", "master", "pressure", "simulate", "workers")
 ]
 
 

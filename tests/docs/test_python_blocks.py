@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from tests.marks import some_long
+
 from .checkouts import ROOT, run_python
 from .pages import PAGES, blocks
 
@@ -28,6 +30,7 @@ PYTHON = [
 QUOTED = [block for block in PYTHON if block.file]
 RUN = [b for b in PYTHON if not b.file and (b.is_program or b.is_test_file)]
 FRAGMENTS = [block for block in PYTHON if not block.file and block not in RUN]
+SLOW = [b for b in RUN if b.page.endswith(("a-bank.md", "deploy-a-change.md"))]
 
 EXAMPLES = ROOT / "docs" / "examples"
 CACHE = ROOT / ".mypy_cache" / "docs"
@@ -51,7 +54,7 @@ def test_quoted_block_is_in_its_file(block: Block) -> None:
     assert block.text in (ROOT / block.file).read_text()
 
 
-@pytest.mark.parametrize("block", RUN, ids=str)
+@pytest.mark.parametrize("block", some_long(RUN, *SLOW), ids=str)
 def test_whole_program_runs(block: Block, tmp_path: Path) -> None:
     file = tmp_path / "test_program.py"
     file.write_text(block.text)

@@ -29,7 +29,7 @@ from clusterkit.actors.class_keywords import kind_of, type_argument
 from clusterkit.actors.durable import state_codec
 from clusterkit.entities.kind import checked_entities
 from clusterkit.errors import ConfigError, RemoteFault
-from clusterkit.testing import simulated
+from tests.marks import few_seeds
 
 T = TypeVar("T")
 U = TypeVar("U")
@@ -302,7 +302,7 @@ async def test_state_and_save_outside_of_a_node_name_the_right_tool(base):
         await Account().save()
 
 
-@simulated
+@few_seeds
 async def test_node_without_a_store_says_so_at_its_start(sim):
     for entities in ([Echo, Early], {"other": partial(Early)}):
         with refused("Early is a DurableEntity, which needs a store"):
@@ -331,7 +331,7 @@ def test_wrong_list_of_entities_is_refused(entities, text):
         checked_entities(entities)
 
 
-@simulated
+@few_seeds
 async def test_simulated_node_hosts_a_list_also_after_a_restart(sim):
     await sim.start("a", entities=(partial(AioEcho, "the "),))
     await sim.crash("a")
@@ -339,7 +339,7 @@ async def test_simulated_node_hosts_a_list_also_after_a_restart(sim):
     assert await node.entity(Echo, "a/b").call(Echo.who) == "the echo/a/b"
 
 
-@simulated
+@few_seeds
 async def test_wrong_reference_is_refused(sim):
     node = await sim.start("a")
     wrong: list[tuple[Any, Any, str]] = [
@@ -390,7 +390,7 @@ def test_entity_in_threads():
 
 
 @both
-@simulated
+@few_seeds
 async def test_names_of_a_durable_entity_reach_its_turn(sim, base):
     class Account(base[Wallet], kind="account"):
         def initial(self):
@@ -419,7 +419,7 @@ async def test_names_of_a_durable_entity_reach_its_turn(sim, base):
     ("event", "remedy"),
     [("saves", "post to self.ref"), ("waits", "a reminder"), ("replies", "a reminder")],
 )
-@simulated
+@few_seeds
 async def test_turn_that_would_be_split_is_undone(sim, base, event, remedy):
     class Account(base[Wallet], kind="account"):
         @call
