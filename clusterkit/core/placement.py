@@ -81,7 +81,7 @@ class Placement:
         """Return the text of the error for a kind without a host."""
         text = f"no node that is alive and online hosts entities of the kind {kind!r}"
         if not self.kinds:
-            return f"{text}; start one with entities={{{kind!r}: …}}"
+            return f"{text}; start one that has its class in entities="
         return f"{text}; there are hosts for {', '.join(sorted(self.kinds))}"
 
     def _ring_of(self, hosts: list[Host]) -> HashRing:
