@@ -30,7 +30,7 @@ def known_values():
         if found.name.endswith("__main__"):
             continue
         for name, value in vars(importlib.import_module(found.name)).items():
-            if name.isupper() and type(value) in {int, float}:
+            if name.isupper() and name[0] != "_" and type(value) in {int, float}:
                 written = {pages.quantity(value, unit) for unit in UNITS}
                 known.setdefault(name, set()).update(written)
     return known
