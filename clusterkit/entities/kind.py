@@ -158,7 +158,12 @@ def _by_kind(entities: object) -> dict[str, Any]:
     found: dict[str, Any] = {}
     for factory in entities:
         cls = _entity_class("each of the entities", factory)
-        kind = kind_of(cls)
+        try:
+            kind = kind_of(cls)
+        except ConfigError as error:
+            raise ConfigError(
+                f"{error}; or let entities map kinds to classes"
+            ) from None
         if kind in found:
             raise ConfigError(
                 f"{class_of(found[kind]).__name__} and {cls.__name__} both have the kind "

@@ -310,7 +310,7 @@ class Runtime:
         if isinstance(first, Entity):
             raise ConfigError(
                 f"{type(first).__name__} is an Entity, which its first message starts; "
-                "list it in create_cluster(entities=[…]), and use node.entity(…, key)"
+                "list it in create_cluster(entities=…), and use node.entity(…, key)"
             )
         # An instance that was given cannot be made again.
         again = None if first is server else factory
