@@ -43,7 +43,7 @@ class Cart(Entity, Shop):
 QUERIES = [
     *("inspect", "nodes", "ping", "get foo", "has foo", "weight foo", "weights"),
     *("members", "why foo", "state", "links", "actors", "tree", "entities cart"),
-    *(f"find {KEY}", "ring", "cookies", "help", "exit", "config show", "posts"),
+    *(f"find {KEY}", "ring", "cookies", "help", "exit", "config show"),
     *("call shop reply", "call shop refuse", "call shop crash", "cast shop crash"),
     f"call cart/{KEY} crash",
 ]
@@ -77,6 +77,7 @@ async def crash(node):
 
 def test_each_command_is_walked():
     walked = {line.split(" ")[0] for line in (*QUERIES, *LIVE)}
+    walked.add("posts")  # it needs a store; see test_posts_command.py
     assert walked | NO_TEXT_OF_THE_CLUSTER == set(COMMANDS)
 
 

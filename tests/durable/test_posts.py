@@ -193,14 +193,19 @@ async def test_arguments_are_checked_and_encoded_when_they_are_posted(sim):
     assert await items(a) == [[1]]
 
 
+@pytest.mark.parametrize("lost", ["wake-up", "sender"])
 @once
-async def test_the_look_finds_a_post_whose_wake_up_is_lost(sim, monkeypatch):
-    lose_wake_ups(monkeypatch)
-    a, _ = await start(sim, "ab")
-    await trio.sleep(100)
-    await send(a, "from", [1])
-    await drained(sim, office.IDLE_LOOK + 1)
-    assert await items(a) == [1]
+async def test_a_look_finds_a_post_for_an_idle_host(sim, monkeypatch, lost):
+    a, b = await start(sim, "ab")
+    to = key_at(a, "b")
+    await trio.sleep(2.2 * office.IDLE_LOOK)
+    with monkeypatch.context() as patch:
+        lose_wake_ups(patch)
+        await send(a, key_at(a, "a"), [1], to=to)
+    if lost == "sender":
+        await sim.crash("a")
+    await drained(sim, 12 if lost == "sender" else 2.5)
+    assert await items(b, to) == [1]
 
 
 @once
@@ -211,7 +216,7 @@ async def test_an_idle_host_seldom_looks(sim, monkeypatch):
         reads, "backlogs", lambda *a, **k: looks.append(1) or backlogs(*a, **k)
     )
     await trio.sleep(200)
-    assert 15 < len(looks) < 25
+    assert 6 < len(looks) < 12
 
 
 @once
@@ -393,7 +398,7 @@ async def test_calls_do_not_starve_posts(sim):
 async def test_a_full_backlog_refuses_calls_but_not_posts(sim, monkeypatch):
     monkeypatch.setattr(office, "MAX_BACKLOG", 20)
     a, _ = await start(sim, "ab")
-    await trio.sleep(100)
+    await trio.sleep(40)
     sender, to = key_at(a, "a"), key_at(a, "b")
     await send(a, sender, range(30), 1, to=to)
     await trio.sleep(1.5)

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.entities")
 
 LOOK: Final = 1.0
-IDLE_LOOK: Final = 10.0
+IDLE_LOOK: Final = 30.0
 """Seconds between two looks at the store. They double up to the second number while no
 post waits or is sent, and the hosts stay the same."""
 
@@ -82,6 +82,7 @@ class PostOffice:
         self._set_aside: list[Backlog] = []
         self._counted_at = -inf
         self._full: dict[str, int] = {}
+        self._overdue: set[str] = set()
         self._unsent: dict[str, dict[str, None]] = {}  # receivers, by their owner
         self._to_start: dict[str, None] = {}
         self._starting: set[str] = set()
@@ -154,7 +155,6 @@ class PostOffice:
         if owner == self._runtime.name:
             self.wake_here(name)
         elif owner is not None:
-            self.look_soon()  # for `expect_room`
             if owner not in self._unsent:
                 self._unsent[owner] = {}
                 self._runtime.spawn(self._send_wake_ups, owner)
@@ -267,6 +267,16 @@ class PostOffice:
             self.look_soon()
         for name in due:
             self.wake_here(name)
+        self.wake_overdue()
+
+    def wake_overdue(self) -> None:
+        """Wake once the receivers of other hosts that lag, as their host may be idle."""
+        known = self._overdue
+        overdue = [b.name for b in self._backlogs if b.is_due and b.age >= LOOK]
+        self._overdue = set(overdue)
+        for name in overdue:
+            if name not in known and not self._owns(name):
+                self.wake(name)
 
 
 async def send_wake_ups(runtime: Runtime, owner: str, names: list[str]) -> None:
