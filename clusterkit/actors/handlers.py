@@ -175,6 +175,8 @@ class Handler:
         """
         if not kwargs and len(args) in (self.calls if self.is_call else self.casts):
             return
+        if not kwargs and len(args) in (self.calls if self.is_call else self.casts):
+            return
         try:
             self._signature.bind(*(None,) * self._given, *args, **(kwargs or {}))
         except TypeError as error:

@@ -18,6 +18,7 @@ prefix and schema replace `ck_`. All times are microseconds. These words are rep
 
 A parameter that is cast to an array is sent in binary, which is much faster. It needs at
 least one item that is not None. A tuple is faster than a list, but has no None at all.
+A statement with only such parameters may also reuse its plan; see `postgres.plans`.
 """
 
 from __future__ import annotations

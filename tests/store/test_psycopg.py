@@ -2,6 +2,7 @@
 
 import sys
 from contextlib import closing
+from types import SimpleNamespace
 
 import psycopg
 import pytest
@@ -10,6 +11,7 @@ from psycopg.conninfo import conninfo_attempts, conninfo_to_dict
 from clusterkit.errors import ConfigError
 from clusterkit.store.engine import real_engine
 from clusterkit.store.location import parse_location
+from clusterkit.store.postgres import plans
 from clusterkit.store.postgres.session import Session
 from tests.store.nodes import node_with
 
@@ -70,3 +72,31 @@ async def test_a_tuple_arrives_as_an_array(postgres_url, cast, column):
     async with node_with(postgres_url) as node:
         rows = await node.store.database().read(f"select :a::{cast}[]", a=column)
     assert rows == [(list(column),)]
+
+
+async def test_a_plan_for_small_batches_is_kept_but_not_for_long(
+    postgres_url, monkeypatch
+):
+    """The function is called immutable, so the server evaluates it when it plans."""
+
+    def planned_at(transaction, size):
+        query = "select pg_temp.planned() from unnest(:a::bigint[]) limit 1"
+        return transaction.execute(query, a=(1,) * size)[0][0]
+
+    def work(transaction):
+        transaction.execute(
+            "create function pg_temp.planned() returns text immutable language plpgsql "
+            "as 'begin return random()::text; end'"
+        )
+        *_, kept = (planned_at(transaction, 1) for _ in range(8))
+        assert planned_at(transaction, 2) == kept
+        assert planned_at(transaction, plans.MAX_ROWS + 1) != kept
+        for _ in range(2):
+            clock.now += 0.6 * plans.MAX_AGE
+            latest = planned_at(transaction, 1)
+        assert latest != kept
+
+    clock = SimpleNamespace(now=0.0, monotonic=lambda: clock.now)
+    monkeypatch.setattr(plans, "time", clock)
+    async with node_with(postgres_url) as node:
+        await node.store.database().transact(work)

@@ -128,6 +128,7 @@ class Tables:
         self._branches = branches
         self._loads = BatchQueue(database, self._load_batch)
         self._look_ups = BatchQueue(database, self._look_up_batch)
+        self._time = trio.lowlevel.current_clock().current_time
         self._ahead = 0.0
         self._is_prepared = False
 
@@ -151,7 +152,7 @@ class Tables:
 
     def now(self) -> int:
         """Return the store's time in microseconds, counted on from the last load or check."""
-        return round(trio.current_time() * 1e6 + self._ahead)
+        return int(self._time() * 1e6 + self._ahead)
 
     async def load(self, kind: str, key: str) -> Loaded:
         """Return the value of an entity and the rows of the branches.
@@ -249,7 +250,7 @@ class Tables:
         return answers
 
     def _set_clock(self, now: int) -> None:
-        self._ahead = now - trio.current_time() * 1e6
+        self._ahead = now - self._time() * 1e6
 
 
 def _next_expired(after: Row, transaction: Transaction) -> list[Row]:
@@ -264,5 +265,5 @@ def _execute_for(
     template = templates[transaction.dialect.engine]
     if transaction.dialect.engine == "sqlite":
         return transaction.execute(template, wanted=to_json(wanted))
-    kinds, keys, ids = map(list, zip(*wanted, strict=True))
+    kinds, keys, ids = zip(*wanted, strict=True)
     return transaction.execute(template, kinds=kinds, keys=keys, ids=ids)

@@ -10,6 +10,7 @@ import os
 import secrets
 import select
 import socket
+import sys
 import threading
 import time
 from contextlib import suppress
@@ -25,10 +26,12 @@ from psycopg.waiting import Ready, Wait
 from clusterkit.net.fork_safety import Descriptor, keep_from_children
 from clusterkit.store.engine import Attempt, ReadOnly, Unavailable, unfit_psycopg
 from clusterkit.store.postgres.arrays import ColumnDumper
+from clusterkit.store.postgres.plans import Plans
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from psycopg import Cursor
     from psycopg.abc import PQGen
 
     from clusterkit.store.engine import Row
@@ -123,6 +126,7 @@ class Session(psycopg.Connection["Row"]):
         self._socket_lock = threading.Lock()
         self._is_unreplicated = False
         self._has_waited = False
+        self._plans: Plans | None = None
 
     @property
     def is_idle(self) -> bool:
@@ -154,14 +158,14 @@ class Session(psycopg.Connection["Row"]):
 
     def rows(self, text: str, parameters: dict[str, Any] | None = None) -> list[Row]:
         """Run statements, and return the rows of the first."""
-        cursor = self.execute(text, parameters)
+        cursor = self._start(text, parameters)
         return [] if cursor.rownumber is None else cursor.fetchall()
 
     def rows_by_index(self, text: str, parameters: dict[str, Any]) -> list[Row]:
         """Run a statement, with other scans off for the rest of its transaction."""
         with self.pipeline():  # one round trip, and without `begin` one transaction
             self.execute(_BY_INDEX)
-            cursor = self.execute(text, parameters)
+            cursor = self._start(text, parameters)
         return [] if cursor.rownumber is None else cursor.fetchall()
 
     def begin(self) -> None:
@@ -230,6 +234,12 @@ class Session(psycopg.Connection["Row"]):
                 self._socket.close()
             self._socket = None
 
+    def _start(self, text: str, parameters: dict[str, Any] | None) -> Cursor[Row]:
+        plans = self._plans
+        if plans and parameters and (prepared := plans.to_prepare(text, parameters)):
+            return self.execute(prepared, parameters, prepare=True)
+        return self.execute(text, parameters)
+
     def _greet(self, timeout: float) -> None:
         # A duplicate, because libpq may close its descriptor at any time.
         self._socket = socket.socket(fileno=os.dup(self.fileno()))
@@ -258,6 +268,9 @@ class Session(psycopg.Connection["Row"]):
             self.execute("begin")  # so that the pooler drops the backend; see `begin`
         self._check_state(is_standby=is_standby, is_read_only=is_read_only)
         self._read_timeline()
+        if not self.is_pooled:
+            self.prepare_threshold = sys.maxsize  # only on request
+            self._plans = Plans(self.execute)
 
     def _read_timeline(self) -> None:
         try:
