@@ -110,7 +110,8 @@ class DurableEntity(Entity, Generic[S]):
     def migrate(old: Any, version: int) -> Any:  # noqa: ARG004
         """Return a stored state in the form of the next version.
 
-        A load calls it once for each step from the stored version to that of the class.
+        A load calls it for each step from the stored version to that of the class, and may
+        do that twice. It is not called for a state that is None, and must not return None.
         The store gets the new form with the next change. By default it changes nothing.
 
         Args:

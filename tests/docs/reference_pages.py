@@ -409,6 +409,11 @@ CLASSES = (
             "handle_reminder",
         ),
     ),
+    Shown(
+        clusterkit.DurableEntity,
+        "clusterkit",
+        only=("state", "initial", "migrate", "delete", "committed", "message_id"),
+    ),
     Shown(clusterkit.Reminder, "clusterkit"),
     Shown(clusterkit.Middleware, "clusterkit"),
     Shown(clusterkit.Message, "clusterkit"),
