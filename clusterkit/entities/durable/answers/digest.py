@@ -11,6 +11,8 @@ from __future__ import annotations
 
 import dataclasses
 from contextlib import suppress
+from datetime import UTC, datetime
+from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
 from functools import lru_cache
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final
@@ -37,6 +39,7 @@ _LEVELS: Final = 2 * MAX_DEPTH + 4
 """An instance and its content take a level each."""
 
 _UNFIT: Final = (EncodeError, MessageTooLarge, ValueError, OverflowError)
+_EXACT: Final = Context(MAX_PREC, Emin=MIN_EMIN, Emax=MAX_EMAX)
 _EMPTY: Final = (list, tuple, dict, set, frozenset)
 
 
@@ -118,8 +121,8 @@ class _Canonical:
             raise ValueError(f"a value is nested deeper than {MAX_DEPTH}")
         cls, level = type(value), level + 1
         if cls in LEAVES:
-            is_whole = cls is float and value.is_integer() and abs(value) < 2**63
-            return b"v" + msgpack.packb(int(value) if is_whole else value)  # type: ignore[no-any-return]
+            packed: bytes = msgpack.packb(_normal(value))
+            return b"v" + packed
         if cls is list or cls is tuple:
             return _joined(b"l", [self.of(item, level) for item in value])
         if cls is set or cls is frozenset:
@@ -128,7 +131,7 @@ class _Canonical:
             return self.fields(value, {}, level)
         if (parts := record_parts(value, is_stored=True)) is not None:
             return self._instance(cls, *parts, level=level)
-        return b"v" + encode_value(self._codec, value)
+        return b"v" + encode_value(self._codec, _normal(value))
 
     def fields(
         self, given: Mapping[Any, Any], defaults: Mapping[Any, Any], level: int
@@ -156,6 +159,19 @@ class _Canonical:
             if type(value) is not Aside and not (defaults and field == BESIDE)
         }
         return b"i" + self.of(name, level) + self.fields(own, defaults, level)
+
+
+def _normal(value: Any) -> Any:
+    """Return one form for the equal values that the codec writes in different ways."""
+    cls = type(value)
+    if cls is float and value.is_integer() and abs(value) < 2**63:
+        return int(value)
+    if cls is Decimal and value.is_finite():
+        return value.normalize(_EXACT) if value else Decimal(0)
+    if cls is datetime and value.utcoffset() is not None:
+        with suppress(OverflowError):  # within a day of the years 1 and 9999
+            return value.astimezone(UTC)
+    return value
 
 
 def _joined(mark: bytes, forms: Iterable[bytes]) -> bytes:
