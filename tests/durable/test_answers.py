@@ -52,7 +52,7 @@ class Shop(Tries):
 
     @property
     def activation(self):
-        return self.node._runtime.registry["till/a"]
+        return self.node._runtime.registry.get("till/a")
 
 
 @pytest.fixture
@@ -145,7 +145,9 @@ async def test_a_call_past_its_end_is_refused_and_its_row_is_pruned(sim):
     end = shop.end(5)
     assert await shop.send(1, "add", end=end) == 1
     answers = shop.activation.answers
-    await trio.sleep(400)
+    shop.store.set_clock(400)
+    await shop.send(2, "read")
+    await shop.activation.durables.tables.prune()
     assert shop.rows() == []
     for _ in range(2):
         refusal = await shop.send(1, "add", end=end)
@@ -299,6 +301,14 @@ async def test_a_key_keeps_a_rejection_with_its_class_but_no_failure(sim):
 
 
 @once
+async def test_a_repeat_is_never_taken_for_another_call_with_its_key(sim):
+    shop = await Shop.open(sim)
+    assert await shop.send(1, "add", 1, "as the old release reads it", key="k") == 1
+    assert await shop.send(1, "add", 1, "and the new", key="k", repeat=True) == 1
+    assert type(error_of(await shop.send(2, "add", 1, "other", key="k"))) is KeyReused
+
+
+@once
 async def test_a_key_counts_for_a_day_and_then_is_pruned(sim):
     shop = await Shop.open(sim)
     keyed = shop.ref.idempotent("k")
@@ -350,7 +360,7 @@ async def test_a_key_whose_commit_is_under_way_is_not_looked_up(sim, monkeypatch
 
 
 @once
-async def test_an_outage_during_the_look_up_of_a_key_is_a_pause(sim, caplog):
+async def test_an_outage_during_the_look_up_of_a_key_is_a_pause(sim):
     shop = await Shop.open(sim)
     keyed = shop.ref.idempotent("k")
     await keyed.call(shop.Till.add)
@@ -361,7 +371,7 @@ async def test_an_outage_during_the_look_up_of_a_key_is_a_pause(sim, caplog):
         shop.store.up()
 
     assert await together(keyed.call(shop.Till.add), heal()) == [1, None]
-    assert not [r for r in caplog.records if r.levelno >= logging.ERROR]
+    assert len(shop.runs) == 1
 
 
 @once

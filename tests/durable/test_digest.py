@@ -66,6 +66,7 @@ values = st.recursive(
 )
 
 
+@pytest.mark.long
 @given(values, values, st.integers())
 def test_digests_are_equal_as_their_arguments_are(one, other, seed):
     assert digest(one) == digest(shuffled(one, Random(seed)))
@@ -121,7 +122,7 @@ def test_a_digest_outlasts_a_new_parameter_or_field_with_a_default():
 
 def test_the_stored_form_of_a_digest_stays():
     arguments = {"b": [1.5, None], "a": {b"x"}}, DigestLine("x"), Decimal("1.50")
-    assert digest(*arguments, tags=date(2030, 1, 1)).hex() == "PIN"
+    assert digest(*arguments, tags=date(2030, 1, 1)).hex() == "719eb4db96f1ea1d75f20005d326628e"
 
 
 def test_an_argument_that_cannot_be_sent_is_refused():

@@ -8,6 +8,7 @@ refuses is recorded nowhere, and its error does not settle a call that is in dou
 
 from __future__ import annotations
 
+from struct import Struct
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.entities.durable.answers.callers import (
@@ -23,7 +24,7 @@ from clusterkit.entities.durable.outcome import Refusal
 from clusterkit.entities.durable.parts import ANSWERED, CALLERS, FORGOTTEN, KEYS, PAGES
 from clusterkit.errors import ActorDown, KeyReused, NotSaved, Rejected, StoreError
 from clusterkit.wire import messages as m
-from clusterkit.wire.turn import LINGER, LONGEST_CALL, WrongTime
+from clusterkit.wire.turn import CALLER_BYTES, LINGER, LONGEST_CALL, WrongTime
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -38,6 +39,9 @@ if TYPE_CHECKING:
     from clusterkit.wire.turn import Head
 
 _SECOND: Final = 1_000_000
+
+_FIRST_CALL: Final = Struct(f">{DIGEST_BYTES}s{CALLER_BYTES}sQ")
+"""What the row of a key has before its answer: a digest, a caller and a number."""
 
 KEY_LIFE: Final = 86_400 * _SECOND
 """How long an idempotency key stays after the end of its first call."""
@@ -175,8 +179,11 @@ class Answers:
         if data is None:
             ticket.takes_key = True
             return None
-        self._refuse_other_call(ticket, data[:DIGEST_BYTES])
-        return data[DIGEST_BYTES:]
+        digest, caller, number = _FIRST_CALL.unpack_from(data)
+        # Another release may read the same arguments differently.
+        if (caller, number) != (head.caller, head.number):
+            self._refuse_other_call(ticket, digest)
+        return data[_FIRST_CALL.size :]
 
     def _refuse_other_call(self, ticket: Ticket, digest: bytes) -> None:
         if digest != ticket.digest:
@@ -196,8 +203,8 @@ class Answers:
             return
         head, keys = ticket.head, self._keys
         if ticket.takes_key and self._is_kept_by_key(turn) and keys and head.key:
-            expires = _end_of(head) + KEY_LIFE
-            keys.add(turn, head.key, expires, ticket.digest + turn.answer)
+            first = _FIRST_CALL.pack(ticket.digest, head.caller, head.number)
+            keys.add(turn, head.key, _end_of(head) + KEY_LIFE, first + turn.answer)
         elif turn.has_changes or self._may_have_rival(head):
             row = self._changed[head.caller] = self._row_of(head.caller)
             row.floor = max(row.floor, head.floor)
