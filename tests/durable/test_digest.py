@@ -58,7 +58,9 @@ def shuffled(value, rng):
     return [shuffled(item, rng) for item in value] if type(value) is list else value
 
 
-leaves = st.none() | st.integers(-9, 9) | st.text("a.lv", max_size=2) | st.binary(max_size=2)
+leaves = (
+    st.none() | st.integers(-9, 9) | st.text("a.lv", max_size=2) | st.binary(max_size=2)
+)
 values = st.recursive(
     leaves | st.sets(leaves),
     lambda inner: st.lists(inner) | st.dictionaries(leaves, inner),
@@ -91,14 +93,17 @@ def test_the_ways_to_write_one_call_have_one_digest():
         [digest([1, 9])],
         [digest([[1], 9])],
         [digest(line), digest(same)],
-        [digest(DigestOrder(lines=[line])), digest(DigestOrder(lines=[same], express=False))],
+        [
+            digest(DigestOrder(lines=[line])),
+            digest(DigestOrder(lines=[same], express=False)),
+        ],
         [digest(DigestOrder(lines=[line], express=True))],
         [digest(DigestColour.RED)],
         [digest(DigestColour.BLUE)],
         [digest(Decimal("1.50")), digest(Decimal("1.5"))],
         [digest(Decimal("1." + "0" * 40 + "1"))],
-        [digest(Decimal("1")), digest(Decimal("1.000"))],
-        [digest(Decimal("10")), digest(Decimal("1e1"))],
+        [digest(Decimal(1)), digest(Decimal("1.000"))],
+        [digest(Decimal(10)), digest(Decimal("1e1"))],
         [digest(Decimal("0.00")), digest(Decimal("-0"))],
         [digest(Decimal("NaN"))],
         [digest(noon), digest(noon.astimezone(timezone(timedelta(hours=2))))],
@@ -122,7 +127,10 @@ def test_a_digest_outlasts_a_new_parameter_or_field_with_a_default():
 
 def test_the_stored_form_of_a_digest_stays():
     arguments = {"b": [1.5, None], "a": {b"x"}}, DigestLine("x"), Decimal("1.50")
-    assert digest(*arguments, tags=date(2030, 1, 1)).hex() == "719eb4db96f1ea1d75f20005d326628e"
+    assert (
+        digest(*arguments, tags=date(2030, 1, 1)).hex()
+        == "719eb4db96f1ea1d75f20005d326628e"
+    )
 
 
 def test_an_argument_that_cannot_be_sent_is_refused():

@@ -27,6 +27,7 @@ IN_EVERY_RUN = [
 ]
 IN_THE_LONG_RUN = [
     "durable/test_posts.py",
+    "durable/test_reminders.py",
     "locks/test_locks.py",
     "sim/test_autosave.py",
     "sim/test_entities.py",

@@ -9,7 +9,6 @@ Digests are stored. Any change of this form makes repeated calls raise `KeyReuse
 
 from __future__ import annotations
 
-import dataclasses
 from contextlib import suppress
 from datetime import UTC, datetime
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
@@ -21,6 +20,7 @@ import msgpack
 
 from clusterkit.errors import BadArguments, EncodeError, MessageTooLarge
 from clusterkit.wire.class_codecs import BESIDE, Aside
+from clusterkit.wire.class_fields import fields_of
 from clusterkit.wire.messages import LEAVES
 from clusterkit.wire.registration import record_parts
 from clusterkit.wire.stream_values import encode_value
@@ -94,19 +94,13 @@ def _parameters(handler: Handler) -> tuple[dict[str, int], dict[int | str, Any]]
 
 @lru_cache(maxsize=1024)
 def _field_defaults(cls: Any) -> dict[str, Any]:
-    """Return the defaults of a dataclass or model that are the same for each instance."""
-    if hasattr(cls, "__pydantic_fields__"):
-        fields = cls.__pydantic_fields__
-    elif dataclasses.is_dataclass(cls):
-        fields = {field.name: field for field in dataclasses.fields(cls)}
-    else:
-        return {}
-    # A field without a default has a marker there, which has no canonical form.
+    """Return the defaults of the fields of a class that are the same for each instance."""
+    # Other fields get `MISSING`, which has no canonical form.
     return {
-        name: field.default_factory()
-        if field.default_factory in _EMPTY
+        name: field.factory()
+        if field.factory and field.factory in _EMPTY
         else field.default
-        for name, field in fields.items()
+        for name, field in (fields_of(cls) or {}).items()
     }
 
 
