@@ -367,6 +367,7 @@ def signature(member: object, name: str, *, bound: bool = False) -> str:
     """Name and parameters, without types; `await` before what has to be awaited."""
     function = member.__func__ if isinstance(member, classmethod) else member
     made = inspect.signature(function)
+    bound = bound and not isinstance(member, staticmethod)
     kept = [p.replace(annotation=p.empty) for p in made.parameters.values()][bound:]
     plain = str(inspect.Signature(kept)).replace(", /", "").replace("/, ", "")
     waits = inspect.iscoroutinefunction(function)
