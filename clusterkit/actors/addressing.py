@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast as typed
 
 from clusterkit.actors.class_keywords import kind_of
+from clusterkit.actors.durable_terms import Keyed
 from clusterkit.actors.entity import Entity
 from clusterkit.errors import ConfigError
 from clusterkit.names import (
@@ -42,6 +43,10 @@ def name_and_node(
     Raises:
         ConfigError: The name or the key is not valid, or they do not fit the class.
     """
+    if isinstance(typed("object", name), Keyed):
+        raise ConfigError(
+            "an idempotency key is for one call; write ref.idempotent(key).call(…)"
+        )
     is_entity = isinstance(cls, type) and issubclass(cls, Entity)
     if key is None and not is_entity:
         return check_actor_name(name), at

@@ -180,8 +180,9 @@ class ActorRef(Generic[S_co]):
 
             await self.node.entity(Account, "bob").post(Account.deposit, 30)
 
-        In a turn of a durable entity it joins the commit, and is undone with the turn.
-        Elsewhere it is a durable call that returns when the store has the message.
+        In a turn of a durable entity it joins the commit, even before the `await`, and is
+        undone with the turn. Elsewhere it is a durable call that returns when the store
+        has the message.
 
         Args:
             handler: A `@call` or `@cast` of a `DurableEntity`. Its answer is dropped.
@@ -211,7 +212,9 @@ class ActorRef(Generic[S_co]):
         terms = Terms(self._timeout, key, is_post=True)
         if (turn := turn_on(self._runtime)) is None:
             return self._call(event, args, kwargs, terms)
-        return _join(self._runtime, turn, self.name, handler, args, kwargs, terms)
+        # At once: a turn that forgets the `await` must not commit without its post.
+        self._runtime.durable.join_turn(turn, self.name, handler, args, kwargs, terms)
+        return _joined()
 
     def _call(self, event: str, *message: Any) -> Coroutine[Any, Any, Any]:
         runtime = self._runtime
@@ -334,12 +337,12 @@ class ActorRef(Generic[S_co]):
         here.cast_nowait(self.node, self.name, handler.event, args, kwargs)
 
 
-async def _join(runtime: Runtime, *post: Any) -> None:
-    runtime.durable.join_turn(*post)
+async def _joined() -> None:
+    """Do nothing; it is what the sender of a post awaits in a turn."""
 
 
 # Python names a coroutine that is never awaited as its function is named.
-_join.__qualname__ = "ActorRef.post"
+_joined.__qualname__ = "ActorRef.post"
 
 
 class IdempotentRef(Keyed, Generic[S_co]):

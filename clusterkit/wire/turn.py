@@ -101,13 +101,6 @@ def why_no_key(key: object) -> str | None:
     return "must not contain a NUL character" if "\0" in key else None
 
 
-def shown_event(event: str, args: Any) -> str:
-    """Return the event of the handler that a message is for, also inside a `_turn`."""
-    if event == TURN and args and type(head := args[-1]) is list and head:
-        return head[0] if type(head[0]) is str else event
-    return event
-
-
 class Answered(CallError):
     """The turn of a `_turn` has ended with an error. That settles the call.
 

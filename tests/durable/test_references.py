@@ -58,6 +58,8 @@ async def test_wrong_uses_raise_before_anything_is_sent(sim):
     ]:
         with pytest.raises(ConfigError, match=why):
             till.idempotent(key)
+    with pytest.raises(ConfigError, match="for one call"):
+        a.proxy(Till, till.idempotent("x"))
     named = a.ref(GenServer, "named")
     for use, why in [
         (lambda: till.cast(Till.tip, 1), r"can be lost; write ref.post\(Till.tip"),
@@ -107,6 +109,20 @@ async def test_a_post_in_a_turn_is_checked_and_seen_by_middleware(sim):
         await ann.call(Till.pay, bob, [5], "key")
     await trio.sleep(1)
     assert await bob.call(Till.add, 0) == 5
+
+
+@once
+async def test_a_turn_that_does_not_await_its_post_commits_with_it(sim):
+    class Hasty(Till):
+        @call
+        def give(self, cents: int) -> None:
+            self.state.cents -= cents
+            self.node.entity(Till, "bob").post(Till.add, cents).close()
+
+    a = await sim.start("a", entities=[Hasty], store=STORE)
+    await a.entity(Hasty, "ann").call(Hasty.give, 5)
+    await trio.sleep(1)
+    assert await a.call("till/bob", "add", 0) == 5
 
 
 @once

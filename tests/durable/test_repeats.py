@@ -23,6 +23,7 @@ from clusterkit.errors import (
     RemoteFault,
 )
 from clusterkit.names import OWNER
+from clusterkit.runtime.send.entity_router import LOCATE
 from clusterkit.testing import simulated
 from clusterkit.testing.recording import Kind
 from clusterkit.wire.turn import LINGER, LONGEST_CALL, WrongTime
@@ -102,6 +103,7 @@ async def test_every_way_to_an_entity_is_a_durable_call(sim):
     assert await web.call("till/k", "add", cents=1) == 4
     tools = web._runtime.for_tools  # what sends for `cluster-cli call`
     assert await tools.call(OWNER, "till/k", "add", [1], {}, 5.0) == 5
+    assert await web.call("till/k", LOCATE) == "a"  # the node's own events are plain
     assert [head.is_repeat for head in heads] == [False, True] * 5
     assert len({(head.caller, head.number) for head in heads}) == 5
 
@@ -157,14 +159,18 @@ async def test_calls_that_outlast_a_try_succeed_once(sim):
     till = web.entity(Till, "k")
     assert await till.call(Till.add_slowly, 12) == 1
 
-    async def keep_busy():
-        for _ in range(3):
-            await till.call(Till.add_slowly, 2)
+    patient = await sim.start("p", seeds=[web.address], config=Config(call_timeout=60))
 
-    async with trio.open_nursery() as nursery:  # each call waits 6 s in the mailbox
-        for _ in range(4):
+    async def keep_busy():
+        while True:
+            await patient.entity(Till, "k").call(Till.add_slowly, 2)
+
+    async with trio.open_nursery() as nursery:
+        for _ in range(4):  # each call waits for longer than a try in the mailbox
             nursery.start_soon(keep_busy)
-    assert await till.call(Till.add, 0) == 13
+        await trio.sleep(5)
+        assert await till.call(Till.add, 1000) // 1000 == 1
+        nursery.cancel_scope.cancel()
 
 
 @pytest.mark.parametrize(
@@ -282,6 +288,22 @@ async def test_a_call_in_doubt_gets_no_new_end_after_its_own(sim):
     with pytest.raises(NodeDown, match="once or never") as raised:
         await web.call("till/k", "add", 1)
     assert (raised.value.outcome, len(heads)) == ("unknown", 2)
+
+
+@once
+async def test_the_end_of_the_caller_leaves_a_call_in_doubt(sim):
+    web, _ = await cluster(sim, "a")
+
+    async def call_slowly():
+        with pytest.raises(NodeDown) as raised:
+            await web.entity(Till, "k").call(Till.add_slowly, 25)
+        assert raised.value.outcome == "unknown"
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(call_slowly)
+        await trio.sleep(1)
+        await sim.stop("web")
+    assert sim.now < 25
 
 
 @once

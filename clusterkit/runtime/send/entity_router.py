@@ -156,11 +156,15 @@ class Router:
         return None
 
     def begin_if_durable(self, envelope: Envelope) -> None:
-        """Make a call durable if its kind is; that may become known while it waits."""
+        """Make a call durable if its kind is; that may become known while it waits.
+
+        The node's own events, as for a reminder, are repeated by their senders.
+        """
         if (
             envelope.durable is None
             and envelope.kind == CALL
             and self._durable.is_durable(envelope.actor)
+            and not envelope.event.startswith("_")
         ):
             terms = Terms(envelope.asked)
             envelope.durable = DurableCall(self._runtime, envelope, terms)
