@@ -128,7 +128,7 @@ def pages(receivers: Sequence[tuple[str, str]], transaction: Transaction) -> lis
             for kind, key in receivers
         ]
     else:
-        kinds, keys = map(list, zip(*receivers, strict=True))
+        kinds, keys = zip(*receivers, strict=True)
         found = [[] for _ in receivers]
         for row in transaction.execute_by_index(_ALL_HEADS, kinds=kinds, keys=keys):
             found[row[0] - 1].append(row[1:])
