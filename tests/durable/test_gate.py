@@ -383,6 +383,7 @@ async def test_a_direct_effect_waits_for_the_earlier_commits(sim, way):
     assert seen == [(3, ["0", "1", "2"])]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("way", WAYS)
 @once
 async def test_nobody_sees_a_value_that_never_counts(sim, way, caplog):

@@ -28,6 +28,8 @@ IN_EVERY_RUN = [
 IN_THE_LONG_RUN = [
     "durable/test_posts.py",
     "durable/test_reminders.py",
+    "durable/test_gate.py",
+    "durable/test_turns.py",
     "locks/test_locks.py",
     "sim/test_autosave.py",
     "sim/test_entities.py",
