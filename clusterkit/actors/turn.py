@@ -47,3 +47,8 @@ async def earlier_turns() -> None:
     if (turn := held_turn()) is not None:
         await turn.wait_for_earlier()
         turn.require_sound()
+
+
+WAKE: Final = "_wake"
+"""The call by which a host starts a durable entity for its posts. It is no turn, and no
+middleware sees it."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections import Counter
 from dataclasses import dataclass, field
 from itertools import count, pairwise
 
@@ -10,7 +11,7 @@ import msgpack
 import pytest
 import trio
 
-from clusterkit import DurableEntity, Middleware, call, cast, create_client
+from clusterkit import Config, DurableEntity, Middleware, call, cast, create_client
 from clusterkit.entities.durable.posts import office, reads
 from clusterkit.entities.durable.posts.post import MAX_TRIES, SET_ASIDE
 from clusterkit.errors import (
@@ -22,6 +23,7 @@ from clusterkit.errors import (
     RemoteFault,
 )
 from clusterkit.events import PostSetAside
+from clusterkit.metrics import Metrics
 from clusterkit.testing import simulated
 from tests.sim.rings import form, listening
 from tests.waiting import until
@@ -73,6 +75,15 @@ class Log(DurableEntity[Lines], kind="log"):
             raise Rejected("no")
 
     @call
+    async def send_to_all(self, keys):
+        for key in keys:
+            await self.node.entity(Log, key).post(Log.add, key)
+
+    @call
+    async def send_to_archive(self):
+        await self.node.entity(Archive, "x").post(Archive.add, 1)
+
+    @call
     async def send_and_change(self, to):
         item = [1]
         await self.node.entity(Log, to).post(Log.add, item)
@@ -88,6 +99,10 @@ class Log(DurableEntity[Lines], kind="log"):
     @call
     def items(self):
         return self.state.items
+
+
+class Archive(Log, kind="archive"):
+    pass
 
 
 class NewLog(Log, kind="log", version=2):
@@ -420,6 +435,7 @@ async def test_middleware_sees_the_handler_and_the_sender_of_a_post(sim):
 
     class Guard(Middleware):
         def outgoing(self, message):
+            assert not message.event.startswith("_")
             message.metadata["by"] = message.node
 
         def incoming(self, message):
@@ -436,14 +452,14 @@ async def test_middleware_sees_the_handler_and_the_sender_of_a_post(sim):
     ) as web:
         await web.entity(Log, "to").post(Log.add, 1)
         await drained(sim)
-        await send(web, "from", [2])
+        await send(web, "from", [2], to="new")
         await drained(sim)
     assert seen == [
         ("add", "client", web.name, {"by": web.name}),
         ("send", "client", web.name, {"by": web.name}),
         ("add", "member", "a", {"by": "a"}),
     ]
-    assert await items(a) == [2]
+    assert (await items(a), await items(a, "new")) == ([], [2])
     assert rows(sim, "error") == [("Rejected: not for clients",)]
 
 
@@ -461,3 +477,83 @@ async def test_large_posts_are_read_a_few_at_a_time(sim, monkeypatch):
     await send(a, "from", [str(n) * 150_000 for n in range(5)])
     await drained(sim, 0.5)
     assert sizes == [2, 2, 1]
+
+
+@once
+async def test_metrics_count_each_post_at_its_owner(sim):
+    metrics = Metrics()
+    a, _ = await start(sim, "ab", middleware=[metrics])
+    World.errors |= {"refused": Rejected(), "bad": OSError()}
+    await send(a, "from", ["refused", "bad", 1], to=key_at(a, "b"))
+    await trio.sleep(12)
+    found = Counter()
+    for family in metrics.collect():
+        for sample in family.samples:
+            found[sample.labels["node"], sample.name.removeprefix("clusterkit_")] = (
+                sample.value
+            )
+    names = "posts_waiting", "posts_set_aside", "post_failures_total"
+    assert [found["a", name] for name in names] == [0, 0, 0]
+    assert [found["b", name] for name in names] == [2, 1, 1 + len(tries_of("bad"))]
+    assert 10 < found["b", "post_oldest_seconds"] <= 12
+
+
+@pytest.mark.parametrize("end", ["stop", "crash"])
+@once
+async def test_a_backlog_follows_its_receiver_to_another_host(sim, end):
+    a, _ = await start(sim, "ab")
+    sim.store(STORE).latency(0.02)
+    to = key_at(a, "b")
+    await send(a, key_at(a, "a"), range(60), 0.01, to=to)
+    await trio.sleep(0.3)
+    await getattr(sim, end)("b")
+    await drained(sim, 20)
+    assert await items(a, to) == [*range(60)]
+
+
+@once
+async def test_a_full_store_runs_no_handler_in_a_loop(sim):
+    [a] = await start(sim)
+    await send(a, "from", [1], 0.1)
+    sim.store(STORE).fill()
+    await trio.sleep(20)
+    assert len(World.runs) <= 3
+    sim.store(STORE).heal()
+    await drained(sim, 3)
+    assert await items(a) == [1]
+
+
+@once
+async def test_a_full_host_serves_more_receivers_than_fit(sim):
+    [a] = await start(sim, config=Config(max_entities=4))
+    keys = [f"k{n}" for n in range(20)]
+    await a.entity(Log, "from").call(Log.send_to_all, keys)
+    await drained(sim, 30)
+    assert [await items(a, key) for key in keys] == [[key] for key in keys]
+
+
+@once
+async def test_a_bug_in_middleware_does_not_set_a_post_aside(sim):
+    class Flaky(Middleware):
+        def incoming(self, message):
+            if message.event == "add" and World.errors:
+                raise KeyError("bug")
+
+    [a] = await start(sim, middleware=[Flaky()])
+    World.errors["any"] = None
+    await send(a, "from", [1])
+    await trio.sleep(2)
+    World.errors.clear()
+    await drained(sim, 10)
+    assert await items(a) == [1]
+
+
+@once
+async def test_a_post_to_a_kind_without_a_host_is_reported_and_waits(sim, caplog):
+    [a] = await start(sim)
+    await a.entity(Log, "from").call(Log.send_to_archive)
+    await trio.sleep(5)
+    assert "posts_wait entity=archive/x error='no node hosts" in caplog.text
+    b = await sim.start("b", entities=[Archive], store=STORE, seeds=[a.address])
+    await drained(sim, 10)
+    assert await b.entity(Archive, "x").call(Archive.items) == [1]

@@ -14,7 +14,7 @@ from clusterkit.actors.durable import later_refused, state_codec
 from clusterkit.actors.entity import REMIND
 from clusterkit.actors.runner import call_method, run_method
 from clusterkit.actors.server import Caller
-from clusterkit.actors.turn import current_turn
+from clusterkit.actors.turn import WAKE, current_turn
 from clusterkit.entities.activation import Activation
 from clusterkit.entities.durable import outcome, reminders
 from clusterkit.entities.durable.answers.answers import Answers
@@ -112,6 +112,9 @@ class DurableActivation(Activation):
         """Handle a call or a cast as a turn."""
         is_call = record[m.KIND] != m.CAST
         if is_call and not is_wanted(self, record, origin, deadline):
+            return
+        if is_call and record[m.EVENT] == WAKE and origin.role == "member":
+            self.runtime.inbound_calls.reply_now(origin, record, self.wake_for_posts())
             return
         try:
             ticket = unwrap(record)

@@ -65,7 +65,7 @@ def _selection(action: str, values: Mapping[str, Any]) -> repairs.Selection:
     kind, key = _receivers(values.get("to"))
     number = _number(values, "id", 1, _MAX_ID)
     least_due = SET_ASIDE if action != "list" else int(values.get("failed") is True)
-    if action != "list" and kind is number is None and values.get("all") is not True:
+    if action != "list" and not (kind or number or values.get("all") is True):
         raise ConfigError(f"say which posts to {action}: --id, --to or --all")
     after = _number(values, "after", 0, _MAX_ID)
     return repairs.Selection(kind, key, number, after, least_due)

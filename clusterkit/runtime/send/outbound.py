@@ -17,7 +17,7 @@ from clusterkit import shortcuts
 from clusterkit.actors.durable_terms import Terms, checked_timeout
 from clusterkit.actors.metadata import Metadata, checked, stamp
 from clusterkit.actors.middleware import Message
-from clusterkit.actors.turn import held_turn
+from clusterkit.actors.turn import WAKE, held_turn
 from clusterkit.errors import CallingSelf, ClusterError, NodeDown, NoSuchActor
 from clusterkit.names import OWNER
 from clusterkit.runtime.drop_counts import MAX_TEXT
@@ -234,7 +234,7 @@ class Outbound:
 
     def _begin_middleware(self, envelope: Envelope) -> None:
         """Run the outgoing side of middleware up to its `yield`."""
-        if envelope.actor.startswith("_"):
+        if envelope.actor.startswith("_") or envelope.event == WAKE:
             return
         runtime, context = self._runtime, envelope.context
         what = envelope.actor, envelope.event, envelope.args, envelope.kwargs or {}

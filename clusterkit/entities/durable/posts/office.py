@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final, cast as typed
 
 import trio
 
+from clusterkit.actors.turn import WAKE
 from clusterkit.cluster.reserved_names import ENTITIES
 from clusterkit.entities.durable.posts import reads
 from clusterkit.entities.handover_protocol import MAX_KEYS
@@ -23,7 +24,6 @@ from clusterkit.errors import ClusterError, MailboxFull, StoreError
 from clusterkit.logs import LogThrottle, log
 from clusterkit.names import OWNER
 from clusterkit.runtime.faults import describe
-from clusterkit.runtime.send.entity_router import LOCATE
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -207,18 +207,20 @@ class PostOffice:
     async def _start(self, name: str) -> None:
         """Start a receiver. If that fails, as for `NewerState`, no post has had a try."""
         try:
-            await self._runtime.call(OWNER, name, LOCATE, (), {}, START_TIMEOUT)
+            await self._runtime.call(OWNER, name, WAKE, (), {}, START_TIMEOUT)
         except ClusterError as error:
             _, last = self._rests.get(name, (0.0, 0.0))
             rest = min(2 * last or LOOK / 2, LONGEST_REST)
             self._rests[name] = self._runtime.now() + rest, rest
-            fields = {"entity": name, "error": describe(error)}
-            self.report("posts_wait", logging.WARNING, name.partition("/")[0], **fields)
+            self._report_wait(name, describe(error))
         else:
             self._rests.pop(name, None)
-            self._wake_running(name)
         self._starting.remove(name)
         self._start_next()
+
+    def _report_wait(self, name: str, error: str) -> None:
+        kind = name.partition("/")[0]
+        self.report("posts_wait", logging.WARNING, kind, entity=name, error=error)
 
     # The look.
 
@@ -275,8 +277,11 @@ class PostOffice:
         overdue = [b.name for b in self._backlogs if b.is_due and b.age >= LOOK]
         self._overdue = set(overdue)
         for name in overdue:
-            if name not in known and not self._owns(name):
-                self.wake(name)
+            if name in known or self._owns(name):
+                continue
+            if self._runtime.router.owner(name) is None:
+                self._report_wait(name, "no node hosts its kind")
+            self.wake(name)
 
 
 async def send_wake_ups(runtime: Runtime, owner: str, names: list[str]) -> None:

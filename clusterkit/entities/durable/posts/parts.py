@@ -21,7 +21,12 @@ POSTED: Final = Part(
 TAKEN: Final = Part(
     "taken",
     {"due": int, "id": int},
-    """delete from ck_post
+    # With a join, PostgreSQL often reads the whole table, which is mostly dead rows.
+    """delete from ck_post where ctid = any (array(
+      select (select ctid from ck_post kept where kept.kind = given.kind
+        and kept.key = given.key and kept.due = given.due and kept.id = given.id)
+      from given))""",
+    sqlite="""delete from ck_post
     where (kind, key, due, id) in (select kind, key, due, id from given)""",
 )
 """Deletes a post whose handler has returned."""
