@@ -19,8 +19,10 @@ def picture():
     ].splitlines():
         first, *rest = line.split()
         if line.startswith("    "):
-            folder = parts["clusterkit"][-1]
-            parts.setdefault(f"clusterkit.{folder}", []).append(first.rstrip("/"))
+            folder = "clusterkit"
+            for _ in range(line.index(first) // 2 - 1):
+                folder += f".{parts[folder][-1]}"
+            parts.setdefault(folder, []).append(first.rstrip("/"))
         elif first.endswith("/"):
             parts["clusterkit"].append(first.rstrip("/"))
         else:
