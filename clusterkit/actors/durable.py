@@ -151,7 +151,11 @@ class DurableEntity(Entity, Generic[S]):
         return _keeper(self, "message_id").message_id(self)
 
     async def save(self) -> None:
-        """Raise a `ConfigError`: each turn of a durable entity commits by itself."""
+        """Raise a `ConfigError`: each turn of a durable entity commits by itself.
+
+        Cancellation:
+            It does not wait.
+        """
         raise ConfigError(
             f"{type(self).__name__} cannot use save(): its turn commits when the handler "
             "returns. For a step that must follow the commit, post to self.ref"
