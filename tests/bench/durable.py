@@ -40,6 +40,7 @@ AT_ONCE = 64
 KEPT_IDS = 100
 COOKIE = os.environ.setdefault("BENCH_COOKIE", os.urandom(16).hex())
 NUMBERS = count()
+KEYS = [f"key-{n}" for n in range(AT_ONCE)]
 
 
 @dataclass
@@ -212,7 +213,7 @@ async def rate(client, work, reader, callers, keys, seconds):
 
     async def caller(n):
         nonlocal done
-        while perf_counter() < began + seconds:
+        while not done or perf_counter() < began + seconds:
             await work(
                 client, keys[n % len(keys)], keys[(n + 1 + done % 63) % len(keys)]
             )
@@ -228,10 +229,7 @@ async def rate(client, work, reader, callers, keys, seconds):
 
 async def compare(client, name, options):
     title, callers, n, ours, theirs, must = WORKLOADS[name]
-    keys = [f"{name}-{i}" for i in range(n)]
-    for _ in range(KEPT_IDS if options.seconds >= 1 else 1):  # as after some use
-        await for_each(keys, lambda key: add_by_hand(client, key, None))
-    await for_each(keys, lambda key: add(client, key, None))
+    keys = KEYS[:n]
     rounds = [
         await rate(client, ours, read, callers, keys, options.seconds)
         + await rate(client, theirs, read_by_hand, callers, keys, options.seconds)
@@ -353,6 +351,10 @@ async def measure(url, options):
     print("|---|--:|--:|--:|--:|--:|--:|")
     with host("only", url) as (_, address):
         async with create_client("web", nodes=[address], cookie=COOKIE) as client:
+            for _ in range(
+                KEPT_IDS if options.seconds >= 1 else 1
+            ):  # as after some use
+                await for_each(KEYS, lambda key: add_by_hand(client, key, None))
             for name in WORKLOADS:
                 if name in only:
                     await compare(client, name, options)
