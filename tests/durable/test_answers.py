@@ -2,6 +2,8 @@
 
 import logging
 from contextlib import suppress
+from functools import partial
+from random import Random
 from time import time_ns
 
 import pytest
@@ -200,13 +202,17 @@ async def test_answers_outlast_delete(sim):
 @once
 async def test_a_slow_call_that_holds_the_floor_makes_no_row_grow(sim, reads):
     shop = await Shop.open(sim)
-    for start in range(1, 600, 100):
-        await together(*(shop.send(n, "add") for n in range(start, start + 100)))
+    numbers = Random(0).sample(range(1, 601), 600)
+    for start in range(0, 600, 100):
+        await together(*(shop.send(n, "add") for n in numbers[start : start + 100]))
     assert max(size for _, size in shop.rows("c")) <= ROW_BYTES
     assert reads == []
     first = {n: await shop.send(n, "add", repeat=True) for n in (1, 250, 600)}
     await shop.reload()
     assert {n: await shop.send(n, "add", repeat=True) for n in first} == first
+    reads.clear()
+    await together(*(shop.send(n, "add", repeat=True) for n in numbers[:100]))
+    assert len(reads) <= len(shop.rows("p"))
     assert await shop.send(0, "add") == 601
     await shop.send(601, "add", floor=601)
     assert (len(shop.rows()), len(shop.runs)) == (1, 602)
@@ -347,16 +353,31 @@ async def test_a_key_whose_commit_is_under_way_is_not_looked_up(sim, monkeypatch
     monkeypatch.setattr(keys, "MAX_KNOWN", 1)
     shop = await Shop.open(sim)
     await shop.send(0, "add", key="first")
-    shop.store.latency(0.5, spread=2)
-    for n in range(1, 30, 3):
-        tries = [(n, f"a{n}"), (n + 1, f"b{n}"), (n + 2, f"a{n}")]
+    async with trio.open_nursery() as nursery:
+        shop.store.latency(0.5)
+        nursery.start_soon(partial(shop.send, 1, "add", key="a"))
+        await trio.sleep(0.1)  # while "a" is looked up
+        for number, key in enumerate("ba", 2):
+            nursery.start_soon(partial(shop.send, number, "add", key=key))
+            await trio.sleep(0.01)
+        # The look-up for "b" reads before the commit of "a", and returns after it.
+        read_keys = Tables.read_keys
 
-        async def later(number, key):
-            await trio.sleep(number % 3 * 1.5)
-            return await shop.send(number, "add", key=key)
+        async def early(self, *args):
+            shop.store.latency(0)
+            rows = await read_keys(self, *args)
+            await trio.sleep(2)
+            return rows
 
-        await together(*(later(*one) for one in tries))
-    assert await shop.ref.call(shop.Till.read) == 21
+        monkeypatch.setattr(Tables, "read_keys", early)
+        commit = Tables.commit
+
+        async def late(self, commits):
+            await trio.sleep(1)
+            return await commit(self, commits)
+
+        monkeypatch.setattr(Tables, "commit", late)
+    assert await shop.ref.call(shop.Till.read) == 3
 
 
 @once

@@ -65,12 +65,20 @@ class Answers:
         loaded: What it has loaded.
     """
 
-    __slots__ = ("_activation", "_callers", "_changed", "_keys", "_pruned_at")
+    __slots__ = (
+        "_activation",
+        "_callers",
+        "_changed",
+        "_keys",
+        "_last_page",
+        "_pruned_at",
+    )
 
     def __init__(self, activation: DurableActivation, loaded: Loaded) -> None:
         self._activation = activation
         self._callers: dict[bytes, CallerRow] = {}
         self._changed: dict[bytes, CallerRow] = {}
+        self._last_page: tuple[Page, dict[int, bytes]] | None = None
         self._pruned_at = loaded.now  # what had expired by then may be gone
         keys = [row_id for (row_id,) in loaded.rows[KEYS]]
         self._keys = Keys(activation, keys) if keys else None
@@ -143,19 +151,30 @@ class Answers:
         """Return the answer of an earlier try of a call."""
         if number in row.answers:
             return row.answers[number]
-        if not (pages := row.pages_with(number)):
+        if (pages := row.pages) is None:
             return None
-        activation, ids = self._activation, [page.id for page in pages]
-        await activation.committed()  # a page may be on its way
-        tables = activation.durables.tables
-        read = await tables.read_keys(activation.kind.name, activation.key, ids)
-        stored = {row_id: data for row_id, _, data in read}
-        for page in pages:
-            if page.id not in stored:
+        for page in pages.candidates(number):
+            if (answers := await self._read_page(page)) is None:
                 self._note_missing(page)
-            elif (answer := answers_in(stored[page.id]).get(number)) is not None:
-                return answer
+                continue
+            pages.note_read(page, answers)
+            if number in answers:
+                return answers[number]
         return None
+
+    async def _read_page(self, page: Page) -> dict[int, bytes] | None:
+        """Return the answers in a page. Repeats come together, so they share a read."""
+        activation, last = self._activation, self._last_page
+        if last is None or last[0] is not page:
+            await activation.committed()  # the page may be on its way
+            tables = activation.durables.tables
+            rows = await tables.read_keys(
+                activation.kind.name, activation.key, [page.id]
+            )
+            if not rows:
+                return None
+            last = self._last_page = page, answers_in(rows[0][2])
+        return last[1]
 
     def _note_missing(self, page: Page) -> None:
         """Refuse the calls that may have had their answer in a page that is pruned.
@@ -199,6 +218,8 @@ class Answers:
         """Let the answer of a turn join its commit, if a further try would need it."""
         if ticket.found is not None:
             turn.answer = ticket.found
+        if not self._activation.mailbox.queue:
+            self._last_page = None
         if not turn.is_repeatable or ticket.is_duplicate or turn.answer is None:
             return
         head, keys = ticket.head, self._keys

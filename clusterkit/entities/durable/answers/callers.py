@@ -14,6 +14,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import msgpack
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     from clusterkit.store.engine import Row
 
 ROW_BYTES: Final = 1024
@@ -38,6 +40,56 @@ class Page(NamedTuple):
         return bytes.fromhex(caller), cls(int(last), int(first), expires, id)
 
 
+class Pages:
+    """The pages of one caller. It knows their numbers once it has written or read them."""
+
+    __slots__ = ("_heap", "_last_unread", "_numbers", "_page_of", "_unread")
+
+    def __init__(self) -> None:
+        self._heap: list[Page] = []
+        self._unread: dict[str, Page] = {}
+        self._last_unread = -1
+        self._numbers: dict[str, list[int]] = {}
+        self._page_of: dict[int, Page] = {}
+
+    def add(self, page: Page, numbers: Iterable[int] | None) -> None:
+        """Note a page with its numbers; None for a loaded one, which has only a range."""
+        heappush(self._heap, page)
+        if numbers is None:
+            self._unread[page.id] = page
+            self._last_unread = max(self._last_unread, page.last)
+        else:
+            self._index(page, numbers)
+
+    def note_read(self, page: Page, numbers: Iterable[int]) -> None:
+        """Note the numbers that a read has found in a page."""
+        if self._unread.pop(page.id, None) is not None:
+            self._index(page, numbers)
+
+    def _index(self, page: Page, numbers: Iterable[int]) -> None:
+        self._numbers[page.id] = listed = list(numbers)
+        self._page_of.update(dict.fromkeys(listed, page))
+
+    def candidates(self, number: int) -> list[Page]:
+        """Return the pages that may have the answer for a number."""
+        if number in self._page_of:
+            return [self._page_of[number]]
+        if number > self._last_unread:
+            return []
+        return [p for p in self._unread.values() if p.first <= number <= p.last]
+
+    def remove_below(self, floor: int) -> list[Row]:
+        """Forget the pages that the floor has passed; return their ids."""
+        passed: list[Row] = []
+        while self._heap and self._heap[0].last < floor:
+            page = heappop(self._heap)
+            self._unread.pop(page.id, None)
+            for number in self._numbers.pop(page.id, ()):
+                del self._page_of[number]
+            passed.append((page.id,))
+        return passed
+
+
 class CallerRow:
     """What an entity remembers of one caller.
 
@@ -45,15 +97,15 @@ class CallerRow:
         floor: The caller awaits no call with a lower number.
         expires: When all of its recorded calls have ended, in the store's microseconds.
         answers: The answers that are in no page, by number.
+        pages: Its pages; None if it has had none.
     """
 
-    __slots__ = ("_highest", "_pages", "answers", "expires", "floor")
+    __slots__ = ("answers", "expires", "floor", "pages")
 
     def __init__(self) -> None:
         self.floor = self.expires = 0
         self.answers: dict[int, bytes] = {}
-        self._pages: list[Page] | None = None  # a heap
-        self._highest = -1  # of the numbers in pages
+        self.pages: Pages | None = None
 
     def __repr__(self) -> str:
         return f"<CallerRow floor={self.floor} answers={len(self.answers)}>"
@@ -63,18 +115,11 @@ class CallerRow:
         self.floor, self.answers, *_ = msgpack.unpackb(data, strict_map_key=False)
         self.expires = expires
 
-    def add_page(self, page: Page) -> None:
-        """Note a page of this caller."""
-        if self._pages is None:
-            self._pages = []
-        heappush(self._pages, page)
-        self._highest = max(self._highest, page.last)
-
-    def pages_with(self, number: int) -> list[Page]:
-        """Return the pages that may have an answer. A new call has a higher number."""
-        if number > self._highest:
-            return []
-        return [page for page in self._pages or () if page.first <= number <= page.last]
+    def add_page(self, page: Page, numbers: Iterable[int] | None = None) -> None:
+        """Note a page of this caller; see `Pages.add`."""
+        if self.pages is None:
+            self.pages = Pages()
+        self.pages.add(page, numbers)
 
     def rows(self, caller: bytes) -> tuple[list[Row], list[Row]]:
         """Return what a commit writes for it, and the ids of the pages that it removes."""
@@ -84,18 +129,12 @@ class CallerRow:
             first, last = min(answers), max(answers)
             page = Page(last, first, self.expires, f"p{caller.hex()}.{first}.{last}")
             written.append((page.id, page.expires, msgpack.packb(answers)))
-            self.add_page(page)
+            self.add_page(page, answers)
             answers = {}
         self.answers = answers
         data = msgpack.packb((self.floor, answers))
         written.append((f"c{caller.hex()}", self.expires, data))
-        return written, self._passed_pages()
-
-    def _passed_pages(self) -> list[Row]:
-        passed: list[Row] = []
-        while self._pages and self._pages[0].last < self.floor:
-            passed.append((heappop(self._pages).id,))
-        return passed
+        return written, self.pages.remove_below(self.floor) if self.pages else []
 
 
 def caller_of(id: str) -> bytes:
