@@ -10,8 +10,9 @@ announcing a gigabyte costs the receiver nothing.
 
 from __future__ import annotations
 
+from functools import partial
 from struct import Struct
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import msgpack
 
@@ -34,6 +35,9 @@ SEALED_OVERHEAD: Final = HEADER.size + TAG_BYTES - LENGTH.size
 pack: Final[Callable[[object], bytes]] = msgpack.Packer().pack
 """Encodes values of msgpack's own types. `msgpack.packb` would allocate 256 KiB each
 time, even to answer a stranger."""
+
+unpack: Final[Callable[[bytes], Any]] = partial(msgpack.unpackb, strict_map_key=False)
+"""Decodes what `pack` has encoded; not for the bytes of a peer."""
 
 _SHORT_ARRAYS: Final = [bytes([0x90 | count]) for count in range(16)]
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 from heapq import heappop, heappush
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-import msgpack
+from clusterkit.wire.frame import pack, unpack
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -112,7 +112,7 @@ class CallerRow:
 
     def load(self, expires: int, data: bytes) -> None:
         """Take in its stored row."""
-        self.floor, self.answers, *_ = msgpack.unpackb(data, strict_map_key=False)
+        self.floor, self.answers, *_ = unpack(data)
         self.expires = expires
 
     def add_page(self, page: Page, numbers: Iterable[int] | None = None) -> None:
@@ -128,11 +128,11 @@ class CallerRow:
         if _is_large(answers):
             first, last = min(answers), max(answers)
             page = Page(last, first, self.expires, f"p{caller.hex()}.{first}.{last}")
-            written.append((page.id, page.expires, msgpack.packb(answers)))
+            written.append((page.id, page.expires, pack(answers)))
             self.add_page(page, answers)
             answers = {}
         self.answers = answers
-        data = msgpack.packb((self.floor, answers))
+        data = pack((self.floor, answers))
         written.append((f"c{caller.hex()}", self.expires, data))
         return written, self.pages.remove_below(self.floor) if self.pages else []
 
@@ -144,7 +144,7 @@ def caller_of(id: str) -> bytes:
 
 def answers_in(data: bytes) -> dict[int, bytes]:
     """Return the answers of a stored page, by number."""
-    return msgpack.unpackb(data, strict_map_key=False)  # type: ignore[no-any-return]
+    return unpack(data)  # type: ignore[no-any-return]
 
 
 def _is_large(answers: dict[int, bytes]) -> bool:

@@ -16,11 +16,10 @@ from functools import lru_cache
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final
 
-import msgpack
-
 from clusterkit.errors import BadArguments, EncodeError, MessageTooLarge
 from clusterkit.wire.class_codecs import BESIDE, Aside
 from clusterkit.wire.class_fields import fields_of
+from clusterkit.wire.frame import pack
 from clusterkit.wire.messages import LEAVES
 from clusterkit.wire.registration import record_parts
 from clusterkit.wire.stream_values import encode_value
@@ -59,12 +58,13 @@ def digest_of(
     try:
         given = _bound(handler, args, kwargs)
         defaults = {} if handler is None else _parameters(handler)[1]
-        whole = form.of([head.event, head.is_post], 0) + form.fields(given, defaults, 0)
+        whole = form.fields(given, defaults, 0)
     except _UNFIT as error:
         raise BadArguments(
             f"a call with an idempotency key needs arguments that can be sent: {error}"
         ) from None
-    return blake2b(whole, digest_size=DIGEST_BYTES).digest()
+    what = _joined(b"l", (b"v", pack(head.event), b"v", pack(head.is_post)))
+    return blake2b(what + whole, digest_size=DIGEST_BYTES).digest()
 
 
 def _bound(
@@ -115,8 +115,7 @@ class _Canonical:
             raise ValueError(f"a value is nested deeper than {MAX_DEPTH}")
         cls, level = type(value), level + 1
         if cls in LEAVES:
-            packed: bytes = msgpack.packb(_normal(value))
-            return b"v" + packed
+            return b"v" + pack(_normal(value) if cls is float else value)
         if cls is list or cls is tuple:
             return _joined(b"l", [self.of(item, level) for item in value])
         if cls is set or cls is frozenset:
