@@ -132,6 +132,10 @@ class _Builder:
         if isinstance(annotation, str | typing.ForwardRef):
             text = str(getattr(annotation, "__forward_arg__", annotation))
             return self._alias((text, scope), text, scope.evaluate(annotation), scope)
+        if annotation is typing.Self:
+            return dict(scope.variables).get(annotation) or self._named(
+                annotation, annotation, scope
+            )
         if isinstance(annotation, TypeVar):
             bound = dict(scope.variables).get(annotation)
             return bound or self._form(_widest(annotation), scope)
@@ -220,7 +224,12 @@ class _Builder:
         enum_values = (
             outer.enum_values if config is None else config.get("use_enum_values")
         )
-        scopes = list(self._scopes(cls, arguments, enum_values=bool(enum_values)))
+        scopes = [
+            scope._replace(variables=(*scope.variables, (typing.Self, form)))
+            for scope in self._scopes(cls, arguments, enum_values=bool(enum_values))
+        ]
+        if form.extra is not None:
+            form.extra = self._extra(scopes)
         if is_typed_dict(cls):  # it repeats the annotations of its bases
             scopes.reverse()
         for name, field in fields.items():
@@ -236,6 +245,15 @@ class _Builder:
                 is_optional and "Required" not in qualifiers
             ):
                 form.optional.add(name)
+
+    def _extra(self, scopes: list[_Scope]) -> Form:
+        """Return the form of the extra values of a model, which may declare their type."""
+        for scope in scopes:
+            declared = annotations_of(scope.home).get("__pydantic_extra__")
+            if declared and not scope.home.__module__.startswith("pydantic."):
+                *_, item = Any, *get_args(scope.evaluate(declared))
+                return self._form(item, scope)
+        return ANY
 
     def _scopes(
         self, cls: type, arguments: tuple[Form, ...], *, enum_values: bool

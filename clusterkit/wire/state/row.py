@@ -115,6 +115,7 @@ class StateCodec:
         state, is_made = self._load_once(row, codec, initial)
         if is_made:
             _save_if_random(state, self._load_once(row, codec, initial)[0])
+            state.renew()  # the application may have returned an object that it shares
         return state
 
     def write(self, value: Any, unknown: Unknown) -> bytes:
@@ -272,19 +273,22 @@ class State:
 
     def undo(self) -> None:
         """Go back to `row`. A value that has not changed stays the same object."""
-        with suppress(EncodeError):
+        with suppress(Exception):  # a value that cannot be encoded has changed
             if self.encode() == self.row:
                 return
         self.renew()
 
     def renew(self) -> None:
         """Replace `value` by new objects that are read from `row`."""
-        value, reading = self._codec.read(plain_of(self.row)["state"])
-        self._take(value, reading.unknown)
+        self._read(self.row)
 
     def reset(self) -> None:
         """Replace `value` by the initial one, for a delete; `undo` takes that back."""
-        self._take(self._initial(), {})
+        self._read(self._codec.write(self._initial(), {}))
+
+    def _read(self, row: bytes) -> None:
+        value, reading = self._codec.read(plain_of(row)["state"])
+        self._take(value, reading.unknown)
 
     def _take(self, value: Any, unknown: Unknown) -> None:
         self.value = value

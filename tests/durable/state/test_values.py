@@ -25,6 +25,7 @@ from typing import (
     NewType,
     NotRequired,
     Required,
+    Self,
     TypedDict,
     TypeVar,
 )
@@ -163,6 +164,11 @@ class Paged(BaseModel, Generic[T]):
 
 class Loose(BaseModel, extra="allow"):
     size: int = 0
+
+
+class Dated(BaseModel, extra="allow"):
+    __pydantic_extra__: dict[str, date]
+    earlier: Self | None = None
 
 
 class Valued(BaseModel):
@@ -333,6 +339,7 @@ def test_a_value_has_its_documented_json_and_loads_equal(annotation, value, stor
     ("annotation", "value"),
     [
         (Typed, TYPED),
+        (Dated, Dated(earlier=Dated(born=date.min))),
         (Paged[int] | None, Paged(items=[1])),
         (Decimal | None, sum([])),
         (Link, chain(64)),

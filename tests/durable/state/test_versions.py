@@ -72,6 +72,15 @@ def test_defaults_are_made_as_each_library_makes_them():
     assert loaded(Converted, {"a": 1}).value == Converted(1)
 
 
+def test_two_entities_never_share_what_initial_returns():
+    shared = Wallet()
+    state = codec_of(Wallet).load(None, WIRE, lambda: shared)
+    state.value.lines.append(Line("a"))
+    state.reset()
+    state.value.lines.append(Line("b"))
+    assert shared == Wallet()
+
+
 @dataclass
 class Invite:
     token: UUID = field(default_factory=uuid4)
