@@ -12,7 +12,7 @@ import trio
 from trio.to_thread import run_sync
 
 from clusterkit import create_client
-from clusterkit.errors import NoSuchActor
+from clusterkit.errors import RingError
 from tests.durable.bank import SET_ASIDE, UNFINISHED, Bank
 from tests.waiting import until
 
@@ -66,8 +66,14 @@ class Hosts:
         with trio.fail_after(60):
             await trio.lowlevel.wait_readable(process.stdout)
         ready = process.stdout.readline()
-        assert ready, log.read_text()
+        assert f" {name}@".encode() in ready, log.read_text()
         self.addresses[name] = ready.decode().split()[1]
+
+    async def start_all(self, names, entity):
+        await self.start(names[0], entity)
+        async with trio.open_nursery() as nursery:
+            for name in names[1:]:
+                nursery.start_soon(self.start, name, entity)
 
     def send(self, name, number):
         self._processes[name].send_signal(number)
@@ -86,7 +92,7 @@ async def until_hosted_by(client, kind, keys, names):
     """Wait until a client takes exactly these hosts for the owners of the keys."""
 
     def owners():
-        with suppress(NoSuchActor):
+        with suppress(RingError):
             return {client.owner(key, kind=kind).id for key in keys}
 
     await until(lambda: owners() == set(names))

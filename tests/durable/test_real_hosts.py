@@ -74,8 +74,7 @@ async def test_the_books_hold_through_kills_a_freeze_a_failover_and_a_deploy(
         folders = f"{primary.folder},{standby.folder}"
         url = f"postgresql://postgres@/postgres?host={folders}&port={PORT}"
         with Hosts(tmp_path, url) as hosts:
-            for name in NAMES:
-                await hosts.start(name, "app:First")
+            await hosts.start_all(NAMES, "app:First")
             async with (
                 hosts.client() as client,
                 busy_bank(client, standby.execute) as tellers,
@@ -103,8 +102,7 @@ async def test_the_books_hold_behind_a_pooler(
         PgBouncer(pgbouncer_program, postgres, default_pool_size=3) as pooler,
         Hosts(tmp_path, pooler.url(database)) as hosts,
     ):
-        for name in names:
-            await hosts.start(name, "app:First")
+        await hosts.start_all(names, "app:First")
         async with hosts.client() as client, busy_bank(client, query) as tellers:
             await tellers.are_served_by(*names)
             await kill(hosts, tellers, names)
