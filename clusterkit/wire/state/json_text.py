@@ -25,7 +25,7 @@ def bytes_of(text: str) -> bytes:
         try:
             return text.encode()
         except UnicodeEncodeError:
-            pass
+            pass  # a surrogate, which is escaped below
     return _TO_ESCAPE.sub(_escape, text).encode()
 
 
