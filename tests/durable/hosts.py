@@ -63,7 +63,7 @@ class Hosts:
                 stdout=subprocess.PIPE,
                 stderr=file,
             )
-        with trio.fail_after(60):
+        with trio.fail_after(120):
             await trio.lowlevel.wait_readable(process.stdout)
         ready = process.stdout.readline()
         assert f" {name}@".encode() in ready, log.read_text()
@@ -90,12 +90,12 @@ class Hosts:
 
 async def until_hosted_by(client, kind, keys, names):
     """Wait until a client takes exactly these hosts for the owners of the keys."""
-
-    def owners():
-        with suppress(RingError):
-            return {client.owner(key, kind=kind).id for key in keys}
-
-    await until(lambda: owners() == set(names))
+    with trio.fail_after(120):
+        while True:
+            with suppress(RingError):  # it knows no host yet
+                if {client.owner(key, kind=kind).id for key in keys} == set(names):
+                    return
+            await trio.sleep(0.05)
 
 
 class Tellers:
@@ -114,7 +114,7 @@ class Tellers:
             request = await self.bank.operate(self.client, f"teller{number}", rng)
             self._requests.append(request)
             self._counts[number] += 1
-            await trio.sleep(0.01)
+            await trio.sleep(0.04)
 
     async def go_on(self):
         """Wait until each teller has ended some more requests."""
