@@ -234,6 +234,7 @@ async def test_an_idle_host_seldom_looks(sim, monkeypatch):
     assert 6 < len(looks) < 12
 
 
+@pytest.mark.long
 @once
 async def test_a_failed_post_holds_back_only_its_sender_until_it_is_set_aside(
     sim, caplog
@@ -318,6 +319,7 @@ async def test_a_post_that_ends_its_process_is_set_aside(sim):
     assert "ended its process" in rows(sim, "error")[0][0]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("data", [b"", b"\xc1", b"\x92\x01\x02", b"\x96\xa3add"])
 @once
 async def test_a_damaged_post_fails_without_a_crash(sim, monkeypatch, data):
@@ -366,6 +368,7 @@ async def test_a_newer_state_is_no_try(sim, caplog):
     assert await items(a) == [0, 1]
 
 
+@pytest.mark.long
 @once
 async def test_a_newer_state_that_the_handler_meets_is_no_try(sim):
     [a] = await start(sim)
@@ -377,6 +380,7 @@ async def test_a_newer_state_that_the_handler_meets_is_no_try(sim):
     assert await items(a) == ["early", 1]
 
 
+@pytest.mark.long
 @once
 async def test_a_backlog_starves_neither_a_failed_post_nor_calls(sim):
     [a] = await start(sim)
@@ -415,7 +419,9 @@ async def test_a_full_backlog_refuses_calls_but_not_posts(sim, monkeypatch):
     a, _ = await start(sim, "ab")
     await trio.sleep(40)
     sender, to = key_at(a, "a"), key_at(a, "b")
-    await send(a, sender, range(30), 1, to=to)
+    with pytest.raises(RemoteFault, match="20 posts wait"):
+        await send(a, sender, range(21), to=to)
+    await a.entity(Log, sender).post(Log.send, to, [*range(30)], 1)
     await trio.sleep(1.5)
     with pytest.raises(MailboxFull, match="the limit is 20"):
         await a.entity(Log, to).post(Log.add, "outside")
@@ -498,6 +504,7 @@ async def test_metrics_count_each_post_at_its_owner(sim):
     assert 10 < found["b", "post_oldest_seconds"] <= 12
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("end", ["stop", "crash"])
 @once
 async def test_a_backlog_follows_its_receiver_to_another_host(sim, end):

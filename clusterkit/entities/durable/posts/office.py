@@ -81,7 +81,7 @@ class PostOffice:
         self._backlogs: list[Backlog] = []
         self._set_aside: list[Backlog] = []
         self._counted_at = -inf
-        self._full: dict[str, int] = {}
+        self._counts: Counter[str] = Counter()
         self._overdue: set[str] = set()
         self._unsent: dict[str, dict[str, None]] = {}  # receivers, by their owner
         self._to_start: dict[str, None] = {}
@@ -123,13 +123,19 @@ class PostOffice:
         self.report("posts_not_read", logging.WARNING, "", error=describe(error))
 
     def expect_room(self, name: str) -> None:
-        """Raise `MailboxFull` if the last look has found too many posts for a receiver."""
-        if name in self._full:
+        """Raise `MailboxFull` if too many posts wait for a receiver."""
+        if self._counts[name] >= MAX_BACKLOG:
             raise MailboxFull(
-                f"{self._full[name]} posts wait for {name}, and the limit is "
-                f"{MAX_BACKLOG}; `cluster-cli posts` shows whether one of them fails",
+                f"{self._counts[name]} posts wait for {name}, and the limit is "
+                f"{MAX_BACKLOG}; post more slowly, and see with `cluster-cli posts` "
+                "whether one of them fails",
                 to=name,
             )
+
+    def count(self, name: str) -> None:
+        """Add a post that a turn has sent to the backlog, until the next look."""
+        self._counts[name] += 1
+        self.look_soon()  # also in case its commit lands unconfirmed
 
     def samples(self, kind: str) -> Iterator[tuple[str, float]]:
         """Yield the metrics of the keys that this host owns, as of the last look."""
@@ -262,7 +268,7 @@ class PostOffice:
             self._counted_at = now
             self._set_aside = [b for b in found if b.set_aside]
         self._backlogs = [b for b in found if b.waiting]
-        self._full = {b.name: b.waiting for b in found if b.waiting >= MAX_BACKLOG}
+        self._counts = Counter({b.name: b.waiting for b in self._backlogs})
         due = [b.name for b in self._backlogs if b.is_due and self._owns(b.name)]
         self._rests = {name: self._rests[name] for name in due if name in self._rests}
         if self._backlogs:

@@ -69,11 +69,11 @@ def accept_post(turn: Turn, record: Record, origin: Any) -> None:
 def _add(turn: Turn, receiver: str, sender: str, content: Content) -> None:
     activation = turn.activation
     office = activation.durables.posts
-    office.look_soon()  # for the backlog, and in case the commit lands unconfirmed
     if is_bounded(turn):
         office.expect_room(receiver)
     kind, _, key = receiver.partition("/")
     turn.add(POSTED, (kind, key, sender, content.encode(activation.host.store)))
+    office.count(receiver)
     turn.after_commit(partial(office.wake, receiver))
 
 
