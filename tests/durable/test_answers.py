@@ -199,6 +199,7 @@ async def test_answers_outlast_delete(sim):
 # Size.
 
 
+@pytest.mark.long
 @once
 async def test_a_slow_call_that_holds_the_floor_makes_no_row_grow(sim, reads):
     shop = await Shop.open(sim)
@@ -255,6 +256,7 @@ async def test_a_try_whose_page_was_pruned_does_not_run(sim):
     assert isinstance(await shop.send(1, "receipt", 5000, end=end), WrongTime)
 
 
+@pytest.mark.long
 @once
 async def test_a_commit_writes_only_the_callers_that_have_new_answers(sim):
     shop = await Shop.open(sim)

@@ -182,6 +182,7 @@ async def test_a_hook_that_fails_is_undone_and_runs_again_with_the_same_id(sim):
     assert await alarm.rung() == ["a", "a"]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("hook", "rung", "left"),
     [
@@ -201,6 +202,7 @@ async def test_a_hook_decides_what_follows_it(sim, hook, rung, left):
     assert (len(await alarm.rung()), len(alarm.rows())) == (rung, left)
 
 
+@pytest.mark.long
 @once
 async def test_a_cron_line_goes_on_to_its_next_time(sim):
     alarm = await Script().start(sim)
