@@ -33,7 +33,9 @@ LOGGED = Part(
 )
 
 
-@pytest.fixture(params=["sqlite", "postgres", "pgbouncer"])
+@pytest.fixture(
+    params=["sqlite", "postgres", pytest.param("pgbouncer", marks=pytest.mark.long)]
+)
 def url(request):
     return request.getfixturevalue(f"{request.param}_url")
 
