@@ -264,10 +264,11 @@ async def test_a_failed_post_holds_back_only_its_sender_until_it_is_set_aside(
     assert "post_failed" in caplog.text
 
 
+@pytest.mark.parametrize("error", [OSError, BadArguments], ids=["crash", "refusal"])
 @once
-async def test_a_post_that_succeeds_later_lets_the_others_follow(sim):
+async def test_a_post_that_succeeds_later_lets_the_others_follow(sim, error):
     [a] = await start(sim)
-    World.errors["bad"] = OSError()
+    World.errors["bad"] = error()
     await send(a, "from", ["bad", 1, 2])
     await until(lambda: len(tries_of("bad")) == 3)
     World.errors.clear()
