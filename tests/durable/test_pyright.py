@@ -6,6 +6,7 @@ import json
 import os
 import sys
 from importlib.util import find_spec
+from shutil import which
 
 import pytest
 
@@ -20,9 +21,11 @@ FILES = [
 
 @pytest.mark.long
 @pytest.mark.skipif(
-    find_spec("pyright") is None and not os.environ.get("CI"), reason="needs pyright"
+    not (find_spec("pyright") and which("node")) and not os.environ.get("CI"),
+    reason="needs pyright and Node.js",
 )
 def test_pyright_finds_the_marked_errors_and_no_others(tmp_path):
+    assert which("node"), "without Node.js, pyright would download one"
     config = {
         "include": [os.path.relpath(ROOT / file, tmp_path) for file in FILES],
         "extraPaths": [str(ROOT), str(ROOT / "docs" / "examples")],
