@@ -83,6 +83,8 @@ class DurableEntity(Entity, Generic[S]):
             cls._clusterkit_version = _checked_version(cls, version)
         _check_names(cls)
         _check_handlers(cls)
+        for name in cls._clusterkit_handlers:
+            getattr_static(cls, name).note_durable_heir()
         cls._clusterkit_codec = None
         _check_state_early(cls)
 

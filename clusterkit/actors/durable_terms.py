@@ -5,12 +5,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from clusterkit.actors.handler_errors import WrongMark, not_a_handler
-from clusterkit.actors.handlers import (
-    CallHandler,
-    CastHandler,
-    Marked,
-    is_durable_class,
-)
+from clusterkit.actors.handlers import CallHandler, CastHandler, Marked
 from clusterkit.actors.turn import current_turn
 from clusterkit.errors import ConfigError
 from clusterkit.names import OWNER, check_timeout
@@ -82,7 +77,7 @@ def keyed_event(handler: object) -> str:
     Raises:
         TypeError: It is not a `@call` of a durable entity.
     """
-    if isinstance(handler, CastHandler) and _may_be_durable(handler.cls):
+    if isinstance(handler, CastHandler) and _may_be_durable(handler):
         raise _use_post(handler, "is a cast, not a call")
     if not isinstance(handler, CallHandler):
         raise not_a_handler(handler, "call")
@@ -108,7 +103,7 @@ def posted_event(handler: object, name: str, node: str | None) -> str:
 def not_a_cast(handler: object) -> TypeError:
     """Return the error for what `cast` does not take."""
     if isinstance(handler, Marked) and handler.is_durable:
-        return _use_post(handler, "belongs to a DurableEntity, and a cast can be lost")
+        return _use_post(handler, "runs in a DurableEntity, and a cast can be lost")
     return not_a_handler(handler, "cast")
 
 
@@ -118,7 +113,7 @@ def _use_post(handler: Marked, why: str) -> TypeError:
 
 
 def _durable_event(handler: Marked, method: str) -> str:
-    if not (handler.is_durable or _may_be_durable(handler.cls)):
+    if not _may_be_durable(handler):
         raise TypeError(
             f"{method} needs a handler of a DurableEntity, and "
             f"{handler.owner or '…'}.{handler.event} is none; write "
@@ -127,9 +122,9 @@ def _durable_event(handler: Marked, method: str) -> str:
     return handler.event
 
 
-def _may_be_durable(cls: type[Any]) -> bool:
-    """Return whether a class is durable, or a durable one inherits its handlers."""
-    return is_durable_class(cls) or any(map(_may_be_durable, type.__subclasses__(cls)))
+def _may_be_durable(handler: Marked) -> bool:
+    """Return whether a durable class defines or inherits a handler."""
+    return handler.is_durable or handler.durable_copy is not None
 
 
 def _require_entity(method: str, name: str, node: str | None) -> None:

@@ -175,8 +175,6 @@ class Handler:
         """
         if not kwargs and len(args) in (self.calls if self.is_call else self.casts):
             return
-        if not kwargs and len(args) in (self.calls if self.is_call else self.casts):
-            return
         try:
             self._signature.bind(*(None,) * self._given, *args, **(kwargs or {}))
         except TypeError as error:
@@ -216,13 +214,14 @@ class Marked:
         handler: The handler.
         event: The name that callers use: that of the attribute, once it is one.
         owner: The name of the class that it is an attribute of; "" before that.
-        cls: That class.
-        is_durable: Whether that is a `DurableEntity`.
+        is_durable: Whether it is the handler of a `DurableEntity`.
+        durable_copy: What a `DurableEntity` that inherits it from a plain class has in
+            its place; None if there is no such class.
     """
 
     def __init__(self, handler: Handler) -> None:
-        self.cls: type = Marked
         self.is_durable = False
+        self.durable_copy: Marked | None = None
         self.handler = handler
         self.event = handler.event
         self.owner = ""
@@ -247,9 +246,16 @@ class Marked:
             setattr(owner, name, named)
         elif self.owner:
             return
-        named.owner, named.cls = owner.__name__, owner
-        named.is_durable = is_durable_class(owner)
+        named.owner = owner.__name__
+        named.is_durable, named.durable_copy = is_durable_class(owner), None
         named.event = named.handler.event = name
+
+    def note_durable_heir(self) -> None:
+        """Note that a `DurableEntity` has this handler, which a plain class may define."""
+        if not self.is_durable and self.durable_copy is None:
+            durable = copy(self)
+            durable.is_durable = True
+            self.durable_copy = durable
 
     def _call_for(self, actor: Any, args: Any, kwargs: Any) -> Any:
         """Call the function for an actor, as `Base.add(self, 5)` does in a subclass.
@@ -317,7 +323,10 @@ class CallHandler(Marked, Generic[S_contra, P, R_co]):
     ) -> Callable[P, Coroutine[Any, Any, R_co]]: ...
     def __get__(self, instance: object | None, owner: type[Any]) -> Any:
         """Return the handler on the class, the bound method on an instance."""
-        return self if instance is None else self._method_of(instance)
+        if instance is not None:
+            return self._method_of(instance)
+        durable = self.durable_copy
+        return durable if durable is not None and is_durable_class(owner) else self
 
 
 class CastHandler(Marked, Generic[S_contra, P]):
@@ -353,7 +362,10 @@ class CastHandler(Marked, Generic[S_contra, P]):
     ) -> Callable[P, Coroutine[Any, Any, None]]: ...
     def __get__(self, instance: object | None, owner: type[Any]) -> Any:
         """Return the handler on the class, the bound method on an instance."""
-        return self if instance is None else self._method_of(instance)
+        if instance is not None:
+            return self._method_of(instance)
+        durable = self.durable_copy
+        return durable if durable is not None and is_durable_class(owner) else self
 
 
 class _CallDecorator(Protocol):

@@ -8,7 +8,7 @@ import uuid
 import pytest
 import trio
 
-from clusterkit import DurableEntity, GenServer, call
+from clusterkit import DurableEntity, Entity, GenServer, call, cast
 from clusterkit.errors import (
     BadArguments,
     ConfigError,
@@ -93,6 +93,37 @@ async def test_an_inherited_handler_takes_keys_and_posts(sim):
     await counter.post(Counter.count)
     await trio.sleep(1)
     assert await counter.idempotent("x").call(Counter.count) == 2
+    assert await counter.idempotent("y").call(Counting.count) == 3
+
+
+@once
+async def test_an_inherited_cast_is_refused_only_for_the_durable_class(sim):
+    class Tipping(GenServer):
+        @cast
+        def tip(self) -> None:
+            self.state.cents += 1
+
+        @call
+        def total(self) -> int:
+            return self.state.cents
+
+    class Jar(Tipping, DurableEntity[Money], kind="jar"):
+        pass
+
+    class PlainJar(Tipping, Entity, kind="plain"):
+        def __init__(self):
+            self.state = Money()
+
+    a = await sim.start("a", entities=[Jar, PlainJar], store=STORE)
+    jar, plain = a.entity(Jar, "k"), a.entity(PlainJar, "k")
+    for use in (jar.cast, jar.cast_nowait):
+        with pytest.raises(TypeError, match=r"can be lost; write ref.post"):
+            use(Jar.tip)
+    await jar.post(Jar.tip)
+    await jar.post(Tipping.tip)
+    await plain.cast(PlainJar.tip)
+    await trio.sleep(1)
+    assert (await jar.call(Jar.total), await plain.call(PlainJar.total)) == (2, 1)
 
 
 @once

@@ -57,13 +57,11 @@ def _check_arguments(
     marked: Marked, args: Sequence[Any], kwargs: Mapping[str, Any]
 ) -> None:
     """Raise no `BadArguments`, which would blame the caller of the sending handler."""
-    handler = marked.handler
-    if kwargs or len(args) not in (handler.calls if handler.is_call else handler.casts):
-        try:
-            handler.check(args, kwargs)
-        except BadArguments as error:
-            name = f"{marked.owner}.{marked.event}"
-            raise TypeError(f"the post does not fit {name}: {error}") from None
+    try:
+        marked.handler.check(args, kwargs)
+    except BadArguments as error:
+        name = f"{marked.owner}.{marked.event}"
+        raise TypeError(f"the post does not fit {name}: {error}") from None
 
 
 def _require_same_store(runtime: Runtime, actor: str) -> None:
