@@ -3,16 +3,7 @@
 from __future__ import annotations
 
 import sys
-from types import SimpleNamespace
-from typing import (
-    TYPE_CHECKING,
-    Any,
-    Final,
-    TypeVar,
-    get_args,
-    get_origin,
-    get_type_hints,
-)
+from typing import TYPE_CHECKING, Any, Final, TypeVar, get_args, get_origin
 
 from clusterkit.errors import ConfigError
 from clusterkit.names import check_name
@@ -100,21 +91,18 @@ def is_open(annotation: Any) -> bool:
 
 
 def _through(base: Any, cls: type, generic: type) -> Any:
+    from clusterkit.wire.declared_types import evaluated  # noqa: PLC0415 - slow to import
+
     origin = get_origin(base) or base
     inner = type_argument(origin, generic)
     if origin is base or not is_open(inner):
         return inner
-    arguments = (_resolved(argument, cls) for argument in get_args(base))
+    names = getattr(sys.modules.get(cls.__module__), "__dict__", {})
+    arguments = (evaluated(argument, names) for argument in get_args(base))
     given = dict(zip(_parameters(origin), arguments, strict=False))
     if isinstance(inner, TypeVar):
         return given.get(inner, inner)
     return inner[tuple(given.get(one, one) for one in _parameters_in(inner))]
-
-
-def _resolved(annotation: Any, cls: type) -> Any:
-    names = getattr(sys.modules.get(cls.__module__), "__dict__", {})
-    holder = SimpleNamespace(__annotations__={"it": annotation})
-    return get_type_hints(holder, names, {}, include_extras=True)["it"]
 
 
 def _parameters(generic: Any) -> tuple[Any, ...]:

@@ -18,7 +18,7 @@ from clusterkit.events import (
 )
 from clusterkit.frozen import frozen
 from clusterkit.names import NodeInfo
-from clusterkit.runtime.send.durable_calls import DurableHost
+from clusterkit.runtime.send.durable_calls import DurableKinds
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -55,7 +55,7 @@ class Seen:
     ring: HashRing
     states: dict[str, str]
     hosts: tuple[Host, ...] = ()
-    durable: dict[str, DurableHost] | None = None
+    durable: dict[str, DurableKinds] | None = None
 
     @property
     def is_alone(self) -> bool:
@@ -86,9 +86,9 @@ def read_members(table: Any) -> Seen:
         raise ProtocolError(f"the list of members is not valid: {error}") from error
 
 
-def _durable_hosts(table: Any) -> dict[str, DurableHost]:
+def _durable_hosts(table: Any) -> dict[str, DurableKinds]:
     return {
-        str(node): DurableHost(frozenset(map(str, row[0])), str(row[1]))
+        str(node): DurableKinds(frozenset(map(str, row[0])), str(row[1]))
         for node, row in dict(table).items()
     }
 

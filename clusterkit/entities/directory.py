@@ -27,7 +27,7 @@ from clusterkit.entities.kind import MAX_KINDS
 from clusterkit.events import HostsChanged
 from clusterkit.logs import log
 from clusterkit.names import NodeInfo
-from clusterkit.runtime.send.durable_calls import DurableHost
+from clusterkit.runtime.send.durable_calls import DurableKinds
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -248,7 +248,7 @@ class Directory:
             return
         hosts = dict(self._runtime.durable.hosts or {})
         if type(value) is list and {*map(type, value)} == {str}:
-            hosts[node] = DurableHost(frozenset(value[1 : MAX_KINDS + 1]), value[0])
+            hosts[node] = DurableKinds(frozenset(value[1 : MAX_KINDS + 1]), value[0])
         else:
             hosts.pop(node, None)
         self._runtime.durable.learn(hosts)

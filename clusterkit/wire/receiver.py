@@ -14,6 +14,7 @@ import msgpack
 from clusterkit.errors import ProtocolError
 from clusterkit.wire import messages as m
 from clusterkit.wire.reassembly import NoRoom
+from clusterkit.wire.undecodable import UNDECODABLE
 from clusterkit.wire.validation import MAX_DEPTH, holds_undecodable, too_deep
 
 if TYPE_CHECKING:
@@ -180,9 +181,9 @@ class Receiver:
             return None
         if record[0] in (m.REPLY, m.FAULT):
             # The call is over, so its caller needs an answer.
-            return [m.FAULT, record[m.ANSWERS], "fault", ["Undecodable", reason]]
+            return [m.FAULT, record[m.ANSWERS], "fault", [UNDECODABLE, reason]]
         if record[0] == m.END:  # the direction is over, whatever the reason
-            return [*record[: m.END_CODE], "fault", ["Undecodable", reason]]
+            return [*record[: m.END_CODE], "fault", [UNDECODABLE, reason]]
         return [m.UNTAKEN, record[m.ACTOR]]
 
 

@@ -5,7 +5,12 @@ It is apart from `validation`, because `@frozen` does not work in a compiled mod
 
 from __future__ import annotations
 
+from typing import Final
+
 from clusterkit.frozen import frozen
+
+UNDECODABLE: Final = "Undecodable"
+"""The type of the `RemoteFault` that stands in for an answer with such a value."""
 
 
 @frozen

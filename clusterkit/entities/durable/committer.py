@@ -45,13 +45,9 @@ class Committer:
 
     Args:
         tables: The host's.
-
-    Attributes:
-        batches: Number of batches of commits so far.
     """
 
     def __init__(self, tables: Tables) -> None:
-        self.batches = 0
         self._tables = tables
         self._commits, self._checks = _Lane(), _Lane()
 
@@ -89,7 +85,6 @@ class Committer:
         return batch
 
     async def _commit(self, batch: dict[Gate, Commit]) -> None:
-        self.batches += 1
         results: list[int | StoreError]
         try:
             results = await self._tables.commit(list(batch.values()))

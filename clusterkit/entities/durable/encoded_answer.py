@@ -16,6 +16,7 @@ from clusterkit.runtime.local_peer import LocalPeer
 from clusterkit.wire import messages as m
 from clusterkit.wire.stream_values import decode_value
 from clusterkit.wire.turn import Answered
+from clusterkit.wire.undecodable import UNDECODABLE
 from clusterkit.wire.validation import Undecodable
 
 if TYPE_CHECKING:
@@ -50,7 +51,7 @@ def error_in(runtime: Runtime, answer: bytes) -> BaseException | None:
         return None
     fault = decode_value(runtime.kernel.codec, answer)
     if isinstance(fault, Undecodable):
-        return RemoteFault("Undecodable", fault.reason)
+        return RemoteFault(UNDECODABLE, fault.reason)
     _, _, code, details, *beside = fault
     error = from_fault(code, details, {}, beside)
     return error.error if isinstance(error, Answered) else error

@@ -32,6 +32,9 @@ logger = logging.getLogger("clusterkit.store")
 PRUNE_INTERVAL: Final = 300.0
 """Seconds between two removals of expired answers by a host."""
 
+_BRANCHES: Final = (CALLERS, PAGES, KEYS)
+"""What a load reads beside the value."""
+
 _ANSWERS: Final = {
     "postgresql": """
 select n - 1, id, expires, data from unnest(:kinds::text[], :keys::text[], :ids::text[])
@@ -117,15 +120,11 @@ class Tables:
 
     Args:
         store: The node's store.
-        branches: What a load reads beside the value.
     """
 
-    def __init__(
-        self, store: Store, branches: tuple[Branch, ...] = (CALLERS, PAGES, KEYS)
-    ) -> None:
+    def __init__(self, store: Store) -> None:
         self._database = database = store.database()
         self._rows = store.rows()
-        self._branches = branches
         self._loads = BatchQueue(database, self._load_batch)
         self._look_ups = BatchQueue(database, self._look_up_batch)
         self._time = trio.lowlevel.current_clock().current_time
@@ -230,7 +229,7 @@ class Tables:
                 log(logger, logging.WARNING, "store_not_swept", error=error)
 
     async def _load_batch(self, keys: list[tuple[str, str]]) -> list[Loaded]:
-        work = partial(read_snapshots, keys, self._branches)
+        work = partial(read_snapshots, keys, _BRANCHES)
         found, _ = await self._database.request(work, "read")
         self._set_clock(found[0].now)
         return [

@@ -29,6 +29,7 @@ from clusterkit.wire.encoded import renumbered
 from clusterkit.wire.frame import array_header
 from clusterkit.wire.messages import REPLY
 from clusterkit.wire.stream_flow_control import ASKED, about
+from clusterkit.wire.undecodable import UNDECODABLE
 from clusterkit.wire.validation import holds_undecodable
 
 if TYPE_CHECKING:
@@ -38,7 +39,6 @@ if TYPE_CHECKING:
     from clusterkit.net.peer import Peer
     from clusterkit.runtime.runtime import Runtime
 
-_UNDECODABLE: Final = "Undecodable"
 _TOO_MANY: Final = "too many calls from this node are open"
 _UNREAD: Final = "too many answers to this node are unread"
 
@@ -152,7 +152,7 @@ class InboundCalls:
         elif len(data := renumbered(answer, call_id)) > origin.max_message:
             # It was encoded for another peer. The call may have taken effect.
             why = too_large(len(data), origin.max_message)
-            self.fail(origin, record, RemoteFault(_UNDECODABLE, str(why)))
+            self.fail(origin, record, RemoteFault(UNDECODABLE, str(why)))
         else:
             del origin.open_calls[call_id]
             origin.outbox.append(data, answer[1], call_id, about(call_id, ASKED))
@@ -163,11 +163,11 @@ class InboundCalls:
         try:
             record: list[Any] = codec.decode(array_header(1) + answer)[0]
         except ProtocolError as error:
-            return [m.FAULT, 0, RemoteFault.code, [_UNDECODABLE, str(error)]]
+            return [m.FAULT, 0, RemoteFault.code, [UNDECODABLE, str(error)]]
         if codec.take_undecodable() and (
             bad := holds_undecodable(record[: m.VALUE + 2])
         ):
-            return [m.FAULT, 0, RemoteFault.code, [_UNDECODABLE, bad.reason]]
+            return [m.FAULT, 0, RemoteFault.code, [UNDECODABLE, bad.reason]]
         return record
 
     def refuse(self, peer: Peer, record: list[Any], error: BaseException) -> None:

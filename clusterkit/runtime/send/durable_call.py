@@ -30,6 +30,7 @@ from clusterkit.errors import (
 from clusterkit.names import OWNER
 from clusterkit.runtime.faults import describe
 from clusterkit.wire.turn import LINGER, LONGEST_CALL, Answered, WrongTime
+from clusterkit.wire.undecodable import UNDECODABLE
 
 if TYPE_CHECKING:
     from clusterkit.actors.durable_terms import Terms
@@ -163,7 +164,7 @@ class DurableCall:
         return None if self._has_time() else self._outcome(self._failure)
 
     def _is_unreadable_answer(self, error: ClusterError) -> bool:
-        return isinstance(error, RemoteFault) and error.type == "Undecodable"
+        return isinstance(error, RemoteFault) and error.type == UNDECODABLE
 
     def _note(self, error: ClusterError) -> None:
         if _may_have_run(error):

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from clusterkit.runtime.runtime import Runtime
 
 
-class DurableHost(NamedTuple):
+class DurableKinds(NamedTuple):
     """What a host of durable kinds announces.
 
     Attributes:
@@ -50,7 +50,7 @@ class DurableCalls:
     post_in_turn: Callable[..., None]
 
     def __init__(self, runtime: Runtime) -> None:
-        self.hosts: Mapping[str, DurableHost] | None = {}
+        self.hosts: Mapping[str, DurableKinds] | None = {}
         self.kinds: frozenset[str] = frozenset()
         self.wall_clock: Callable[[], float] = time.time
         self.store = ""
@@ -65,7 +65,7 @@ class DurableCalls:
 
     # Kinds. Any thread may read them.
 
-    def learn(self, hosts: Mapping[str, DurableHost] | None) -> None:
+    def learn(self, hosts: Mapping[str, DurableKinds] | None) -> None:
         """Take over what the hosts announce now."""
         self.hosts = hosts
         self.refresh()
