@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.core.histogram import Histogram
 from clusterkit.metrics.series import OTHER
-from clusterkit.runtime.middleware.outcome import FAILURES, handler_of, outcome_of
+from clusterkit.runtime.middleware.outcome import (
+    FAILURES,
+    handler_of,
+    outcome_of,
+    when_settled,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -40,6 +46,18 @@ class _Counts:
         self.last = 0.0
         self.unseen = self.due = 0
 
+    def add(
+        self, message: Message, seconds: float, error: BaseException | None
+    ) -> None:
+        """Count a message that was timed."""
+        if error is not None:
+            self.errors[outcome_of(message, error)] += 1
+            self.durations.add(seconds)
+            return
+        self.last = seconds
+        self.durations.add(seconds, 1 + self.due)
+        self.due, self.unseen = self.unseen, 0
+
 
 class HandlerMeter:
     """Times handlers.
@@ -58,12 +76,9 @@ class HandlerMeter:
         try:
             yield
         except BaseException as error:
-            counts.errors[outcome_of(message, error)] += 1
-            counts.durations.add(self._now() - began)
+            counts.add(message, self._now() - began, error)
             raise
-        counts.last = self._now() - began
-        counts.durations.add(counts.last, 1 + counts.due)
-        counts.due, counts.unseen = counts.unseen, 0
+        when_settled(message, partial(counts.add, message, self._now() - began))
 
     def add_unseen(self, message: Message, n: int) -> None:
         """Count messages that were not timed."""

@@ -7,6 +7,7 @@ out, because the package that has them is not needed otherwise.
 from __future__ import annotations
 
 import time
+from functools import partial
 from typing import TYPE_CHECKING, Final
 from weakref import WeakValueDictionary
 
@@ -17,7 +18,12 @@ from clusterkit.actors.middleware import Middleware
 from clusterkit.config import VERSION
 from clusterkit.errors import ClusterError, Moved, NoSuchActor, NoSuchHandler, Rejected
 from clusterkit.runtime.faults import text_of, to_fault
-from clusterkit.runtime.middleware.outcome import UNKNOWN, handler_of, outcome_of
+from clusterkit.runtime.middleware.outcome import (
+    UNKNOWN,
+    handler_of,
+    outcome_of,
+    when_settled,
+)
 from clusterkit.tracing import log_records, propagation, task_roots
 from clusterkit.tracing.failures import add_traceback, set_error
 
@@ -123,19 +129,27 @@ class Tracing(Middleware):
         try:
             yield
         except BaseException as error:
-            outcome = outcome_of(message, error)
-            span.set_attribute(_OUTCOME, outcome)
-            _set_status_code(span, message, error)
-            if outcome == "error":
-                log_records.mark(error, span)
-                set_error(span, message, error)
-                add_traceback(span, message, error)
+            _end_handling(span, message, error)
             raise
         else:
-            _set_status_code(span, message, None)
+            when_settled(message, partial(_end_handling, span, message))
         finally:
             context.detach(token)
-            span.end()
+
+
+def _end_handling(
+    span: trace.Span, message: Message, error: BaseException | None
+) -> None:
+    """End the span of a handler."""
+    _set_status_code(span, message, error)
+    if error is not None:
+        outcome = outcome_of(message, error)
+        span.set_attribute(_OUTCOME, outcome)
+        if outcome == "error":
+            log_records.mark(error, span)
+            set_error(span, message, error)
+            add_traceback(span, message, error)
+    span.end()
 
 
 def _attributes(message: Message, *, is_known: bool) -> dict[str, str]:

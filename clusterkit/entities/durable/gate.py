@@ -215,6 +215,7 @@ class Gate:
     def refuse_turn(self, turn: Turn, error: NotSaved) -> None:
         """Tell the caller of a turn that it is not confirmed; count a cast as lost."""
         activation, runtime = self.activation, self.activation.runtime
+        turn.tell_observers(error)
         if turn.is_call and turn.record is not None:
             runtime.inbound_calls.fail(turn.origin, turn.record, error)
             turn.origin.wake()

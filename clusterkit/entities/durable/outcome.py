@@ -6,6 +6,7 @@ a state that cannot be written is an error of the handler, like any other.
 
 from __future__ import annotations
 
+from functools import partial
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any
 
@@ -32,7 +33,9 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from clusterkit.actors.handlers import Handler
+    from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.entities.durable.turn import Turn
+    from clusterkit.errors import NotSaved
     from clusterkit.wire.messages import Record
 
 
@@ -86,6 +89,20 @@ async def run_turn(
         turn.has_ended = True
         if around is not None:
             show(activation, handler, record, origin, None, around)
+        elif activation.runtime.middleware.is_active:
+            turn.observe(partial(_show_if_failed, activation, handler, record, origin))
+
+
+def _show_if_failed(
+    activation: DurableActivation,
+    handler: Handler | None,
+    record: Record,
+    origin: Any,
+    error: NotSaved | None,
+) -> None:
+    """Show sampled middleware a message that it has missed, if the commit fails."""
+    if error is not None:
+        show(activation, handler, record, origin, error, None)
 
 
 async def run_unseen(turn: Turn, work: Callable[[], Awaitable[None]]) -> None:

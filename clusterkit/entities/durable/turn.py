@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
     from clusterkit.entities.durable.activation import DurableActivation
+    from clusterkit.errors import NotSaved
     from clusterkit.store.engine import Row
     from clusterkit.store.parts import Part
     from clusterkit.wire.messages import Record
@@ -55,6 +56,7 @@ class Turn:
         "_after_commit",
         "_after_undo",
         "_message_id",
+        "_observers",
         "activation",
         "answer",
         "changes_value",
@@ -97,6 +99,7 @@ class Turn:
         self._message_id: str | Callable[[], str] | None = None
         self._after_commit: list[Callable[[], object]] | None = None
         self._after_undo: list[Callable[[], object]] | None = None
+        self._observers: tuple[Callable[[NotSaved | None], object], ...] = ()
 
     def __repr__(self) -> str:
         return f"<Turn of {self.activation.name}{' ended' if self.has_ended else ''}>"
@@ -178,6 +181,16 @@ class Turn:
             self._after_undo = []
         self._after_undo.append(callback)
 
+    def observe(self, observer: Callable[[NotSaved | None], object]) -> None:
+        """Call a function when the turn leaves the gate; with None if it is confirmed."""
+        self._observers += (observer,)
+
+    def tell_observers(self, error: NotSaved | None) -> None:
+        """Call the functions of `observe`."""
+        observers, self._observers = self._observers, ()
+        for observer in observers:
+            observer(error)
+
     def drop_effects(self) -> None:
         """Forget all that was added so far."""
         callbacks = self._after_undo or ()
@@ -187,6 +200,7 @@ class Turn:
             callback()
 
     def confirm(self) -> None:
-        """Call the functions of `after_commit`."""
+        """Call the functions of `observe` and `after_commit`."""
+        self.tell_observers(None)
         for callback in self._after_commit or ():
             callback()

@@ -17,6 +17,7 @@ from clusterkit.node.overview.keepalive import Keepalive
 from clusterkit.node.overview.trace_rows import TraceBatch, TracedMessage
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.faults import describe, is_an_answer, text_of
+from clusterkit.runtime.middleware.outcome import when_settled
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -112,16 +113,20 @@ class _Recorder(Middleware):
             _arguments(message) if is_shown else None
         )  # a handler may change them
         began = self._now()
+
+        def note(error: BaseException | None) -> None:
+            self.last += 1
+            if is_shown:
+                self._keep(message, arguments, began, error)
+            elif error is not None and self._has_room("failed"):
+                self._keep(message, _arguments(message), began, error)
+
         try:
             yield
         except BaseException as error:
-            self.last += 1
-            if is_shown or self._has_room("failed"):
-                self._keep(message, arguments or _arguments(message), began, error)
+            note(error)
             raise
-        self.last += 1
-        if is_shown:
-            self._keep(message, arguments, began, None)
+        when_settled(message, note)
 
     def _has_room(self, quota: str) -> bool:
         if (now := self._now()) >= self._second + 1:

@@ -1,4 +1,4 @@
-"""The words for a handler and its failure that metrics and traces share."""
+"""What metrics and traces share: the words for a handler, and how its message ends."""
 
 from __future__ import annotations
 
@@ -6,10 +6,13 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from clusterkit.actors.turn import current_turn
 from clusterkit.errors import ClusterError
 from clusterkit.runtime.faults import is_an_answer
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from clusterkit.actors.middleware import Message
 
 UNKNOWN: Final = "_unknown"
@@ -37,3 +40,17 @@ def outcome_of(message: Message, error: BaseException) -> str:
     if BaseExceptionGroup("", [error]).split((trio.Cancelled, Withdrawn))[1] is None:
         return "cancelled"
     return "rejected" if message.kind != "cast" and is_an_answer(error) else "error"
+
+
+def when_settled(
+    message: Message, note: Callable[[BaseException | None], object]
+) -> None:
+    """Call `note` with the error of a message whose handler has just returned, or None.
+
+    That is at once, unless the message is a turn of a durable entity: its commit may fail.
+    """
+    turn = current_turn.get()
+    if turn and turn.activation.turn is turn and turn.activation.name == message.actor:
+        turn.observe(note)
+    else:
+        note(None)
