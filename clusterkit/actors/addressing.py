@@ -65,7 +65,7 @@ def kind_and_key(cls: object, key: object) -> tuple[str, str]:
     """Return the kind and the key for the arguments of `ClusterNode.entity`.
 
     Raises:
-        ConfigError: The class is no `Entity` or has no kind, or the key is no text.
+        ConfigError: The class is not an `Entity` with a kind, or the key is not text.
     """
     if not (isinstance(cls, type) and issubclass(cls, Entity)):
         raise ConfigError(

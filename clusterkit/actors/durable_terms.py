@@ -63,7 +63,7 @@ def checked_key(key: object, name: str, node: str | None) -> str:
 
     Raises:
         ConfigError: It is not valid.
-        TypeError: The actor is no entity.
+        TypeError: The actor is not an entity.
     """
     _require_entity("idempotent", name, node)
     if (why := why_no_key(key)) is not None:
@@ -115,8 +115,8 @@ def _use_post(handler: Marked, why: str) -> TypeError:
 def _durable_event(handler: Marked, method: str) -> str:
     if not _may_be_durable(handler):
         raise TypeError(
-            f"{method} needs a handler of a DurableEntity, and "
-            f"{handler.owner or '…'}.{handler.event} is none; write "
+            f"{method} needs a handler of a DurableEntity, "
+            f"not {handler.owner or '…'}.{handler.event}; write "
             f"ref.{handler.handler.mark}(…), or let the class inherit from DurableEntity"
         )
     return handler.event

@@ -152,10 +152,10 @@ class ActorRef(Generic[S_co]):
             `unknown`.
 
             A call to a `DurableEntity` is repeated through crashes, moves and outages,
-            for `Config.durable_timeout`. It takes effect once if it is answered, and once
-            or never after those three ends. Any other error means that it has changed
-            nothing, except a `DecodeError` for its answer. Repeats may reorder calls that
-            are under way at the same time.
+            for `Config.durable_timeout`. If it is answered, it has taken effect once.
+            Where the outcome is unknown, it takes effect once or never. Any other error
+            means that it has changed nothing, except a `DecodeError` for its answer.
+            Repeats may reorder calls that are under way at the same time.
 
         Cancellation:
             In a scope that is already cancelled, nothing is sent. A queued call is
@@ -190,7 +190,7 @@ class ActorRef(Generic[S_co]):
             kwargs: Its keyword arguments.
 
         Raises:
-            TypeError: `handler` is none of these; in a turn, the arguments do not fit.
+            TypeError: `handler` is anything else, or in a turn the arguments do not fit.
             ConfigError: In a turn, the hosts of the receiver have another store.
             MailboxFull: Too many posts wait for the receiver.
             EncodeError, MessageTooLarge: The arguments cannot be stored.

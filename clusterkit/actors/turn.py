@@ -50,5 +50,5 @@ async def earlier_turns() -> None:
 
 
 WAKE: Final = "_wake"
-"""The call by which a host starts a durable entity for its posts. It is no turn, and no
-middleware sees it."""
+"""The call by which a host starts a durable entity for its posts. It is not a turn,
+and middleware does not see it."""

@@ -23,9 +23,9 @@ class Part:
     """A statement that runs with the saves that take effect, and only with those.
 
     The statement reads the table `given`. That has the `kind`, `key` and new `version` of
-    a save, the part's own columns, and `place`, which rises from row to row. It may change only rows that belong to that
-    key, or insert new ones. On PostgreSQL all parts of a batch share one snapshot, so no
-    two of them may change the same row.
+    a save, the part's own columns, and `place`, which rises from row to row. It may change
+    only rows that belong to that key, or insert new ones. On PostgreSQL all parts of a
+    batch share one snapshot, so no two of them may change the same row.
 
     Args:
         name: One word that no other part has.
@@ -105,7 +105,8 @@ class Branch:
     Args:
         columns: The name and type of each column of the query, as for a `Part`.
         sql: The template of the query. `wanted.kind` and `wanted.key` name the row that
-            is loaded, and `wanted.now` is the store's time. The rows come back in no certain order.
+            is loaded, and `wanted.now` is the store's time. The rows come back in any
+            order.
     """
 
     def __init__(self, columns: Mapping[str, type], sql: str) -> None:

@@ -156,7 +156,7 @@ class _Builder:
             return self._tuple(annotation, scope)
         meant = aliased(cls)
         if meant is None and not isinstance(cls, type):
-            raise Unsupported(f"{annotation!r} is no type that a state can have")
+            raise Unsupported(f"{annotation!r} is not a type that a state can have")
         if cls is type or cls is abc.Callable:
             raise Unsupported("classes and functions cannot be stored; store a name")
         forms = tuple(self._form(each, scope) for each in get_args(annotation))

@@ -60,7 +60,7 @@ class StateCodec:
         return form_of(self._annotation, self._owner)
 
     def check(self, *, is_early: bool = False) -> None:
-        """Raise `ConfigError` if the annotation is no type of a state.
+        """Raise `ConfigError` if a state cannot have this annotation.
 
         Args:
             is_early: Whether classes may still be undefined, or not registered yet.

@@ -519,7 +519,7 @@ class Failure(Exception):
         (Literal[b"a"], "JSON has no constant"),
         (tuple[int, *tuple[str, ...]], "tuple[str, ...]"),
         (Failure, "built-in class as a base"),
-        (typing.Never, "no type that a state can have"),
+        (typing.Never, "not a type that a state can have"),
     ],
 )
 def test_an_annotation_that_cannot_be_stored_is_refused_early(annotation, text):
