@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from clusterkit.actors.handler_errors import WrongMark, not_a_handler
 from clusterkit.actors.handlers import CallHandler, CastHandler, Marked
@@ -10,6 +10,9 @@ from clusterkit.actors.turn import current_turn
 from clusterkit.errors import ConfigError
 from clusterkit.names import OWNER, check_timeout
 from clusterkit.wire.turn import why_no_key
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 
 class Terms(NamedTuple):
@@ -77,7 +80,7 @@ def keyed_event(handler: object) -> str:
     Raises:
         TypeError: It is not a `@call` of a durable entity.
     """
-    if isinstance(handler, CastHandler) and _may_be_durable(handler):
+    if isinstance(handler, CastHandler) and handler.may_be_durable:
         raise _use_post(handler, "is a cast, not a call")
     if not isinstance(handler, CallHandler):
         raise not_a_handler(handler, "call")
@@ -100,11 +103,20 @@ def posted_event(handler: object, name: str, node: str | None) -> str:
     return event
 
 
-def not_a_cast(handler: object) -> TypeError:
-    """Return the error for what `cast` does not take."""
-    if isinstance(handler, Marked) and handler.is_durable:
-        return _use_post(handler, "runs in a DurableEntity, and a cast can be lost")
-    return not_a_handler(handler, "cast")
+def check_cast(handler: object, is_kind_durable: Callable[[], bool]) -> None:
+    """Raise a `TypeError` for what `cast` does not take.
+
+    Args:
+        handler: What it was given.
+        is_kind_durable: Returns whether hosts announce the receiver as durable. That
+            decides for the handler of a mixin, which plain classes may have, too.
+    """
+    if isinstance(handler, Marked) and (
+        handler.is_durable or (handler.may_be_durable and is_kind_durable())
+    ):
+        raise _use_post(handler, "runs in a DurableEntity, and a cast can be lost")
+    if not isinstance(handler, CastHandler):
+        raise not_a_handler(handler, "cast")
 
 
 def _use_post(handler: Marked, why: str) -> TypeError:
@@ -113,18 +125,13 @@ def _use_post(handler: Marked, why: str) -> TypeError:
 
 
 def _durable_event(handler: Marked, method: str) -> str:
-    if not _may_be_durable(handler):
+    if not handler.may_be_durable:
         raise TypeError(
             f"{method} needs a handler of a DurableEntity, "
             f"not {handler.owner or '…'}.{handler.event}; write "
             f"ref.{handler.handler.mark}(…), or let the class inherit from DurableEntity"
         )
     return handler.event
-
-
-def _may_be_durable(handler: Marked) -> bool:
-    """Return whether a durable class defines or inherits a handler."""
-    return handler.is_durable or handler.durable_copy is not None
 
 
 def _require_entity(method: str, name: str, node: str | None) -> None:

@@ -217,10 +217,11 @@ class Marked:
         is_durable: Whether it is the handler of a `DurableEntity`.
         durable_copy: What a `DurableEntity` that inherits it from a plain class has in
             its place; None if there is no such class.
+        may_be_durable: Whether a `DurableEntity` defines or inherits it.
     """
 
     def __init__(self, handler: Handler) -> None:
-        self.is_durable = False
+        self.is_durable = self.may_be_durable = False
         self.durable_copy: Marked | None = None
         self.handler = handler
         self.event = handler.event
@@ -247,12 +248,14 @@ class Marked:
         elif self.owner:
             return
         named.owner = owner.__name__
-        named.is_durable, named.durable_copy = is_durable_class(owner), None
+        named.is_durable = named.may_be_durable = is_durable_class(owner)
+        named.durable_copy = None
         named.event = named.handler.event = name
 
     def note_durable_heir(self) -> None:
         """Note that a `DurableEntity` has this handler, which a plain class may define."""
-        if not self.is_durable and self.durable_copy is None:
+        if not self.may_be_durable:
+            self.may_be_durable = True
             durable = copy(self)
             durable.is_durable = True
             self.durable_copy = durable

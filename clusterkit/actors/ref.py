@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar
 from clusterkit.actors.durable_terms import (
     Keyed,
     Terms,
+    check_cast,
     checked_key,
     keyed_event,
-    not_a_cast,
     posted_event,
     turn_on,
 )
@@ -306,8 +306,8 @@ class ActorRef(Generic[S_co]):
             if not kwargs and (done := burst(handler, args)) is not None:
                 return done
             self._burst = None
-        if not isinstance(handler, CastHandler) or handler.is_durable:  # type: ignore[redundant-expr]
-            raise not_a_cast(handler)
+        if not isinstance(handler, CastHandler) or handler.may_be_durable:  # type: ignore[redundant-expr]
+            check_cast(handler, self._is_kind_durable)
         runtime = self._runtime
         quick = runtime.quick_casts
         if quick is not None:
@@ -330,11 +330,14 @@ class ActorRef(Generic[S_co]):
             NodeDown: The link to the node was given up (`LinkGivenUp`).
             NodeUnknown, EncodeError, MessageTooLarge: Nothing was sent.
         """
-        if not isinstance(handler, CastHandler) or handler.is_durable:  # type: ignore[redundant-expr]
-            raise not_a_cast(handler)
+        if not isinstance(handler, CastHandler) or handler.may_be_durable:  # type: ignore[redundant-expr]
+            check_cast(handler, self._is_kind_durable)
         runtime = self._runtime
         here = runtime if runtime.thread.ours else runtime.foreign
         here.cast_nowait(self.node, self.name, handler.event, args, kwargs)
+
+    def _is_kind_durable(self) -> bool:
+        return self.node == OWNER and self._runtime.durable.is_durable(self.name)
 
 
 async def _joined() -> None:

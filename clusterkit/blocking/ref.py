@@ -10,9 +10,9 @@ from clusterkit.actors.addressing import node_name
 from clusterkit.actors.durable_terms import (
     Keyed,
     Terms,
+    check_cast,
     checked_key,
     keyed_event,
-    not_a_cast,
     posted_event,
     turn_on,
 )
@@ -138,8 +138,8 @@ class BlockingRef(Generic[S_co]):
         self, handler: CastHandler[S_co, P], /, *args: P.args, **kwargs: P.kwargs
     ) -> None:
         """Send a message without waiting for the handler; see `ActorRef.cast`."""
-        if not isinstance(handler, CastHandler) or handler.is_durable:  # type: ignore[redundant-expr]
-            raise not_a_cast(handler)
+        if not isinstance(handler, CastHandler) or handler.may_be_durable:  # type: ignore[redundant-expr]
+            check_cast(handler, self._is_kind_durable)
         self._cast(handler.event, args, kwargs)
 
     def _cast(self, event: str, args: Any, kwargs: Any) -> None:
@@ -150,10 +150,14 @@ class BlockingRef(Generic[S_co]):
         self, handler: CastHandler[S_co, P], /, *args: P.args, **kwargs: P.kwargs
     ) -> None:
         """Send like `cast`, but raise if there is no room; see `ActorRef.cast_nowait`."""
-        if not isinstance(handler, CastHandler) or handler.is_durable:  # type: ignore[redundant-expr]
-            raise not_a_cast(handler)
+        if not isinstance(handler, CastHandler) or handler.may_be_durable:  # type: ignore[redundant-expr]
+            check_cast(handler, self._is_kind_durable)
         bridge, _ = self._bridge.within(None, "busy_wait")
         bridge.cast(self._target(bridge), handler.event, args, kwargs, CastNowait)
+
+    def _is_kind_durable(self) -> bool:
+        bridge, _ = self._bridge.within(None, "busy_wait")
+        return self._at == OWNER and bridge.thread.runtime.durable.is_durable(self.name)
 
     def stream(
         self, handler: StreamHandler[S_co, P, R], /, *args: P.args, **kwargs: P.kwargs

@@ -117,13 +117,15 @@ async def test_an_inherited_cast_is_refused_only_for_the_durable_class(sim):
     a = await sim.start("a", entities=[Jar, PlainJar], store=STORE)
     jar, plain = a.entity(Jar, "k"), a.entity(PlainJar, "k")
     for use in (jar.cast, jar.cast_nowait):
-        with pytest.raises(TypeError, match=r"can be lost; write ref.post"):
-            use(Jar.tip)
+        for handler in (Jar.tip, Tipping.tip):
+            with pytest.raises(TypeError, match=r"can be lost; write ref.post"):
+                use(handler)
     await jar.post(Jar.tip)
     await jar.post(Tipping.tip)
     await plain.cast(PlainJar.tip)
+    await plain.cast(Tipping.tip)
     await trio.sleep(1)
-    assert (await jar.call(Jar.total), await plain.call(PlainJar.total)) == (2, 1)
+    assert (await jar.call(Jar.total), await plain.call(PlainJar.total)) == (2, 2)
 
 
 @once
