@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import psycopg
 import pytest
 from psycopg.conninfo import conninfo_attempts, conninfo_to_dict
+from psycopg.waiting import Wait
 
 from clusterkit.errors import ConfigError
 from clusterkit.store.engine import real_engine
@@ -100,3 +101,21 @@ async def test_a_plan_for_small_batches_is_kept_but_not_for_long(
     monkeypatch.setattr(plans, "time", clock)
     async with node_with(postgres_url) as node:
         await node.store.database().transact(work)
+
+
+def test_a_lost_connection_leaves_no_exchange_to_the_garbage_collector(postgres):
+    """It would go on with the exchange in any thread, and print its error."""
+    session = Session.open(conninfo_to_dict(postgres.url()), 300)
+    seen = []
+
+    def exchange():
+        try:
+            session.pgconn.finish()
+            yield Wait.R
+        except psycopg.OperationalError as error:
+            seen.append(error)
+            raise
+
+    with closing(session), pytest.raises(psycopg.OperationalError) as raised:
+        session.wait(exchange())
+    assert seen == [raised.value]

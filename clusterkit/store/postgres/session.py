@@ -215,7 +215,12 @@ class Session(psycopg.Connection["Row"]):
         try:
             wanted = next(gen)
             while True:
-                wanted = gen.send(self._ready(wanted))
+                try:
+                    ready = self._ready(wanted)
+                except psycopg.Error as error:  # or it would end when it is collected
+                    wanted = gen.throw(error)
+                else:
+                    wanted = gen.send(ready)
         except StopIteration as end:
             result: R = end.value
             return result
