@@ -437,6 +437,17 @@ async def test_a_full_backlog_refuses_calls_but_not_posts(sim, monkeypatch):
 
 
 @once
+async def test_the_posts_of_an_undone_turn_take_no_room(sim, monkeypatch):
+    monkeypatch.setattr(office, "MAX_BACKLOG", 20)
+    a, *_ = await start(sim, "a")
+    with pytest.raises(RemoteFault, match="/to add: 20 posts wait"):
+        await send(a, "from", range(21), to="to")
+    await send(a, "from", range(20), to="to")
+    await drained(sim)
+    assert await items(a, "to") == [*range(20)]
+
+
+@once
 async def test_middleware_sees_the_handler_and_the_sender_of_a_post(sim):
     seen = []
 

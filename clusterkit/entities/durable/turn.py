@@ -54,6 +54,7 @@ class Turn:
 
     __slots__ = (
         "_after_commit",
+        "_after_undo",
         "_message_id",
         "_observers",
         "activation",
@@ -97,6 +98,7 @@ class Turn:
         self.reminders: Any = None
         self._message_id: str | Callable[[], str] | None = None
         self._after_commit: list[Callable[[], object]] | None = None
+        self._after_undo: list[Callable[[], object]] | None = None
         self._observers: tuple[Callable[[NotSaved | None], object], ...] = ()
 
     def __repr__(self) -> str:
@@ -173,6 +175,12 @@ class Turn:
             self._after_commit = []
         self._after_commit.append(callback)
 
+    def after_undo(self, callback: Callable[[], object]) -> None:
+        """Call a function if the turn is undone. A failed commit ends the run instead."""
+        if self._after_undo is None:
+            self._after_undo = []
+        self._after_undo.append(callback)
+
     def observe(self, observer: Callable[[NotSaved | None], object]) -> None:
         """Call a function when the turn leaves the gate; with None if it is confirmed."""
         self._observers += (observer,)
@@ -185,8 +193,11 @@ class Turn:
 
     def drop_effects(self) -> None:
         """Forget all that was added so far."""
+        callbacks = self._after_undo or ()
         self.rows, self.sources, self.size = [], (), 0
-        self.reminders = self.deleted = self._after_commit = None
+        self.reminders = self.deleted = self._after_commit = self._after_undo = None
+        for callback in reversed(callbacks):
+            callback()
 
     def confirm(self) -> None:
         """Call the functions of `observe` and `after_commit`."""

@@ -122,7 +122,7 @@ class PostOffice:
         self.look_soon()
         self.report("posts_not_read", logging.WARNING, "", error=describe(error))
 
-    def expect_room(self, name: str) -> None:
+    def expect_room(self, name: str, event: str) -> None:
         """Raise `MailboxFull` if too many posts wait for a receiver."""
         if self._counts[name] >= MAX_BACKLOG:
             raise MailboxFull(
@@ -130,12 +130,18 @@ class PostOffice:
                 f"{MAX_BACKLOG}; post more slowly, and see with `cluster-cli posts` "
                 "whether one of them fails",
                 to=name,
+                event=event,
             )
 
     def count(self, name: str) -> None:
         """Add a post that a turn has sent to the backlog, until the next look."""
         self._counts[name] += 1
         self.look_soon()  # also in case its commit lands unconfirmed
+
+    def uncount(self, name: str) -> None:
+        """Take back `count` for a turn that is undone."""
+        if self._counts[name]:  # a look may have come in between
+            self._counts[name] -= 1
 
     def samples(self, kind: str) -> Iterator[tuple[str, float]]:
         """Yield the metrics of the keys that this host owns, as of the last look."""

@@ -70,10 +70,11 @@ def _add(turn: Turn, receiver: str, sender: str, content: Content) -> None:
     activation = turn.activation
     office = activation.durables.posts
     if is_bounded(turn):
-        office.expect_room(receiver)
+        office.expect_room(receiver, content.event)
     kind, _, key = receiver.partition("/")
     turn.add(POSTED, (kind, key, sender, content.encode(activation.host.store)))
     office.count(receiver)
+    turn.after_undo(partial(office.uncount, receiver))
     turn.after_commit(partial(office.wake, receiver))
 
 
