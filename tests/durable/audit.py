@@ -243,13 +243,13 @@ class Audit:
                 _, account, *view = line.split()
                 if not self.views[account, View(*map(int, view))]:
                     text = f"a direct call showed {view[0]} lines that never counted"
-                    yield Violation("direct calls", account, text)
+                    yield Violation("direct-calls", account, text)
         for operation in self.operations:
             if operation.handler == "report":
                 places = self.places[WITNESS, "note", str(operation.id)]
                 if not len(self._places(operation)) <= len(places) <= 1:
                     text = f"{operation}\n  has told the witness at the lines {places}"
-                    yield Violation("direct calls", WITNESS, text)
+                    yield Violation("direct-calls", WITNESS, text)
 
     def _same_answers(self):
         for operation in self.operations:

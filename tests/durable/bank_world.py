@@ -48,17 +48,12 @@ DEADLINE = Config().durable_timeout
 RECOVERY = 20.0
 """Seconds after the last fault from which on no call may time out."""
 
-SETTLED = 400.0
-"""Seconds after the last fault in which all posts and reminders must be handled."""
-
-
 TIGHT = {
     "answers.answers.PRUNE_INTERVAL": 1_000_000,
     "answers.callers.ROW_BYTES": 40,
     "answers.keys.MAX_KNOWN": 2,
     "committer.BATCH": 2,
     "gate.MAX_TURNS": 3,
-    "posts.reads.PAGE": 2,
     "tables.PRUNE_INTERVAL": 2.0,
 }
 """Limits that a small bank reaches only if they are lowered."""
@@ -79,6 +74,9 @@ class Schedule:
     """Of the clients. A short one makes them repeat calls that still run."""
     is_tight: bool
     seconds: float = 12.0
+    """For how long faults begin."""
+    settled: float = 400.0
+    """Seconds after the last fault in which all posts and reminders must be handled."""
 
     @classmethod
     def draw(cls, seed):
@@ -237,7 +235,7 @@ class BankWorld:
 
     async def settle(self):
         await trio.sleep(LATE if "late_commits" in self.schedule.faults else 1)
-        with trio.move_on_after(SETTLED):  # the audit names what is missing then
+        with trio.move_on_after(self.schedule.settled):  # or the audit names the rest
             while self.store.execute(UNFINISHED) != [(0,)]:
                 await trio.sleep(1)
 

@@ -1,0 +1,250 @@
+"""The rules of durable entities, each with a patch that switches it off.
+
+Each also has the faults and operations that make its absence show, so that nearly any
+seed will do. To see in how many of 5 seeds the bank fails without a rule:
+
+    python -m tests.durable.rules 5 [NAME...]
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable  # noqa: TC003 - a field
+from dataclasses import dataclass, field
+from functools import partialmethod
+
+import pytest
+
+from clusterkit.entities.durable import outcome, reminders, tables
+from clusterkit.entities.durable.activation import DurableActivation
+from clusterkit.entities.durable.answers.answers import Answers
+from clusterkit.entities.durable.answers.ticket import Ticket
+from clusterkit.entities.durable.encoded_answer import encode_value
+from clusterkit.entities.durable.gate import Gate
+from clusterkit.entities.durable.posts.inbox import Inbox
+from clusterkit.entities.durable.posts.office import PostOffice
+from clusterkit.entities.durable.turn import Turn
+from clusterkit.runtime.send.durable_call import DurableCall
+from clusterkit.store import compare_and_set
+from clusterkit.wire.state.row import State, StateCodec
+
+from .bank_world import Schedule, play
+
+
+@dataclass(frozen=True)
+class Rule:
+    """How to switch a rule off, and which promises break then under which schedule."""
+
+    switch_off: Callable[[pytest.MonkeyPatch], object]
+    breaks: str
+    faults: str = ""
+    mix: str = "transfer note read"
+    options: dict[str, object] = field(default_factory=dict)
+
+    def schedule(self, seed):
+        words = self.mix.split()
+        usual = {"accounts": 2, "latency": 0.1, "call_timeout": 5, "is_tight": False}
+        return Schedule(
+            seed,
+            faults=tuple(self.faults.split()),
+            mix={what: words.count(what) for what in words},
+            on_asyncio=False,
+            **{**usual, "seconds": 4, "settled": 30, **self.options},
+        )
+
+    def is_missed(self, seed):
+        """Return whether a seed breaks one of the promises without the rule."""
+        with pytest.MonkeyPatch.context() as patch:
+            self.switch_off(patch)
+            audit, _ = play(self.schedule(seed))
+        return any(v.promise in self.breaks.split() for v in audit.violations)
+
+
+def returns(owner, name, value=None):
+    return lambda patch: patch.setattr(owner, name, lambda *_: value)
+
+
+def returns_later(owner, name, value=None):
+    async def instead(*_):
+        return value
+
+    return lambda patch: patch.setattr(owner, name, instead)
+
+
+def around(owner, name):
+    """Turn `function(self, original, *args)` into a patch of a method."""
+    return lambda function: lambda patch: patch.setattr(
+        owner, name, partialmethod(function, getattr(owner, name))
+    )
+
+
+@around(Gate, "add")
+def answer_at_once(gate, add, turn):
+    gate.release(turn)
+    turn.answer, turn.is_call = None, False
+    add(gate, turn)
+
+
+@around(Gate, "add")
+def join_the_check_under_way(gate, add, turn):
+    if gate.sent and not (gate.waiting or gate.sent.has_changes or turn.has_changes):
+        gate.sent.add(turn)
+    else:
+        add(gate, turn)
+
+
+@around(Gate, "fail")
+def fail_only_the_sent_turns(gate, _, error):
+    gate._refuse(gate.sent, gate.not_saved(in_doubt=True))
+    gate.sent.turns.clear()
+    gate.confirm(gate.version)
+
+
+@around(Turn, "after_commit")
+def read_posts_before_the_commit(turn, after_commit, callback):
+    if isinstance(getattr(callback, "__self__", None), Inbox):
+        callback()
+    else:
+        after_commit(turn, callback)
+
+
+@around(Inbox, "take")
+def order_posts_by_the_clock(inbox, take, page):
+    page.posts.sort(key=lambda post: post.posted)
+    take(inbox, page)
+
+
+@around(DurableCall, "_correct_end")
+def repeat_after_the_end(call, correct_end, now):
+    in_doubt, call.in_doubt = call.in_doubt, False
+    correct_end(call, now)
+    call.in_doubt = in_doubt
+    return True
+
+
+def write_retries_again(patch):
+    holds, is_retry, retries = compare_and_set.holds, compare_and_set.is_retry, []
+    patch.setattr(compare_and_set, "is_retry", lambda *a: retries.append(is_retry(*a)))
+    patch.setattr(compare_and_set, "holds", lambda *a: retries.pop() or holds(*a))
+
+
+def encode_answers_when_they_leave(patch):
+    values, keep_answer, release = {}, outcome.keep_answer, Gate.release
+
+    def remember(turn, value):
+        keep_answer(turn, values.setdefault(turn, value))
+
+    def encode(gate, turn):
+        if turn in values:
+            turn.answer = encode_value(gate.activation.runtime, turn.origin, values[turn])
+        release(gate, turn)
+
+    patch.setattr(outcome, "renew_state", lambda _: None)
+    patch.setattr(outcome, "keep_answer", remember)
+    patch.setattr(Gate, "release", encode)
+
+
+def read_reminders_at_once(patch):
+    patch.setattr(reminders, "_read", reminders._ask)
+
+
+def hold_nothing(patch):
+    patch.setattr(Turn, "is_held", False)
+
+
+def new_message_ids(patch):
+    patch.setattr(Ticket, "message_id", lambda _, __: str(next(numbers)))
+    numbers = iter(range(10**9))
+
+
+SAFETY = "total once posts answers linearizable"
+
+RULES = {
+    "answers wait for their commit": Rule(answer_at_once, SAFETY, "outage crash"),
+    "a commit checks the version": Rule(
+        returns(compare_and_set, "holds", True), SAFETY, "late_commits"
+    ),
+    "a retry writes no row again": Rule(write_retries_again, "posts", "lost_answers"),
+    "a failed commit fails the later turns": Rule(
+        fail_only_the_sent_turns, SAFETY, "outage"
+    ),
+    "a turn encodes its answer": Rule(encode_answers_when_they_leave, "answers"),
+    "an error undoes the state": Rule(returns(State, "undo"), "total", mix="refuse note"),
+    "an error undoes posts": Rule(returns(Turn, "drop_effects"), "posts", mix="refuse"),
+    "direct calls wait for earlier turns": Rule(
+        hold_nothing, "direct-calls", "crash", "report note note", {"accounts": 1}
+    ),
+    "a reminder is read after earlier turns": Rule(
+        read_reminders_at_once, "reminders", mix="hold hold cancel", options={"accounts": 1}
+    ),
+    "delete removes reminders": Rule(
+        returns(reminders, "clear"), "reminders", mix="hold close"
+    ),
+    "answers are loaded with the state": Rule(
+        returns(Answers, "_load_callers"), "once", "crash"
+    ),
+    "a number below the floor is refused": Rule(
+        returns(Answers, "_refuse_below_floor"),
+        "once",
+        "pause slow",
+        "note",
+        {"call_timeout": 0.1},
+    ),
+    "a duplicate gets the first answer": Rule(
+        returns_later(Answers, "_earlier_answer"), "once", options={"call_timeout": 0.1}
+    ),
+    "a repeat always writes its answer": Rule(
+        returns(Answers, "_may_have_rival", False),
+        "once",
+        "late_commits",
+        "transfer",
+    ),
+    "a call is refused after its end": Rule(
+        returns(Answers, "_refuse_past_end"), "once", "store_clock crash", "note"
+    ),
+    "a call in doubt gets no new end": Rule(
+        repeat_after_the_end, "once", "store_clock crash", "note"
+    ),
+    "the caller repeats": Rule(
+        returns(DurableCall, "_is_worth_repeating", False), "pause", "crash"
+    ),
+    "only a turn settles a call in doubt": Rule(
+        returns(DurableCall, "_waits_for_a_turn", False), "pause once", "outage crash"
+    ),
+    "an idempotency key keeps its answer": Rule(
+        returns_later(Answers, "_answer_of_key"), "once keys", mix="note"
+    ),
+    "each run has the same message id": Rule(
+        new_message_ids, "direct-calls", "crash", "report"
+    ),
+    "hosts look for posts": Rule(returns_later(PostOffice, "look"), "posts", "crash"),
+    "posts are read after their commit": Rule(read_posts_before_the_commit, "posts"),
+    "posts are not ordered by the clock": Rule(
+        order_posts_by_the_clock, "order", "store_clock", "transfer", {"accounts": 1}
+    ),
+    "later posts wait for a failed one": Rule(
+        returns(Inbox, "hold_back"), "order", mix="transfer", options={"accounts": 1}
+    ),
+    "a read checks the version": Rule(
+        returns(tables, "holds", True), "linearizable", "partition", "read read note"
+    ),
+    "a check begins after its turn": Rule(
+        join_the_check_under_way, "linearizable", "partition slow_store", "read read note"
+    ),
+    "a run waits for its gate": Rule(
+        returns_later(DurableActivation, "_drain", "normal"), SAFETY, "move restart"
+    ),
+    "a newer state is refused": Rule(
+        returns(StateCodec, "_refuse_newer"), "total", "deploy crash"
+    ),
+}
+
+
+def main(seeds, *names):
+    for name in names or RULES:
+        missed = [seed for seed in range(int(seeds)) if RULES[name].is_missed(seed)]
+        print(f"{name}: {missed}", flush=True)  # noqa: T201
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
