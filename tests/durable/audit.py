@@ -4,10 +4,13 @@ Every turn that changes an account adds one line to its journal, and every answe
 journal. So the last journal gives the order of all turns, and no search is needed.
 This module does no I/O: the simulator and real processes share it.
 
+Each line ends in a random word, so that no two runs of a handler write the same.
+
 | line | meaning |
 |---|---|
 | `HANDLER ID` | the operation with this id has taken effect here |
 | `hold ID NAME`, `cancel ID NAME` | it has set or cancelled the reminder `NAME` |
+| `init` | the account has started |
 | `due NAME` | the reminder was handled |
 | `got ID.N` | the operation's post number `N` was handled |
 | `saw ACCOUNT LENGTH CHECKSUM` | a direct call from a turn has shown this journal |
@@ -196,7 +199,7 @@ class Audit:
             latest = {}
             for line in journal:
                 if line.startswith("got "):
-                    number, n = line[4:].split(".")
+                    number, n = line.split()[1].split(".")
                     operation = self.by_id[number]
                     sent = self._places(operation)[:1], int(n)
                     before, earlier = latest.get(operation.account, (sent, line))
@@ -223,7 +226,8 @@ class Audit:
         for account, journal in self.books.journals.items():
             waiting = set()
             for place, line in enumerate(journal, 1):
-                what, *_, name = line.split()
+                *_, name, _ = line.split()
+                what = line.split()[0]
                 if what == "due" and name not in waiting:
                     text = f"{name} came at line {place}, but was not set"
                     yield Violation("reminders", account, text)
@@ -240,7 +244,7 @@ class Audit:
         """They show only committed turns, and `message_id` makes them count once."""
         for line in self.books.journals[WITNESS]:
             if line.startswith("saw "):
-                _, account, *view = line.split()
+                _, account, *view, _ = line.split()
                 if not self.views[account, View(*map(int, view))]:
                     text = f"a direct call showed {view[0]} lines that never counted"
                     yield Violation("direct-calls", account, text)

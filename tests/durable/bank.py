@@ -10,6 +10,7 @@ It runs in the simulator and on real processes:
 from __future__ import annotations
 
 import asyncio  # noqa: TID251
+import random
 from collections import Counter
 from dataclasses import dataclass, field
 from functools import cache
@@ -20,6 +21,7 @@ import trio
 from clusterkit import DurableEntity, aio, call, cast
 from clusterkit.errors import (
     ActorDown,
+    BadArguments,
     CallTimeout,
     ClusterError,
     MailboxFull,
@@ -58,6 +60,8 @@ MIX = {
     "read": 8,
     "note": 3,
     "transfer": 8,
+    "flaky": 0.3,
+    "gamble": 1,
     "refuse": 1,
     "crash": 1,
     "hold": 2,
@@ -82,6 +86,10 @@ class Broken(Exception):
     """A handler crashes on purpose."""
 
 
+class NoStart(Exception):
+    """`init` crashes on purpose."""
+
+
 @dataclass
 class Book:
     units: int = 0
@@ -91,8 +99,11 @@ class Book:
 
 
 @cache
-def release(version, *, on_asyncio=False):
-    """Return the class of the accounts. Each version counts in a ten times smaller unit."""
+def release(version, *, on_asyncio=False, has_init=False):
+    """Return the class of the accounts. Each version counts in a ten times smaller unit.
+
+    With `has_init` each start of an account changes it, and some starts fail.
+    """
     base = aio.DurableEntity if on_asyncio else DurableEntity
     sleep = asyncio.sleep if on_asyncio else trio.sleep
     per_cent = 10 ** (version - 1)
@@ -104,9 +115,15 @@ def release(version, *, on_asyncio=False):
         def migrate(old, version):
             return {**old, "units": old["units"] * 10}
 
+        async def init(self):
+            if has_init and self.key not in {VAULT, WITNESS}:
+                self.write("init")
+                if random.random() < 0.3:
+                    raise NoStart
+
         def write(self, line, cents=0):
             self.state.units += cents * per_cent
-            self.state.journal.append(line)
+            self.state.journal.append(f"{line} #{random.getrandbits(16):x}")
             return self.state.journal
 
         def account(self, key):
@@ -156,7 +173,9 @@ def release(version, *, on_asyncio=False):
                 raise Refused([])
             if fate == "fails":
                 RUNS[post] += 1
-                if RUNS[post] <= 2:
+                if RUNS[post] == 1:
+                    raise BadArguments(post)  # no crash, so the same inbox goes on
+                if RUNS[post] == 2:
                     raise Broken(post)
 
         @call
@@ -164,6 +183,13 @@ def release(version, *, on_asyncio=False):
             before = list(self.state.journal)
             await self.spoil(number, posts)
             raise Refused(before)
+
+        @call
+        def gamble(self, number):
+            """One run can take effect and the next refuse, as with a look at the time."""
+            if random.random() < 0.5:
+                raise Refused(self.state.journal)
+            return self.write(f"gamble {number}")
 
         @call
         async def crash(self, number, posts):
@@ -263,13 +289,14 @@ class Bank:
     def _draw(self, rng):
         number = len(self.operations)
         [what] = rng.choices(list(self.mix), list(self.mix.values()))
-        handler = "note" if what == "post" else what
+        handler = {"post": "note", "flaky": "transfer"}.get(what, what)
         operation = Operation(
             number, handler, rng.choice(self.accounts), what == "post"
         )
         self.operations.append(operation)
-        if what in {"transfer", "refuse", "crash"}:
-            fates = rng.choices(["takes", "fails", "rejects"], [40, 2, 1], k=3)
+        if handler in {"transfer", "refuse", "crash"}:
+            weights = [40, 40 if what == "flaky" else 1, 1]
+            fates = rng.choices(["takes", "fails", "rejects"], weights, k=3)
             operation.posts = [
                 (rng.choice(self.accounts), fate) for fate in fates[: rng.randint(1, 3)]
             ]
@@ -285,7 +312,7 @@ class Bank:
             "crash": (number, operation.posts),
             "hold": (number, rng.choice("xy"), rng.choice([0, 0.1, 1, 3])),
             "cancel": (number, rng.choice("xy")),
-        }.get(what, (number,))
+        }.get(handler, (number,))
         if what != "read" and rng.random() < 0.3:
             operation.key = f"request {number}"
             self._keyed.append((operation, arguments))
@@ -300,13 +327,21 @@ class Bank:
         """
         books, archive = Books({}, {}, Counter(dict(set_aside))), {}
         for key in (VAULT, WITNESS, *self.accounts):
-            statement = await node.entity(release(1), key).call(release(1).statement)
-            books.cents[key], journal, kept = statement
+            books.cents[key], journal, kept = await _statement(node, key)
             archive |= kept
             books.journals[key] = [*archive.get(key, ()), *journal]
         audit = Audit(self.operations, books)
         audit.violations += [Violation("errors", "", str(o)) for o in self.surprises]
         return audit
+
+
+async def _statement(node, key):
+    while True:
+        try:
+            return await node.entity(release(1), key).call(release(1).statement)
+        except RemoteFault as error:
+            if error.type != "NoStart":
+                raise
 
 
 def _outcome(error):
@@ -324,6 +359,8 @@ def _may_fail(operation, error):
     passing = CallTimeout, NodeDown, NotSaved, NewerState, ActorDown
     if not isinstance(error, RemoteFault):
         return isinstance(error, passing)
+    if error.type == "NoStart":
+        return True
     if operation.handler == "report":
         return error.type in {kind.__name__ for kind in passing}
     return (operation.handler, error.type) == ("crash", "Broken")

@@ -23,7 +23,7 @@ from unittest.mock import patch
 import trio
 
 from clusterkit import Config, GenServer, cast, create_client
-from clusterkit.errors import NodeDown, StoreDown
+from clusterkit.errors import ClusterError, NodeDown, StoreDown
 from clusterkit.testing import simulate
 from clusterkit.testing.sim import PORT
 
@@ -72,7 +72,13 @@ class Schedule:
     """Of the store, in seconds."""
     call_timeout: float
     """Of the clients. A short one makes them repeat calls that still run."""
+    store_timeout: float
+    """A short one makes hosts give up commits that still land."""
     is_tight: bool
+    """Whether the limits in `TIGHT` apply."""
+    is_harsh: bool
+    """Whether each fault takes its worst form, and hits the owner of an account."""
+    has_init: bool
     seconds: float = 12.0
     """For how long faults begin."""
     settled: float = 400.0
@@ -91,7 +97,10 @@ class Schedule:
             accounts=rng.choice([1, 2, 4, 6]),
             latency=rng.choice([0.002, 0.03, 0.1]),
             call_timeout=rng.choice([0.1, 1, 5]),
+            store_timeout=rng.choice([0.5, 4.5]),
             is_tight=rng.random() < 0.5,
+            is_harsh=rng.random() < 0.3,
+            has_init=rng.random() < 0.25,
         )
 
 
@@ -167,8 +176,10 @@ class BankWorld:
 
     def is_excused(self, request):
         """A call must not be repeated after its end, nor kill one host after the other."""
-        has_ended = "store_clock" in self.schedule.faults and "clock" in request.error
-        return has_ended or "lost their host" in request.error
+        jumps = {"clock", "store_clock"}.intersection(self.schedule.faults)
+        return (
+            jumps and "WrongTime" in request.error
+        ) or "lost their host" in request.error
 
     def client(self, name):
         nodes = [f"{host}@{host}:{PORT}" for host in HOSTS]
@@ -181,7 +192,10 @@ class BankWorld:
     async def start(self, host):
         """Start a host with the newest release, as soon as it reaches the store."""
         self.versions[host] = self.version
-        kind = release(self.version, on_asyncio=self.schedule.on_asyncio)
+        schedule = self.schedule
+        kind = release(
+            self.version, on_asyncio=schedule.on_asyncio, has_init=schedule.has_init
+        )
         while host not in self.sim.nodes:
             with suppress(StoreDown):
                 node = await self.sim.start(
@@ -190,6 +204,7 @@ class BankWorld:
                     actors={"teller": partial(Teller, self)},
                     entities=[kind],
                     store=STORE,
+                    config=Config(store_timeout=schedule.store_timeout),
                 )
         self.tell(f"{host} runs version {self.versions[host]}")
         await node.cast("teller", "work")
@@ -241,16 +256,32 @@ class BankWorld:
 
     async def last(self, text, *seconds):
         """Let a fault last for one of these times."""
-        lasts = self.rng.choice(seconds) * self.rng.uniform(0.5, 1)
+        lasts = self.pick(*seconds) * self.rng.uniform(0.7, 1)
         self.tell(f"{text} for {lasts:.3f} s")
         await trio.sleep(lasts)
 
+    def pick(self, *choices):
+        """Return one of the choices, of which the last is the worst."""
+        return choices[-1] if self.schedule.is_harsh else self.rng.choice(choices)
+
+    def victim(self, hosts=HOSTS):
+        """Return one of the hosts, often one that owns an account."""
+        account = self.rng.choice(self.bank.accounts)
+        with suppress(ClusterError):  # the client knows of no host just now
+            owner = self.clients["c0"].owner(account, kind="account").id
+            if owner in hosts and self.pick(False, True):
+                return owner
+        return self.rng.choice(hosts)
+
     def take(self):
         """Return a host that no other fault has, or None."""
-        return self.free.pop(self.rng.randrange(len(self.free))) if self.free else None
+        if not self.free:
+            return None
+        self.free.remove(host := self.victim(self.free))
+        return host
 
     def pair(self):
-        host = self.rng.choice(HOSTS)
+        host = self.victim()
         return host, self.rng.choice([h for h in (*HOSTS, *CLIENTS) if h != host])
 
     # The faults.
@@ -277,10 +308,7 @@ class BankWorld:
             self.free.append(host)
 
     async def partition(self):
-        side = [
-            self.rng.choice(HOSTS),
-            *self.rng.sample(CLIENTS, self.rng.randint(0, 1)),
-        ]
+        side = [self.victim(), *self.rng.sample(CLIENTS, self.pick(0, 1))]
         self.sim.partition(side)
         await self.last(f"{side} are cut off", 1, 9, 14)
         self.sim.heal()
@@ -291,7 +319,7 @@ class BankWorld:
         self.sim.cut(*pair, half_open=half_open)
 
     async def slow(self):
-        pair, seconds = self.pair(), self.rng.choice([0.05, 0.4, 1.2])
+        pair, seconds = self.pair(), self.pick(0.05, 0.4, 1.2)
         self.sim.delay(*pair, seconds)
         await self.last(f"{pair} are {seconds} s apart", 2, 6)
         self.sim.delay(*pair, 0.001)
@@ -332,26 +360,26 @@ class BankWorld:
                 await trio.sleep(self.rng.choice([0.1, 1.5]))
 
     async def outage(self):
-        host, silent = self.rng.choice([None, *HOSTS]), self.rng.random() < 0.5
+        host, silent = self.pick(None, self.victim()), self.rng.random() < 0.5
         self.store.down(host, silent=silent)
         how = "silent" if silent else "down"
         await self.last(f"the store is {how} for {host or 'all'}", 0.3, 7, 12)
         self.store.up()
 
     async def lost_answers(self):
-        share = self.rng.choice([0.2, 0.6, 1])
+        share = self.pick(0.2, 0.6, 1)
         self.store.lose_answers(share)
         await self.last(f"the store loses {share} of its answers", 1, 7)
         self.store.lose_answers(0)
 
     async def late_commits(self):
-        share, seconds = self.rng.choice([0.3, 1, 1]), self.rng.choice([0.5, LATE])
+        share, seconds = self.pick(0.3, 1, 1), self.pick(0.5, LATE)
         self.store.delay_commits(share, up_to=seconds)
         await self.last(f"{share} of the commits are up to {seconds} s late", 1, 7)
         self.store.delay_commits(0)
 
     async def slow_store(self):
-        self.store.latency(0.01, spread=self.rng.choice([0.5, 3]))
+        self.store.latency(0.01, spread=self.pick(0.5, 3))
         await self.last("the store is slow", 2, 6)
         self.store.latency(self.schedule.latency / 2, spread=self.schedule.latency)
 
@@ -363,7 +391,7 @@ class BankWorld:
 
     async def store_clock(self):
         """All jumps stay far below the day for which an idempotency key counts."""
-        ahead = self.store_ahead + self.rng.choice([-900, -5, 5, 900])
+        ahead = self.store_ahead + self.rng.choice([-900, -5, 5, 900, 900])
         self.store_ahead = max(ahead, self.store_ahead)
         self.tell(f"the clock of the store is {ahead:+} s off")
         self.store.set_clock(ahead)
@@ -378,7 +406,7 @@ class _Story(logging.Handler):
 
     def emit(self, record):
         text = record.getMessage()
-        if "Broken" not in text:
+        if "Broken" not in text and "NoStart" not in text:
             self.world.tell(f"    {text:.220}")
 
 
@@ -430,9 +458,9 @@ def main(first, end=None):
         outcomes.update(r.outcome for o in audit.operations for r in o.requests)
         if audit.violations:
             failed.append(seed)
-            print(text, end="\n\n", flush=True)  # noqa: T201
-    requests = f"{outcomes.total()} requests: {dict(outcomes)}"
-    print(f"{requests}; failed seeds: {failed}")  # noqa: T201
+            print(text)  # noqa: T201
+        told = f"to seed {seed}: {outcomes.total()} requests, {dict(outcomes)}"
+        print(f"{told}; failed seeds: {failed}", flush=True)  # noqa: T201
     return bool(failed)
 
 

@@ -44,12 +44,14 @@ class Rule:
     def schedule(self, seed):
         words = self.mix.split()
         usual = {"accounts": 2, "latency": 0.1, "call_timeout": 5, "is_tight": False}
+        usual |= {"is_harsh": True, "has_init": False, "seconds": 4, "settled": 30}
+        usual |= {"store_timeout": 0.5}
         return Schedule(
             seed,
             faults=tuple(self.faults.split()),
             mix={what: words.count(what) for what in words},
             on_asyncio=False,
-            **{**usual, "seconds": 4, "settled": 30, **self.options},
+            **usual | self.options,
         )
 
     def is_missed(self, seed):
@@ -73,8 +75,10 @@ def returns_later(owner, name, value=None):
 
 def around(owner, name):
     """Turn `function(self, original, *args)` into a patch of a method."""
-    return lambda function: lambda patch: patch.setattr(
-        owner, name, partialmethod(function, getattr(owner, name))
+    return lambda function: (
+        lambda patch: patch.setattr(
+            owner, name, partialmethod(function, getattr(owner, name))
+        )
     )
 
 
@@ -136,7 +140,9 @@ def encode_answers_when_they_leave(patch):
 
     def encode(gate, turn):
         if turn in values:
-            turn.answer = encode_value(gate.activation.runtime, turn.origin, values[turn])
+            turn.answer = encode_value(
+                gate.activation.runtime, turn.origin, values[turn]
+            )
         release(gate, turn)
 
     patch.setattr(outcome, "renew_state", lambda _: None)
@@ -146,6 +152,11 @@ def encode_answers_when_they_leave(patch):
 
 def read_reminders_at_once(patch):
     patch.setattr(reminders, "_read", reminders._ask)
+
+
+def keep_undone_changes(patch):
+    patch.setattr(outcome, "renew_state", lambda _: None)
+    patch.setattr(State, "undo", lambda _: None)
 
 
 def hold_nothing(patch):
@@ -169,24 +180,28 @@ RULES = {
         fail_only_the_sent_turns, SAFETY, "outage"
     ),
     "a turn encodes its answer": Rule(encode_answers_when_they_leave, "answers"),
-    "an error undoes the state": Rule(returns(State, "undo"), "total", mix="refuse note"),
+    "an error undoes the state": Rule(keep_undone_changes, "total", mix="refuse note"),
     "an error undoes posts": Rule(returns(Turn, "drop_effects"), "posts", mix="refuse"),
     "direct calls wait for earlier turns": Rule(
-        hold_nothing, "direct-calls", "crash", "report note note", {"accounts": 1}
+        hold_nothing, "direct-calls", "outage", "report note note"
     ),
     "a reminder is read after earlier turns": Rule(
-        read_reminders_at_once, "reminders", mix="hold hold cancel", options={"accounts": 1}
+        read_reminders_at_once,
+        "reminders",
+        "slow_store",
+        "hold cancel",
+        {"accounts": 1, "seconds": 8, "store_timeout": 9},
     ),
     "delete removes reminders": Rule(
         returns(reminders, "clear"), "reminders", mix="hold close"
     ),
     "answers are loaded with the state": Rule(
-        returns(Answers, "_load_callers"), "once", "crash"
+        returns(Answers, "_load_callers"), "once", "lost_answers"
     ),
     "a number below the floor is refused": Rule(
         returns(Answers, "_refuse_below_floor"),
         "once",
-        "pause slow",
+        "pause slow partition",
         "note",
         {"call_timeout": 0.1},
     ),
@@ -197,19 +212,25 @@ RULES = {
         returns(Answers, "_may_have_rival", False),
         "once",
         "late_commits",
-        "transfer",
+        "gamble",
     ),
     "a call is refused after its end": Rule(
-        returns(Answers, "_refuse_past_end"), "once", "store_clock crash", "note"
+        returns(Answers, "_refuse_past_end"),
+        "once",
+        "store_clock store_clock lost_answers",
+        "note",
     ),
     "a call in doubt gets no new end": Rule(
-        repeat_after_the_end, "once", "store_clock crash", "note"
+        repeat_after_the_end, "once", "store_clock store_clock lost_answers", "note"
     ),
     "the caller repeats": Rule(
         returns(DurableCall, "_is_worth_repeating", False), "pause", "crash"
     ),
     "only a turn settles a call in doubt": Rule(
-        returns(DurableCall, "_waits_for_a_turn", False), "pause once", "outage crash"
+        returns(DurableCall, "_waits_for_a_turn", False),
+        "pause once",
+        "lost_answers",
+        options={"has_init": True, "accounts": 6},
     ),
     "an idempotency key keeps its answer": Rule(
         returns_later(Answers, "_answer_of_key"), "once keys", mix="note"
@@ -217,25 +238,34 @@ RULES = {
     "each run has the same message id": Rule(
         new_message_ids, "direct-calls", "crash", "report"
     ),
-    "hosts look for posts": Rule(returns_later(PostOffice, "look"), "posts", "crash"),
+    "hosts look for posts": Rule(
+        returns_later(PostOffice, "look"), "posts", mix="flaky"
+    ),
     "posts are read after their commit": Rule(read_posts_before_the_commit, "posts"),
     "posts are not ordered by the clock": Rule(
         order_posts_by_the_clock, "order", "store_clock", "transfer", {"accounts": 1}
     ),
     "later posts wait for a failed one": Rule(
-        returns(Inbox, "hold_back"), "order", mix="transfer", options={"accounts": 1}
+        returns(Inbox, "hold_back"), "order", mix="flaky", options={"accounts": 1}
     ),
     "a read checks the version": Rule(
         returns(tables, "holds", True), "linearizable", "partition", "read read note"
     ),
     "a check begins after its turn": Rule(
-        join_the_check_under_way, "linearizable", "partition slow_store", "read read note"
+        join_the_check_under_way,
+        "linearizable",
+        "partition",
+        "read read note",
+        {"accounts": 1, "latency": 0.4, "store_timeout": 9},
     ),
     "a run waits for its gate": Rule(
         returns_later(DurableActivation, "_drain", "normal"), SAFETY, "move restart"
     ),
     "a newer state is refused": Rule(
-        returns(StateCodec, "_refuse_newer"), "total", "deploy crash"
+        returns(StateCodec, "_refuse_newer"),
+        "total",
+        "deploy move",
+        options={"accounts": 6},
     ),
 }
 
