@@ -118,7 +118,7 @@ def release(version, *, on_asyncio=False, has_init=False):
         async def init(self):
             if has_init and self.key not in {VAULT, WITNESS}:
                 self.write("init")
-                if random.random() < 0.3:
+                if not random.randrange(3):
                     raise NoStart
 
         def write(self, line, cents=0):
@@ -187,7 +187,7 @@ def release(version, *, on_asyncio=False, has_init=False):
         @call
         def gamble(self, number):
             """One run can take effect and the next refuse, as with a look at the time."""
-            if random.random() < 0.5:
+            if random.getrandbits(1):
                 raise Refused(self.state.journal)
             return self.write(f"gamble {number}")
 

@@ -40,6 +40,8 @@ class Rule:
     faults: str = ""
     mix: str = "transfer note read"
     options: dict[str, object] = field(default_factory=dict)
+    is_rare: bool = False
+    """Whether only a longer search finds a seed that needs the rule."""
 
     def schedule(self, seed):
         words = self.mix.split()
@@ -188,7 +190,7 @@ RULES = {
     "a reminder is read after earlier turns": Rule(
         read_reminders_at_once,
         "reminders",
-        "slow_store",
+        "late_commits",
         "hold cancel",
         {"accounts": 1, "seconds": 8, "store_timeout": 9},
     ),
