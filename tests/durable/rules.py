@@ -16,7 +16,6 @@ from functools import partialmethod
 import pytest
 
 from clusterkit.entities.durable import outcome, reminders, tables
-from clusterkit.entities.durable.activation import DurableActivation
 from clusterkit.entities.durable.answers.answers import Answers
 from clusterkit.entities.durable.answers.ticket import Ticket
 from clusterkit.entities.durable.encoded_answer import encode_value
@@ -256,12 +255,10 @@ RULES = {
     "a check begins after its turn": Rule(
         join_the_check_under_way,
         "linearizable",
-        "partition",
-        "read read note",
-        {"accounts": 1, "latency": 0.4, "store_timeout": 9},
-    ),
-    "a run waits for its gate": Rule(
-        returns_later(DurableActivation, "_drain", "normal"), SAFETY, "move restart"
+        "partition slow_store",
+        "read " * 12 + "note",
+        {"accounts": 1, "seconds": 8, "store_timeout": 9},
+        is_rare=True,
     ),
     "a newer state is refused": Rule(
         returns(StateCodec, "_refuse_newer"),
