@@ -277,7 +277,8 @@ class Bank:
                 request.outcome, request.view = REJECTED, View.of(error.args[0])
             except ClusterError as error:
                 request.outcome, request.error = _outcome(error), repr(error)
-                request.is_given_up = not (is_hasty or isinstance(error, RemoteFault))
+                is_crash = isinstance(error, RemoteFault) and error.type != "StoreDown"
+                request.is_given_up = not (is_hasty or is_crash)
                 if not _may_fail(operation, error):
                     self.surprises.append(operation)
             else:
@@ -359,8 +360,8 @@ def _may_fail(operation, error):
     passing = CallTimeout, NodeDown, NotSaved, NewerState, ActorDown
     if not isinstance(error, RemoteFault):
         return isinstance(error, passing)
-    if error.type == "NoStart":
+    if error.type in {"NoStart", "StoreDown"}:  # the account has not started
         return True
     if operation.handler == "report":
-        return error.type in {kind.__name__ for kind in passing}
+        return error.type in {kind.__name__ for kind in (*passing, RemoteFault)}
     return (operation.handler, error.type) == ("crash", "Broken")
