@@ -178,7 +178,7 @@ RULES = {
     ),
     "a retry writes no row again": Rule(write_retries_again, "posts", "lost_answers"),
     "a failed commit fails the later turns": Rule(
-        fail_only_the_sent_turns, SAFETY, "outage"
+        fail_only_the_sent_turns, SAFETY, "outage", options={"is_harsh": False}
     ),
     "a turn encodes its answer": Rule(encode_answers_when_they_leave, "answers"),
     "an error undoes the state": Rule(keep_undone_changes, "total", mix="refuse note"),
