@@ -12,10 +12,12 @@ import sys
 from collections.abc import Callable  # noqa: TC003 - a field
 from dataclasses import dataclass, field
 from functools import partialmethod
+from math import inf
 
 import pytest
 
 from clusterkit.entities.durable import outcome, reminders, tables
+from clusterkit.entities.durable.answers import callers
 from clusterkit.entities.durable.answers.answers import Answers
 from clusterkit.entities.durable.answers.ticket import Ticket
 from clusterkit.entities.durable.encoded_answer import encode_value
@@ -160,6 +162,11 @@ def keep_undone_changes(patch):
     patch.setattr(State, "undo", lambda _: None)
 
 
+def run_duplicates(patch):
+    returns_later(Answers, "_earlier_answer")(patch)
+    patch.setattr(callers, "ROW_BYTES", inf)  # a number can be in only one page
+
+
 def hold_nothing(patch):
     patch.setattr(Turn, "is_held", False)
 
@@ -207,7 +214,7 @@ RULES = {
         {"call_timeout": 0.1},
     ),
     "a duplicate gets the first answer": Rule(
-        returns_later(Answers, "_earlier_answer"), "once", options={"call_timeout": 0.1}
+        run_duplicates, "once", options={"call_timeout": 0.1}
     ),
     "a repeat always writes its answer": Rule(
         returns(Answers, "_may_have_rival", False),
