@@ -134,7 +134,13 @@ async def test_posts_are_listed_retried_and_dropped(at_foo, foo, caplog):
 
     refused = await at_foo("posts", "drop", "--id", d["id"])
     assert refused.status != 0
-    assert "is set aside" in refused.out + refused.err
+    assert f"post {d['id']} is still retrying by itself" in refused.out + refused.err
+    refused = await at_foo("posts", "drop", "--id", e["id"])
+    assert f"no post {e['id']} is set aside" in refused.out + refused.err
+    early = await at_foo("posts", "retry", "--to", "box/other", terminal=True)
+    assert early.out == (
+        "no such post is set aside\n\n1 post is still retrying by itself\n"
+    )
     dropped = await at_foo("posts", "drop", "--id", b["id"], terminal=True)
     assert dropped.out == "1 post is dropped\n"
     await foo.entity(Box, KEY).call(Box.fail, {})

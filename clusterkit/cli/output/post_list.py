@@ -24,6 +24,12 @@ def post_list(data: Mapping[str, Any], style: Style) -> str:
         rows = [_cells(post) for post in posts]
         errors = [f"{post['id']}: {post['error']}" for post in posts if post["error"]]
         parts = [table(_HEADERS, rows, style, numbers=("TRIES",)), "\n".join(errors)]
+    if count := data.get("retrying"):
+        parts.append(
+            f"{count} posts are still retrying by themselves"
+            if count > 1
+            else "1 post is still retrying by itself"
+        )
     if data["after"] is not None:
         parts.append(f"there are more; add --after {data['after']}")
     return "\n\n".join(filter(None, parts))

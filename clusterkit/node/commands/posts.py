@@ -49,16 +49,21 @@ async def run_posts(
     limit = _number(values, "limit", 1, MAX_POSTS) or PAGE
     found, _ = await database.request(partial(repairs.select, which, limit + 1), "read")
     posts, after = found[:limit], found[limit - 1]["id"] if found[limit:] else None
-    if action != "list":
-        if which.id is not None and not posts:
-            raise ConfigError(
-                f"no post {which.id} is set aside; only such a post can be retried or "
-                "dropped, and `posts --failed` lists them"
-            )
-        posts = await _change(database, action, posts, tool)
+    if action == "list":
+        return {"action": action, "posts": posts, "after": after}
+    retrying, _ = await database.request(partial(repairs.count_retrying, which), "read")
+    if which.id is not None and not posts:
+        cause = f"no post {which.id} is set aside"
+        if retrying:
+            cause = f"post {which.id} is still retrying by itself"
+        raise ConfigError(
+            f"{cause}; only a post that is set aside can be retried or dropped, and "
+            "`posts --failed` lists them"
+        )
+    posts = await _change(database, action, posts, tool)
     if action == "retry":
         await _wake(runtime, posts)
-    return {"action": action, "posts": posts, "after": after}
+    return {"action": action, "posts": posts, "after": after, "retrying": retrying}
 
 
 def _selection(action: str, values: Mapping[str, Any]) -> repairs.Selection:

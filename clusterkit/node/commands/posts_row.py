@@ -16,7 +16,8 @@ POSTS: Final = Command(
     data='`{"action", "posts", "after"}`; `posts` is a list of `{"id", "kind", "key", '
     '"handler", "sender", "state", "posted", "tries", "next_try", "error"}`, as they '
     "were before a change; `state` is `waiting`, `retrying` or `set_aside`; `after` is "
-    "the `--after` of the next page, or `null`",
+    "the `--after` of the next page, or `null`; `retry` and `drop` add `retrying`, the "
+    "number of chosen posts that they leave alone because these still get tries",
     example=("posts retry --id 17", "1 post is tried again"),
     arguments=(
         Argument(

@@ -20,6 +20,8 @@ _PAGE: Final = """
 select id, kind, key, sender, due, posted, tries, error, substr(data, 1, 1024)
 from ck_post where {} order by id limit :limit"""
 
+_RETRYING: Final = "select count(*) from ck_post where {} and due + 0 < :set_aside"
+
 _ONE_SET_ASIDE: Final = (
     f"where kind = :kind and key = :key and due = {SET_ASIDE} and id = :id returning id"
 )
@@ -62,8 +64,7 @@ def select(
     """Return the oldest posts of a selection, without their arguments."""
     if not exists(transaction, "post"):
         return []
-    given = {n: value for n, value in which._asdict().items() if value is not None}
-    condition = " and ".join(_CONDITIONS[name] for name in given)
+    condition, given = _condition(which)
     rows = transaction.execute(_PAGE.format(condition), limit=limit, **given)
     return [
         {
@@ -82,6 +83,15 @@ def select(
     ]
 
 
+def count_retrying(which: Selection, transaction: Transaction) -> int:
+    """Return how many posts of a selection have failed, and get another try."""
+    if not exists(transaction, "post"):
+        return 0
+    condition, given = _condition(which._replace(least_due=AT_ONCE + 1))
+    statement = _RETRYING.format(condition)
+    return int(transaction.execute(statement, set_aside=SET_ASIDE, **given)[0][0])
+
+
 def change(
     action: str, posts: list[dict[str, Any]], transaction: Transaction
 ) -> list[dict[str, Any]]:
@@ -93,6 +103,12 @@ def change(
             _CHANGES[action], kind=post["kind"], key=post["key"], id=post["id"]
         )
     ]
+
+
+def _condition(which: Selection) -> tuple[str, dict[str, Any]]:
+    """Return the SQL for a selection, and its parameters."""
+    given = {n: value for n, value in which._asdict().items() if value is not None}
+    return " and ".join(_CONDITIONS[name] for name in given), given
 
 
 def _moment(time: int) -> str:
