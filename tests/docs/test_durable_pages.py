@@ -6,6 +6,7 @@ import ast
 import sys
 from types import ModuleType
 
+import pydantic
 import pytest
 import trio
 
@@ -149,3 +150,22 @@ async def test_mail_that_goes_out_twice_has_one_id(sim, load):
     await node.entity(invoice, "ann").call(invoice.approve)
     await trio.sleep(60)
     assert sent == [("ann", sent[0][1])] * 2
+
+
+class Checked(pydantic.BaseModel, validate_assignment=True):
+    cents: int = pydantic.Field(0, ge=0)
+
+
+class Purse(DurableEntity[Checked], kind="purse"):
+    @call
+    def add(self, cents):
+        self.state.cents += cents
+        return self.state.cents
+
+
+@few_seeds
+async def test_validate_assignment_guards_a_loaded_state(sim):
+    await release(sim, Purse, ("ann", "add", {"cents": 1000}))
+    with pytest.raises(RemoteFault, match="ValidationError"):
+        await release(sim, Purse, ("ann", "add", {"cents": -5000}))
+    assert await release(sim, Purse, ("ann", "add", {"cents": 1})) == [1001]
