@@ -1,7 +1,8 @@
 """The rules of durable entities, each with a patch that switches it off.
 
 Each also has the faults and operations that make its absence show, so that nearly any
-seed will do. To see in how many of 5 seeds the bank fails without a rule:
+seed will do. Rules that the bank does not notice, such as that a check begins after its
+turn, have only their directed tests. To see which of 5 seeds fail without a rule:
 
     python -m tests.durable.rules 5 [NAME...]
 """
@@ -41,8 +42,6 @@ class Rule:
     faults: str = ""
     mix: str = "transfer note read"
     options: dict[str, object] = field(default_factory=dict)
-    is_rare: bool = False
-    """Whether only a longer search finds a seed that needs the rule."""
 
     def schedule(self, seed):
         words = self.mix.split()
@@ -90,14 +89,6 @@ def answer_at_once(gate, add, turn):
     gate.release(turn)
     turn.answer, turn.is_call = None, False
     add(gate, turn)
-
-
-@around(Gate, "add")
-def join_the_check_under_way(gate, add, turn):
-    if gate.sent and not (gate.waiting or gate.sent.has_changes or turn.has_changes):
-        gate.sent.add(turn)
-    else:
-        add(gate, turn)
 
 
 @around(Gate, "fail")
@@ -258,14 +249,6 @@ RULES = {
     ),
     "a read checks the version": Rule(
         returns(tables, "holds", True), "linearizable", "partition", "read read note"
-    ),
-    "a check begins after its turn": Rule(
-        join_the_check_under_way,
-        "linearizable",
-        "partition slow_store",
-        "read " * 12 + "note",
-        {"accounts": 1, "seconds": 8, "store_timeout": 9},
-        is_rare=True,
     ),
     "a newer state is refused": Rule(
         returns(StateCodec, "_refuse_newer"),

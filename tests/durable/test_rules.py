@@ -9,20 +9,20 @@ from tests.marks import some_long
 from .bank_world import play
 from .rules import RULES
 
-SEEDS = int(os.environ.get("CLUSTERKIT_RULES", "0"))
+SEEDS = 16
+"""Seeds in which the bank has to miss a rule. Mostly the first will do."""
 
-FEW = 16
-"""Seeds in which a rule is missed for sure, unless it is rare. Mostly the first will do."""
-
-NAMES = [name for name, rule in RULES.items() if SEEDS or not rule.is_rare]
+NAMES = list(RULES)
 
 
 @pytest.mark.parametrize("name", some_long(NAMES, *NAMES[1:]))
 def test_a_promise_breaks_without_the_rule(name):
-    assert any(RULES[name].is_missed(seed) for seed in range(max(SEEDS, FEW)))
+    assert any(RULES[name].is_missed(seed) for seed in range(SEEDS))
 
 
-@pytest.mark.skipif(not SEEDS, reason="set CLUSTERKIT_RULES=100")
+@pytest.mark.skipif(
+    not os.environ.get("CLUSTERKIT_RULES"), reason="set CLUSTERKIT_RULES=1"
+)
 @pytest.mark.parametrize("name", RULES)
 def test_no_promise_breaks_with_the_rule(name, sim_seed):
     audit, story = play(RULES[name].schedule(sim_seed))
