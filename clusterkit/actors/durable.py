@@ -95,7 +95,8 @@ class DurableEntity(Entity, Generic[S]):
         Only a turn may use it: a handler, `init`, `handle_info` or `handle_reminder`.
         Keep no part of it in another attribute, because an undo replaces the object.
         """
-        return typed("S", _keeper(self, "state").get_state(self))
+        value: S = _keeper(self, "state").get_state(self)
+        return value
 
     @state.setter
     def state(self, value: S) -> None:
@@ -213,12 +214,13 @@ def later_refused(entity: DurableEntity[Any]) -> ConfigError:
 
 
 def _keeper(entity: DurableEntity[Any], name: str) -> DurableKeeper:
-    if "_clusterkit_process" not in vars(entity):
+    keeper: DurableKeeper | None = entity.__dict__.get("_clusterkit_process")
+    if keeper is None:
         raise AttributeError(
             f"{type(entity).__name__}.{name} exists only in a turn on a node, not in "
             "__init__; return the first state from initial(), and test in a Simulation"
         )
-    return typed("DurableKeeper", entity._clusterkit_process)  # noqa: SLF001
+    return keeper
 
 
 def _state_type(cls: type[DurableEntity[Any]]) -> Any:

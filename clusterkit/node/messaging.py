@@ -21,7 +21,7 @@ from clusterkit.actors.ref import ActorRef
 from clusterkit.actors.server import GenServer
 from clusterkit.cluster.reserved_names import NODE
 from clusterkit.errors import ConfigError, NoSuchActor, NotAllReached
-from clusterkit.names import Duration, check_actor_name, to_seconds
+from clusterkit.names import OWNER, Duration, check_actor_name, entity_name, to_seconds
 from clusterkit.node.multi_call import Answer, gather
 
 if TYPE_CHECKING:
@@ -105,8 +105,7 @@ class Messaging(ABC):
         Raises:
             ConfigError: The class has no kind, or the key is invalid.
         """
-        kind, key = kind_and_key(cls, key)
-        return self.ref(cls, kind, key=key)
+        return ActorRef(self._runtime, entity_name(*kind_and_key(cls, key)), OWNER)
 
     @overload
     def proxy(

@@ -80,7 +80,11 @@ class Part:
 
     def size(self, rows: Sequence[Row]) -> int:
         """Return how many bytes the rows have in the columns of that type."""
-        return sum(len(row[n]) for n in self._blobs for row in rows)
+        size = 0
+        for n in self._blobs:
+            for row in rows:
+                size += len(row[n])
+        return size
 
     def arrays(self, rows: Sequence[Row]) -> dict[str, Row]:
         """Return the parameters of `postgres`, for rows that begin with a save's stamp."""

@@ -56,6 +56,9 @@ class Head(NamedTuple):
     is_post: bool = False
 
 
+_FIELDS: Final = len(Head._fields)
+
+
 def unwrap(args: list[Any]) -> tuple[Head, list[Any]]:
     """Return the head of a received `_turn`, and the arguments for the handler.
 
@@ -65,15 +68,15 @@ def unwrap(args: list[Any]) -> tuple[Head, list[Any]]:
         BadArguments: There is no valid head.
     """
     fields = args[-1] if args else None
-    if type(fields) is list and len(fields) >= len(Head._fields):
-        head = Head._make(fields[: len(Head._fields)])
-        if _is_valid(head):
-            return head, args[:-1]
+    if type(fields) is list and len(fields) >= _FIELDS:
+        known = fields[:_FIELDS]
+        if _is_valid(known):
+            return tuple.__new__(Head, known), args[:-1]  # half the time of `Head(…)`
     raise BadArguments(f"the last argument of {TURN} is not the head of a call")
 
 
-def _is_valid(head: Any) -> bool:
-    event, caller, number, floor, end, is_repeat, key, is_post = head
+def _is_valid(fields: list[Any]) -> bool:
+    event, caller, number, floor, end, is_repeat, key, is_post = fields
     return (
         type(event) is str
         and type(caller) is bytes

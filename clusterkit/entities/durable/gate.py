@@ -13,12 +13,13 @@ import trio
 from clusterkit.config import MIB
 from clusterkit.errors import NotSaved, OutboxFull, Stale, StoreDown
 from clusterkit.runtime.faults import describe
+from clusterkit.runtime.process.dispatch import send_answers
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.entities.durable.activation import DurableActivation
-    from clusterkit.entities.durable.turn import Turn
+    from clusterkit.entities.durable.turn import Source, Turn
     from clusterkit.errors import StoreError
     from clusterkit.store.engine import Row
     from clusterkit.store.parts import Part
@@ -65,10 +66,13 @@ class Group:
     def rows(self) -> dict[Part, list[Row]]:
         """Return the rows of the commit, by part; call it once."""
         rows: dict[Part, list[Row]] = {}
+        sources: dict[Source, None] = {}
         for turn in self.turns:
+            for source in turn.sources:
+                sources[source] = None
             for part, row in turn.rows:
                 rows.setdefault(part, []).append(row)
-        for source in dict.fromkeys(s for turn in self.turns for s in turn.sources):
+        for source in sources:
             for part, made in source.take_rows(self.turns).items():
                 rows.setdefault(part, []).extend(made)
         return rows
@@ -183,7 +187,7 @@ class Gate:
         if turn.answer is not None and turn.record is not None:
             calls = self.activation.runtime.inbound_calls
             calls.send_encoded(turn.origin, turn.record, turn.answer)
-            turn.origin.wake()
+            send_answers(turn.origin, turn.origin.open_calls)
 
     def fail(self, error: StoreError) -> None:
         """Fail the turns that were sent and all later ones, and end the entity."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from enum import Enum
 from functools import partial
+from struct import unpack
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 import trio
@@ -22,6 +23,7 @@ from clusterkit.store.sweep import STEP, TIMEOUT
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
+    from random import Random
 
     from clusterkit.store.engine import Row, Transaction
     from clusterkit.store.parts import Branch, Part
@@ -95,8 +97,10 @@ class Commit(NamedTuple):
     @property
     def size(self) -> int:
         """About how many bytes it writes."""
-        parts = sum(part.size(rows) for part, rows in (self.rows or {}).items())
-        return parts + (len(self.value) if isinstance(self.value, bytes) else 0)
+        size = len(self.value) if isinstance(self.value, bytes) else 0
+        for part, rows in (self.rows or {}).items():
+            size += part.size(rows)
+        return size
 
 
 class Loaded(NamedTuple):
@@ -176,12 +180,12 @@ class Tables:
         Cancellation:
             They may still take effect.
         """
-        bits = self._database.rng.getrandbits
+        stamps = _stamps(self._database.rng, len(commits))
         return await self._rows.save_batch([
-            Save(kind, key, version, bits(62), None, keeps=True, parts=rows)
+            Save(kind, key, version, stamp, None, keeps=True, parts=rows)
             if value is KEEP
-            else Save(kind, key, version, bits(62), value, parts=rows)
-            for kind, key, version, value, rows in commits
+            else Save(kind, key, version, stamp, value, parts=rows)
+            for (kind, key, version, value, rows), stamp in zip(commits, stamps, strict=True)
         ])  # fmt: skip
 
     async def check(self, expected: Sequence[tuple[str, str, int]]) -> list[bool]:
@@ -250,6 +254,11 @@ class Tables:
 
     def _set_clock(self, now: int) -> None:
         self._ahead = now - self._time() * 1e6
+
+
+def _stamps(rng: Random, n: int) -> list[int]:
+    """Return the stamps of saves. They are drawn at once, as each draw is a system call."""
+    return [bits >> 2 for bits in unpack(f"<{n}Q", rng.randbytes(8 * n))]
 
 
 def _next_expired(after: Row, transaction: Transaction) -> list[Row]:

@@ -30,6 +30,8 @@ from clusterkit.trio_internals import DONE
 from clusterkit.wire.messages import ARGS, ASKS, CAST, EVENT, KIND, KWARGS, OPEN
 
 if TYPE_CHECKING:
+    from collections.abc import Sized
+
     from clusterkit.actors.handlers import Handler
     from clusterkit.actors.server import Caller
     from clusterkit.runtime.middleware.hooks import Around
@@ -222,13 +224,13 @@ def complete(
             # No crash: the caller has this error, and the actor's state is sound.
             crash_log.log_unsent(loop, record, origin.name, unsent)
     if not loop.awaits_message:  # otherwise another task has the turn, and sends
-        _send(loop, origin)
+        send_answers(origin, loop.mailbox.queue)
 
 
-def _send(loop: Loop, origin: Any) -> None:
-    """Send queued answers soon; at once if no other is about to follow."""
+def send_answers(origin: Any, further: Sized) -> None:
+    """Send queued answers soon; at once if no `further` messages may add to them."""
     waiting = len(origin.outbox.queue)
-    if waiting >= GATHER or not loop.mailbox.queue:
+    if waiting >= GATHER or not further:
         origin.flush()
     elif waiting <= 1:
         origin.wake()  # more answers follow, but the next may take long

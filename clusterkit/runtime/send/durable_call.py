@@ -119,9 +119,16 @@ class DurableCall:
     def head(self) -> list[Any]:
         """Return the fields of `wire.turn.Head` for a try."""
         calls, terms = self._calls, self._terms
-        numbers = self._number, calls.floor(self._actor), self._end
-        marks = self.in_doubt, terms.key, terms.is_post
-        return [self._event, calls.caller, *numbers, *marks]
+        return [
+            self._event,
+            calls.caller,
+            self._number,
+            calls.floor(self._actor),
+            self._end,
+            self.in_doubt,
+            terms.key,
+            terms.is_post,
+        ]
 
     def _new_end(self) -> int:
         left = self._deadline - self._runtime.now()

@@ -125,12 +125,13 @@ class Outbound:
     async def send(self, envelope: Envelope) -> None:
         """Queue a message, and wait as long as that takes."""
         runtime = self._runtime
-        try:  # otherwise a call from a cancelled scope would be sent, and then withdrawn
-            await trio.lowlevel.checkpoint_if_cancelled()
-        except BaseException as error:  # `try_send` may have begun with the message
-            envelope.end(error)
-            raise
-        runtime.thread.require()
+        if runtime.thread.run.ready_task() is None:
+            try:  # or a call from a cancelled scope would be sent, and then withdrawn
+                await trio.lowlevel.checkpoint_if_cancelled()
+            except BaseException as error:  # `try_send` may have begun with the message
+                envelope.end(error)
+                raise
+            runtime.thread.require()
         while (wait := self.try_send(envelope)) is not None:
             try:
                 await wait()

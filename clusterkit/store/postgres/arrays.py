@@ -31,7 +31,9 @@ class ColumnDumper(Dumper):
 
     def dump(self, obj: tuple[Any, ...]) -> bytes:
         """Return the array in PostgreSQL's binary form."""
-        size, cls = len(obj), next(cls for cls in _OIDS if isinstance(obj[0], cls))
+        size, cls = len(obj), type(obj[0])
+        if cls not in _OIDS:
+            cls = next(base for base in _OIDS if issubclass(cls, base))
         header = _HEADER.pack(1, 0, _OIDS[cls], size, 1)
         if cls in _FIXED:
             code, length = _FIXED[cls]

@@ -107,17 +107,21 @@ class Answers:
         Raises:
             Refusal: The try may not run, or the stored answer is an error.
         """
-        head = ticket.head
+        head, now = ticket.head, self._now()
         try:
-            self._prune()
+            self._prune(now)
             if (row := self._callers.get(head.caller)) is not None:
                 row.floor = max(row.floor, head.floor)
                 self._refuse_below_floor(row, head)
                 ticket.found = await self._earlier_answer(row, head.number)
                 ticket.is_duplicate = ticket.found is not None
+                if row.pages is not None:  # a read takes time, and may miss its page
+                    now = self._now()
             if ticket.found is None:
-                self._refuse_past_end(head)
-                self._refuse_far_end(head)
+                end = _end_of(head)
+                self._refuse_past_end(end, now)
+                if not head.is_repeat:
+                    self._refuse_far_end(end, now)
                 if head.key is not None:
                     ticket.found = await self._answer_of_key(turn, ticket, handler)
         except (StoreError, NotSaved) as error:  # the caller tries again
@@ -134,13 +138,13 @@ class Answers:
         if head.number < row.floor:
             raise Refusal(ActorDown("the caller no longer awaits this call"))
 
-    def _refuse_past_end(self, head: Head) -> None:
+    def _refuse_past_end(self, end: int, now: int) -> None:
         """Refuse a late try of a call whose row may be pruned."""
-        if _end_of(head) <= (now := self._now()):
+        if end <= now:
             raise Refusal(WrongTime(now // 1000))
 
-    def _refuse_far_end(self, head: Head) -> None:
-        if _end_of(head) > (now := self._now()) + FURTHEST_END and not head.is_repeat:
+    def _refuse_far_end(self, end: int, now: int) -> None:
+        if end > now + FURTHEST_END:
             raise Refusal(WrongTime(now // 1000))
 
     def _now(self) -> int:
@@ -258,9 +262,9 @@ class Answers:
             {ANSWERED: written, FORGOTTEN: removed} if removed else {ANSWERED: written}
         )
 
-    def _prune(self) -> None:
+    def _prune(self, now: int) -> None:
         """Forget the callers whose calls have all ended, every few minutes."""
-        if (now := self._now()) >= self._pruned_at + PRUNE_INTERVAL:
+        if now >= self._pruned_at + PRUNE_INTERVAL:
             self._callers = {c: r for c, r in self._callers.items() if r.expires > now}
             self._pruned_at = now
 
