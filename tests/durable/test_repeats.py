@@ -266,6 +266,35 @@ async def test_a_handler_that_ends_its_process_kills_four_hosts(sim):
     assert len(sim.nodes) == 2
 
 
+@once
+async def test_a_host_that_restarts_counts_each_time(sim):
+    async def restart():
+        for _ in range(5):
+            await trio.sleep(5)
+            await sim.crash("a")
+            await sim.restart("a")
+
+    _, a = await cluster(sim, "a")
+    async with client_of(sim, a) as client, trio.open_nursery() as nursery:
+        nursery.start_soon(restart)
+        with pytest.raises(NodeDown, match="4 tries have lost their host"):
+            await client.entity(Till, "k").within(100).call(Till.add_slowly, 20)
+
+
+@once
+async def test_a_link_that_breaks_again_and_again_is_no_host_that_dies(sim):
+    async def break_link():
+        for _ in range(8):
+            await trio.sleep(2)
+            sim.network.abort("client", "a")
+
+    _, a = await cluster(sim, "a")
+    async with client_of(sim, a) as client, trio.open_nursery() as nursery:
+        nursery.start_soon(break_link)
+        till = client.entity(Till, "k").within(100)
+        assert await till.call(Till.add_slowly, 20) == 1
+
+
 @pytest.mark.parametrize("ahead", [DAY, -DAY, -1e10, 1e10])
 @pytest.mark.long_cases
 @once

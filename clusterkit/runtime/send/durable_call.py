@@ -64,7 +64,7 @@ class DurableCall:
     """
 
     is_plain = in_doubt = False
-    _lost_hosts = 0
+    _lost_hosts: tuple[tuple[str, int], ...] = ()  # each with its incarnation
     _refuser = ""  # the last host that has refused `_turn`
     _failure: BaseException | None = None
     _cycle = ""
@@ -165,7 +165,7 @@ class DurableCall:
         if was_tried or self._failure is None:
             self._failure = error
         if was_tried:
-            self._note(error)
+            self._note(envelope.node, error)
         if not self._is_worth_repeating(error):
             return self._outcome(error)
         return None if self._has_time() else self._outcome(self._failure)
@@ -173,13 +173,20 @@ class DurableCall:
     def _is_unreadable_answer(self, error: ClusterError) -> bool:
         return isinstance(error, RemoteFault) and error.type == UNDECODABLE
 
-    def _note(self, error: ClusterError) -> None:
+    def _note(self, node: str, error: ClusterError) -> None:
         if _may_have_run(error):
             self.in_doubt = True
-            self._lost_hosts += isinstance(error, NodeDown)
+            if isinstance(error, NodeDown):
+                self._note_lost(node)
         if isinstance(error, CallTimeout):
             # Or a call that waits longer in the mailbox would lose its place each time.
             self.limit *= 2
+
+    def _note_lost(self, node: str) -> None:
+        """Count each run of a host once: if it is lost again, it had not died."""
+        incarnation = self._runtime.kernel.latest_incarnation(node)
+        if not incarnation or (node, incarnation) not in self._lost_hosts:
+            self._lost_hosts += ((node, incarnation),)
 
     def _is_worth_repeating(self, error: ClusterError) -> bool:
         if self._has_lost_too_many() or self._runtime.kernel.ended:
@@ -195,7 +202,7 @@ class DurableCall:
         return self.in_doubt
 
     def _has_lost_too_many(self) -> bool:
-        return self._lost_hosts >= MAX_LOST_HOSTS
+        return len(self._lost_hosts) >= MAX_LOST_HOSTS
 
     def _correct_end(self, store_now: int) -> bool:
         """Take the store's time; return whether the call may go on with another end.
