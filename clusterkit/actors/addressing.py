@@ -43,22 +43,22 @@ def name_and_node(
     Raises:
         ConfigError: The name or the key is not valid, or they do not fit the class.
     """
+    is_entity = isinstance(cls, type) and issubclass(cls, Entity)
+    if is_entity and key is not None and at is None:
+        return entity_name(name, key), OWNER
+    if key is None and not is_entity:
+        return check_actor_name(name), at
     if isinstance(typed("object", name), Keyed):
         raise ConfigError(
             "an idempotency key is for one call; write ref.idempotent(key).call(…)"
         )
-    is_entity = isinstance(cls, type) and issubclass(cls, Entity)
-    if key is None and not is_entity:
-        return check_actor_name(name), at
     what = getattr(cls, "__name__", cls)
     if not is_entity:
         raise ConfigError(f"{what} has no keys; let it inherit from clusterkit.Entity")
-    if key is None or at is not None:
-        raise ConfigError(
-            f"{what} is an Entity, which has a key and no fixed node; write "
-            f"entity({what}, key), or ref({what}, {str(name).partition('/')[0]!r}, key=…)"
-        )
-    return entity_name(name, key), OWNER
+    raise ConfigError(
+        f"{what} is an Entity, which has a key and no fixed node; write "
+        f"entity({what}, key), or ref({what}, {str(name).partition('/')[0]!r}, key=…)"
+    )
 
 
 def kind_and_key(cls: object, key: object) -> tuple[str, str]:

@@ -165,9 +165,14 @@ class ActorRef(Generic[S_co]):
         if not isinstance(handler, CallHandler):
             raise not_a_handler(handler, "call")
         runtime = self._runtime
-        here = runtime if runtime.thread.ours else runtime.foreign
-        timeout = Terms(self._timeout) if handler.is_durable else self._timeout
-        return here.call(self.node, self.name, handler.event, args, kwargs, timeout)
+        return (runtime if runtime.thread.ours else runtime.foreign).call(
+            self.node,
+            self.name,
+            handler.event,
+            args,
+            kwargs,
+            Terms(self._timeout) if handler.is_durable else self._timeout,
+        )
 
     def post(
         self: ActorRef[D],

@@ -6,7 +6,7 @@ On trio these are plain calls. `aio.runner` has the runner for asyncio.
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from clusterkit.actors.callables import result_of
 
@@ -52,6 +52,10 @@ class Runner:
         return function(*args)
 
 
+ON_TRIO: Final = Runner()
+"""The runner of plain actors. It checks and wraps nothing, so their start skips it."""
+
+
 def class_of(factory: object) -> Any:
     """Return the class or function that a factory calls."""
     while isinstance(factory, partial):
@@ -61,6 +65,8 @@ def class_of(factory: object) -> Any:
 
 def factory_for(factory: Callable[[], R], runtime: Any) -> Callable[[], R]:
     """Return a factory as `Runner.factory_for` does, if its class is known already."""
+    if getattr(factory, "_clusterkit_runner", None) is ON_TRIO:
+        return factory
     cls = class_of(factory)
     runner = getattr(cls, "_clusterkit_runner", None)
     if not isinstance(runner, Runner):  # a mock or a proxy has every attribute

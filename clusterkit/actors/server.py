@@ -24,7 +24,7 @@ from clusterkit.actors.class_options import check_settings
 from clusterkit.actors.handler_errors import unknown_handler
 from clusterkit.actors.handlers import Handler, Marked, event_name, own_handlers
 from clusterkit.actors.metadata import metadata_of
-from clusterkit.actors.runner import Runner
+from clusterkit.actors.runner import ON_TRIO, Runner
 from clusterkit.actors.timers import start_timer
 from clusterkit.wire import messages as m
 
@@ -154,7 +154,7 @@ class GenServer:
 
     # Long names, since applications have attributes of their own in the same object.
     _clusterkit_handlers: ClassVar[dict[str, Handler]] = {}
-    _clusterkit_runner: ClassVar[Runner] = Runner()
+    _clusterkit_runner: ClassVar[Runner] = ON_TRIO
     _has_concurrent: ClassVar[bool] = False
     _clusterkit_checks: bool = False
     _lingers: ClassVar[bool] = True  # whether a stop waits for open calls

@@ -34,6 +34,7 @@ from clusterkit.runtime.process.lifecycle import Startup, StopRequest, stop_in_t
 from clusterkit.runtime.process.process import Process
 from clusterkit.runtime.process.stuck_handlers import StuckHandlers
 from clusterkit.runtime.process.supervised import SupervisedProcess
+from clusterkit.runtime.process.turns import SHARED_TURNS
 from clusterkit.runtime.receive.inbound import Inbound
 from clusterkit.runtime.receive.open_calls import InboundCalls
 from clusterkit.runtime.registry import Registry
@@ -121,6 +122,7 @@ class Runtime:
         spent_at_once: Seconds that messages have taken since one last had to take the
             mailbox; see `fastpath/inline.py`.
         inlines: Whether the loop of an actor may run a handler without `dispatch`.
+        shared_turns: The budget of busy actors if trio is a guest, else None.
         has_turns: Whether it hosts durable entities; see `hold_turns`.
         absent: The members of the ring that are dead or have left. It always shows the
             present ones.
@@ -188,6 +190,7 @@ class Runtime:
         self.activate_for_cast: Callable[[str], Process | None] = self.activate
         self.spent_at_once = 0.0
         self.inlines = shortcuts.is_on("loop")
+        self.shared_turns = SHARED_TURNS.get()
         self.has_turns = False
         self.absent: Collection[str] = ()
         self.ending: Ending | None = None

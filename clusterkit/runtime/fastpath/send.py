@@ -174,9 +174,10 @@ class QuickSender:
             ):
                 calls.last_id = number = calls.last_id + 1
                 record = [CALL, actor, event, [*args], kwargs or None, number, 0]
-                here, now = self._here, self._now()
-                make, take = self._make, self._take_now
-                pending = calls.open(number, here, actor, event, seconds, now, make)
+                here, now, take = self._here, self._now(), self._take_now
+                pending = calls.open(
+                    number, here, actor, event, seconds, now, self._make
+                )
                 here.dependents += 1
                 if not (
                     self._takes_now

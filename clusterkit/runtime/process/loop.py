@@ -32,7 +32,6 @@ from clusterkit.runtime.process import crash_log
 from clusterkit.runtime.process.crash_hints import hint_for, with_hint
 from clusterkit.runtime.process.dispatch import complete, dispatch
 from clusterkit.runtime.process.mailbox import Item, Mailbox
-from clusterkit.runtime.process.turns import SHARED_TURNS
 from clusterkit.runtime.start_gate import StartRefused
 from clusterkit.wire import messages as m
 from clusterkit.wire.messages import CALL, CAST
@@ -66,6 +65,10 @@ LOOKS: Final = 16
 
 FAST: Final = TURN_SECONDS / LOOKS
 """Seconds that the messages between two looks may take to count as fast."""
+
+# The kinds of messages whose handlers the loop runs without `dispatch`.
+_INLINED: Final = CAST, CALL
+_NONE: Final = None, None
 
 
 class Loop:
@@ -183,9 +186,7 @@ class Loop:
         self.open_nurseries = len(me.child_nurseries)
         queue = mailbox.queue
         passes = chain.passes_for(self) if chain.is_active else None
-        cast, call = (None, None) if self._inlines_none() else (CAST, CALL)
-        shared = SHARED_TURNS.get()
-        give_way = trio.lowlevel.checkpoint if shared is None else shared.give_way
+        cast, call = _INLINED if self.runtime.inlines and not self.has_gate else _NONE
         turn, since, stride = 0, 0, 1
         turn_began = looked = time()
         while self.exit_reason is None:
@@ -259,6 +260,7 @@ class Loop:
             if since >= stride and queue:
                 self.handled += since
                 turn, since, now = turn + since, 0, time()
+                shared = self.runtime.shared_turns
                 limit = TURN_SECONDS if shared is None else shared.seconds
                 stride = min(4 * stride, STRIDE) if now - looked < limit / LOOKS else 1
                 self.open_nurseries = len(me.child_nurseries)
@@ -268,15 +270,12 @@ class Loop:
                     # What arrives after `exit` is for the next run.
                     if self.exit_reason is not None:
                         break  # type: ignore[unreachable]
-                    await give_way()
+                    await (shared.give_way if shared else trio.lowlevel.checkpoint)()
                     passes = chain.passes_for(self) if chain.is_active else None
                     turn, stride, turn_began = 0, 1, (now := time())
                 looked = now
         self.handled += since
         return self.exit_reason
-
-    def _inlines_none(self) -> bool:
-        return self.has_gate or not self.runtime.inlines
 
     async def _handle_internal(self, record: list[Any]) -> None:
         """Handle a message that the node has queued with `put_internal`."""

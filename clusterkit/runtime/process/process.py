@@ -20,7 +20,7 @@ from clusterkit.actors.class_options import (
 )
 from clusterkit.actors.handler_errors import unknown_handler
 from clusterkit.actors.handlers import own_handlers
-from clusterkit.actors.runner import run_method
+from clusterkit.actors.runner import ON_TRIO, run_method
 from clusterkit.actors.server import GenServer, concurrent_caller
 from clusterkit.actors.statistics import ActorStatistics
 from clusterkit.actors.time_limits import waiting_line
@@ -562,7 +562,8 @@ class Process(Loop):
             )
         if not has_settings(server, _DEFAULTS):
             check_settings(server, type(server))
-        type(server)._clusterkit_runner.check(type(server), runtime)  # noqa: SLF001
+        if type(server)._clusterkit_runner is not ON_TRIO:  # noqa: SLF001
+            type(server)._clusterkit_runner.check(type(server), runtime)  # noqa: SLF001
         # Read and written without the attribute methods that its class may define, and
         # without `vars`, which would take more memory for as long as the actor lives.
         former = object.__getattribute__(server, "_clusterkit_process")
