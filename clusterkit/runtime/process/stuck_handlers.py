@@ -186,9 +186,8 @@ def _is_pause(awaitable: object) -> bool:
     frame = frame_of(awaitable)
     if frame is None or is_application(frame):
         return False
-    if frame.f_code.co_name in ("sleep", "sleep_until"):  # of either loop
+    name = frame.f_code.co_name.removeprefix("virtual_")  # as the simulator names them
+    if name in ("sleep", "sleep_until"):  # of either loop
         given = frame.f_locals
-        return all(given.get(name) != inf for name in ("seconds", "deadline", "delay"))
-    return (
-        frame.f_code.co_name == "__anext__" or frame.f_code.co_qualname == "Queue.get"
-    )
+        return all(given.get(each) != inf for each in ("seconds", "deadline", "delay"))
+    return name == "__anext__" or frame.f_code.co_qualname == "Queue.get"
