@@ -147,7 +147,7 @@ def usage(command: Command, program: str = "", width: int = 0) -> str:
     lines = [" ".join(["usage:", *([program] if program else [])])]
     for part in command.usage_parts:
         if len(lines[-1]) + 1 + len(part) > widest:
-            lines.append("      ")
+            lines.append(" " * min(len("usage:"), widest - 1 - len(part)))
         lines[-1] += f" {part}"
     return "\n".join(lines)
 

@@ -147,5 +147,5 @@ def _no_host(runtime: Runtime, kind: str) -> NoSuchActor:
         return NoSuchActor(placement.no_host(kind))
     return NoSuchActor(
         "no node that is alive and online hosts entities; start one with "
-        "`run --entity module:Class`"
+        f"`run --entity {kind}=module:Class`"
     )
