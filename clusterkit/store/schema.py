@@ -115,11 +115,20 @@ _CREATION_LOCK: Final = int.from_bytes(b"clustkit")
 
 
 def script(dialect: Dialect) -> str:
-    """Return the SQL that creates a store or adds what it lacks, for an administrator."""
+    """Return the SQL that creates a store, for an administrator.
+
+    Its second transaction adds what durable entities need, also to an older store.
+    """
     schema = [f'create schema if not exists "{dialect.schema}"'] * bool(dialect.schema)
-    tables = map(dialect.render, [*_statements(dialect), *_CREATE_DURABLE.split(";\n")])
-    text = "\n".join(f"{text};" for text in ("begin", *schema, *tables, "commit"))
-    return re.sub(r"create (table|index)", r"\g<0> if not exists", text)
+    durable = re.sub(r"create (table|index)", r"\g<0> if not exists", _CREATE_DURABLE)
+    transactions = (
+        [*schema, *map(dialect.render, _statements(dialect))],
+        [*map(dialect.render, durable.split(";\n"))],
+    )
+    return "\n\n-- For durable entities; an older store needs only this part.\n".join(
+        "\n".join(f"{text};" for text in ("begin", *statements, "commit"))
+        for statements in transactions
+    )
 
 
 def prepare(transaction: Transaction, store: str) -> str:
@@ -196,11 +205,8 @@ def _statements(dialect: Dialect) -> list[str]:
         # An index that depends on `value` would make each save write to all indexes.
         # SQLite needs it, because a sweep that scans the table holds up all writers.
         statements = [text for text in statements if "ck_state_deleted" not in text]
-    row = (
-        f"insert into ck_format (version, id)\n  select {FORMAT}, "  # noqa: S608
-        f"{_RANDOM_ID[dialect.engine]} where not exists (select 1 from ck_format)"
-    )
-    return [*statements, row]
+    row = f"({FORMAT}, {_RANDOM_ID[dialect.engine]})"
+    return [*statements, f"insert into ck_format (version, id) values {row}"]  # noqa: S608
 
 
 def _lock_creation(transaction: Transaction) -> None:
@@ -218,16 +224,16 @@ def _create_durable(transaction: Transaction, store: str) -> None:
         raise StoreError(
             f"in the store {store}, the tables {tables} do not belong to "
             f"{dialect.prefix}state, as after a backup that left them out; restore all "
-            "three together, or run what `cluster-cli store sql` prints to go on with "
-            "the answers and posts that are there"
+            "three together, or run the second part of `cluster-cli store sql` to go on "
+            "with the answers and posts that are there"
         )
     if dialect.engine == "postgresql":
         [(may_create,)] = transaction.execute(_MAY_CREATE, schema=dialect.schema)
         if not may_create:
             raise StoreReadOnly(
                 f"durable entities need the tables {tables} in the store {store}, and "
-                "this user may not create them; let an administrator run what "
-                "`cluster-cli store sql` prints, and grant this user select, insert, "
+                "this user may not create them; let an administrator run the second "
+                "part of `cluster-cli store sql`, and grant this user select, insert, "
                 "update and delete on them"
             )
     for statement in _CREATE_DURABLE.split(";\n"):

@@ -19,7 +19,8 @@ async def test_the_printed_sql_makes_a_store_and_check_makes_none(
 ):
     assert (await cli("store", "check", store_url)).data["id"] is None
     sql = (await cli("store", "sql", "--store", store_url)).out
-    sql += f"\n{sql}"  # it skips what exists
+    assert "create table if not exists" not in sql.split("\n\n")[0]
+    sql += "\n" + sql.split("\n\n")[1]  # the second part skips what exists
     if is_server := store_url.startswith("postgresql"):
         request.getfixturevalue("postgres").execute(sql)
     else:
