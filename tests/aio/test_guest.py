@@ -267,7 +267,7 @@ def test_what_arrives_during_a_blocked_loop_is_read_before_deadlines_pass(new_ru
         # This wakes trio before the loop looks at its descriptors.
         scopes[0].deadline = trio.current_time() + driver.POLL_SECONDS
         far.send(b".")
-        time.sleep(2 * driver.POLL_SECONDS)  # noqa: ASYNC251
+        time.sleep(2 * driver.POLL_SECONDS)  # noqa: ASYNC251 - blocks the loop
         assert await ended is None
 
     scopes, read = [], []
@@ -283,7 +283,7 @@ async def test_what_arrives_while_trio_waits_for_its_turn_beats_a_deadline(kind)
     def block(scope):
         scope.deadline = trio.current_time() + 1000
         far.send(b".")
-        time.sleep(2 * driver.POLL_SECONDS)
+        time.sleep(2 * driver.POLL_SECONDS)  # blocks the loop
         clock = trio.lowlevel.current_clock()
         object.__setattr__(clock, "offset", clock.offset + 1000)
 

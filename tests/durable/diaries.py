@@ -1,4 +1,4 @@
-"""A durable entity that notes what it is told, for the tests of turns and of the gate."""
+"""The tests of turns and of the gate use this entity, which records its messages."""
 
 from __future__ import annotations
 
