@@ -1,0 +1,22 @@
+"""The pause before failed work is tried again: a post, a reminder or a task."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from random import Random
+
+LONGEST_PAUSE: Final = 300
+"""Most seconds between two tries."""
+
+
+def retry_pause(failures: int, rng: Random) -> float:
+    """Return the seconds to wait after a number of failures in a row.
+
+    The full pause doubles from a second, and the result is a random 50 to 100 % of it.
+    Work that fails together often needs one service, or has shared a host that died.
+    Random pauses spread it out, until only the work that is at fault still fails.
+    """
+    doublings = min(max(failures - 1, 0), LONGEST_PAUSE.bit_length())
+    return min(1 << doublings, LONGEST_PAUSE) * rng.uniform(0.5, 1.0)
