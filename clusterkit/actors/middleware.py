@@ -140,8 +140,9 @@ class Middleware:
     def incoming(self, message: Message) -> Iterator[None] | None:
         """Run around the handler of a `message`, in the handler's task.
 
-        Raise `Rejected` before the `yield` to refuse the message. Any other error refuses
-        it, too, and is logged. The actor does not crash.
+        Raise `Rejected` before the `yield` to refuse the message. Any other error is a
+        crash: it is logged, and the caller gets a `RemoteFault` with the `type`
+        `MiddlewareFailed`. The handler does not run, and the actor keeps running.
 
         It also sees a message that has no handler or the wrong arguments, before the
         actor refuses it.

@@ -169,6 +169,9 @@ class Rejected(CallError):
     attributes. The class is found by its `code`, or by its name if it has no code of its
     own. An attribute that cannot be sent arrives as text. `call_id`, `to` and `event` are
     those of the call.
+
+    It may leave a nursery or a `TaskGroup`. If the group has several, the caller gets the
+    first. If it also has another error, the handler has crashed.
     """
 
     code = "rejected"
@@ -181,10 +184,11 @@ class TaskRunning(Rejected):
 
 
 class RemoteFault(CallError):
-    """The handler crashed; the log of its node has the traceback.
+    """The handler or a middleware crashed; the log of its node has the traceback.
 
     Attributes:
-        type: The name of the exception class that the handler raised.
+        type: The name of the exception class that the handler raised, or
+            `MiddlewareFailed`.
         message: The text of that exception.
     """
 

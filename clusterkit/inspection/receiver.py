@@ -128,7 +128,7 @@ class Receiver:
             doubt = "; it may still take effect" if operation.changes else ""
             text = f"{self._runtime.name} has not finished in {seconds:.1f} s{doubt}"
             self._fail(caller, CallTimeout(text))
-        except (Rejected, Moved) as error:
+        except (Rejected, RemoteFault, Moved) as error:
             self._fail(caller, error)
         except ClusterError as error:  # as a fault it would lose its class
             attributes = {k: v for k, v in vars(error).items() if k == "outcome"}

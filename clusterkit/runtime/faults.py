@@ -45,7 +45,22 @@ of its own."""
 _NOT_SENT: Final = frozenset({*dir(Rejected), "call_id", "to", "event"})
 """Names of attributes that the caller's error has from elsewhere."""
 
+_OLD_MIDDLEWARE_FAILED: Final = "middleware_failed"
+"""The code of the `Rejected` as which earlier releases send and store `MiddlewareFailed`."""
+
 _joints: Final[dict[tuple[type[Rejected], ...], type[Rejected]]] = {}
+
+
+class MiddlewareFailed(RemoteFault):
+    """An incoming middleware has crashed, so the handler has not run.
+
+    Only the actor's node has this class, and the actor keeps running. The caller gets a
+    `RemoteFault`. Its `type` is not that of the exception, since callers repeat some types.
+    """
+
+    def __init__(self, message: str) -> None:
+        super().__init__(MiddlewareFailed.__name__, message)
+        self.args = (message,)
 
 
 def text_of(error: object, most: int = MAX_TEXT) -> str:
@@ -79,14 +94,23 @@ def traceback_of(error: BaseException) -> str:
     return text_of("".join(traceback.format_exception(error)).rstrip(), MAX_TRACEBACK)
 
 
-def is_an_answer(error: BaseException) -> bool:
-    """Return whether an error is an answer to the caller, and not a crash.
+def ungrouped(error: BaseException) -> BaseException:
+    """Return the first `Rejected` of a group that has nothing else; otherwise the error.
 
-    `Rejected` always is one. `NoSuchHandler` and `BadArguments` are answers if the
-    handler raised them itself. If a call that it made has failed with them, it has
-    crashed.
+    A nursery or a `TaskGroup` wraps what its tasks raise.
     """
-    if isinstance(error, Rejected):
+    errors = leaves(error)
+    return errors[0] if all(isinstance(one, Rejected) for one in errors) else error
+
+
+def is_an_answer(error: BaseException) -> bool:
+    """Return whether an error is an answer to the caller, and no crash of the actor.
+
+    `Rejected` and `MiddlewareFailed` always are. `NoSuchHandler` and `BadArguments` are
+    answers if the handler raised them itself. If a call that it made has failed with them,
+    it has crashed.
+    """
+    if isinstance(error, (Rejected, MiddlewareFailed)):
         return True
     return isinstance(error, (NoSuchHandler, BadArguments)) and not error.call_id
 
@@ -177,13 +201,7 @@ def from_fault(
         beside: The fields after the details: none, or the attributes of a `Rejected`.
     """
     if code == Rejected.code and len(details) >= 2 and isinstance(details[1], list):
-        attributes = beside[0] if beside and type(beside[0]) is dict else {}
-        sent = text_of(details[0]), attributes.get(CLASS)
-        error = rebuilt(_rejection_class(*sent), details[1], where)
-        if error.code != details[0]:
-            object.__setattr__(error, "code", sent[0])
-        _set_attributes(error, attributes)
-        return error
+        return _from_rejection(text_of(details[0]), details[1], where, beside)
     if code == RemoteFault.code:
         name, message = [*map(text_of, details), "", ""][:2]
         return RemoteFault(name, message, **where)
@@ -197,6 +215,20 @@ def from_fault(
         outcome = "stale" if details[1:2] == ["stale"] else "unknown"
         return NotSaved(text, outcome=outcome, **where)
     return rebuilt(cls, [text], where)
+
+
+def _from_rejection(
+    code: str, args: list[Any], where: dict[str, Any], beside: Sequence[Any]
+) -> CallError:
+    if code == _OLD_MIDDLEWARE_FAILED:
+        text = text_of(args[0]) if args else ""
+        return RemoteFault(MiddlewareFailed.__name__, text, **where)
+    attributes = beside[0] if beside and type(beside[0]) is dict else {}
+    error = rebuilt(_rejection_class(code, attributes.get(CLASS)), args, where)
+    if error.code != code:
+        object.__setattr__(error, "code", code)
+    _set_attributes(error, attributes)
+    return error
 
 
 def _from_turn(code: str, details: list[Any], where: dict[str, Any]) -> CallError:

@@ -17,7 +17,7 @@ from starlette.responses import Response
 from clusterkit.aio.web import messages
 from clusterkit.aio.web.shutdown import server_shutdown
 from clusterkit.aio.web.statuses import log_failure
-from clusterkit.errors import ClusterError, EncodeError, Rejected
+from clusterkit.errors import EncodeError, Rejected
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -128,7 +128,7 @@ class EventStream(Response):
         )
         try:
             return await stack.enter_async_context(updates)
-        except ClusterError as error:
+        except Exception as error:  # outgoing middleware may raise any
             if not last or isinstance(error, Rejected):
                 raise
             log_failure(connection, error)

@@ -15,6 +15,7 @@ from clusterkit.actors.metadata import metadata_of, received
 from clusterkit.actors.middleware import Message, Middleware
 from clusterkit.errors import ConfigError, Rejected
 from clusterkit.logs import LogThrottle
+from clusterkit.runtime.faults import MiddlewareFailed
 from clusterkit.runtime.middleware.hooks import Around, log_failure
 from clusterkit.runtime.middleware.sampler import Sampler
 from clusterkit.wire import messages as m
@@ -194,7 +195,7 @@ class MiddlewareChain:
             return
         around = self.around_handler(actor, record, origin)
         self.sampler.take_back(around.message)
-        with suppress(Rejected), around:  # it is too late to refuse it
+        with suppress(Rejected, MiddlewareFailed), around:  # too late to refuse it
             around.end(error)
 
     def _report_unseen(self, message: Message, n: int) -> None:

@@ -10,7 +10,7 @@ from clusterkit.actors.secrecy import as_logged
 from clusterkit.errors import Rejected
 from clusterkit.logs import log
 from clusterkit.runtime.crash_barrier import is_crash
-from clusterkit.runtime.faults import describe
+from clusterkit.runtime.faults import MiddlewareFailed as MiddlewareFailed, describe  # noqa: PLC0414
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterable
@@ -21,12 +21,6 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.actors")
 
 Hook: TypeAlias = "Callable[[Message], Any]"
-
-
-class MiddlewareFailed(Rejected):
-    """A middleware of the actor's node has a bug, so the handler has not run."""
-
-    code = "middleware_failed"
 
 
 class Around:
@@ -62,9 +56,7 @@ class Around:
             is_incoming = self.message.type is not None
             if is_incoming and not isinstance(error, Rejected) and is_crash(error):
                 log_failure(self._throttle, self.message, error)
-                raise MiddlewareFailed(
-                    f"middleware failed: {describe(error)}"
-                ) from error
+                raise MiddlewareFailed(describe(error)) from error
             raise
         self.has_begun = True
         return self.message

@@ -19,7 +19,7 @@ from clusterkit.actors.runner import run_method
 from clusterkit.actors.server import concurrent_caller
 from clusterkit.errors import CallError, EncodeError, MessageTooLarge, NoSuchHandler
 from clusterkit.runtime.crash_barrier import is_crash
-from clusterkit.runtime.faults import is_an_answer
+from clusterkit.runtime.faults import is_an_answer, ungrouped
 from clusterkit.runtime.local_peer import LocalPeer
 from clusterkit.runtime.middleware.chain import MARKS
 from clusterkit.runtime.middleware.sampler import NO_PASS
@@ -155,7 +155,7 @@ async def _run(
         return await handler.run(loop.server, record[ARGS], record[KWARGS] or {})
     except BaseException as error:
         if around is not None:
-            around.end(error)  # here, or it would miss a cancellation
+            around.end(ungrouped(error))  # here, or it would miss a cancellation
         raise
 
 
@@ -200,6 +200,7 @@ def complete(
         if handler and handler.concurrent
         else loop.current_caller
     )
+    error = None if error is None else ungrouped(error)
     # `ActorRef.cast` returns `DONE` in place of a coroutine.
     if (value is DONE or type(value) is CoroutineType) and handler and handler.is_plain:
         error = not_awaited(handler.event, value)

@@ -185,7 +185,7 @@ async def test_a_refused_message_does_not_run_and_crashes_nothing(sim, deed, tex
         for event in ("note", "note_beside"):
             await client.cast("probe", event)
         for event in ("plain", "slow", "beside", "flow", "unknown"):
-            with pytest.raises(Rejected, match=text):
+            with pytest.raises(Rejected if deed is refuse else RemoteFault, match=text):
                 await ask(client, "probe", event)
     assert await a.call("probe", "all") == []
     assert a.statistics().dropped["rejected"] == 2
