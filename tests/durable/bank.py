@@ -276,7 +276,7 @@ class Bank:
             except Refused as error:
                 request.outcome, request.view = REJECTED, View.of(error.args[0])
             except ClusterError as error:
-                request.outcome, request.error = _outcome(error), repr(error)
+                request.outcome, request.error = outcome_of(error), repr(error)
                 is_crash = isinstance(error, RemoteFault) and error.type != "StoreDown"
                 request.is_given_up = not (is_hasty or is_crash)
                 if not _may_fail(operation, error):
@@ -345,7 +345,7 @@ async def _statement(node, key):
                 raise
 
 
-def _outcome(error):
+def outcome_of(error):
     """Return what an error promises its caller."""
     is_certain = getattr(error, "outcome", "") in {"not sent", "not done", "stale"}
     return (

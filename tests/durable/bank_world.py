@@ -9,7 +9,6 @@ without the others. To play seeds and count what they have checked:
 from __future__ import annotations
 
 import sys
-import traceback
 from collections import Counter
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -24,7 +23,7 @@ from clusterkit.testing import simulate
 
 from .audit import Violation
 from .bank import MIX, RUNS, SET_ASIDE, UNFINISHED, Bank, release
-from .world import CLIENTS, FAULTS, LATE, World
+from .world import CLIENTS, FAULTS, LATE, World, play_seeds
 
 DEADLINE = Config().durable_timeout
 
@@ -180,24 +179,11 @@ def play(schedule):
     return results
 
 
-def main(first, end=None):
-    """Play the seeds from `first` to before `end`; return whether one has failed."""
-    outcomes, failed = Counter(), []
-    for seed in range(first, end or first + 1):
-        try:
-            audit, text = play(Schedule.draw(seed))
-        except Exception:
-            failed.append(seed)
-            traceback.print_exc(file=sys.stdout)
-            continue
-        outcomes.update(r.outcome for o in audit.operations for r in o.requests)
-        if audit.violations:
-            failed.append(seed)
-            print(text)  # noqa: T201
-        told = f"to seed {seed}: {outcomes.total()} requests, {dict(outcomes)}"
-        print(f"{told}; failed seeds: {failed}", flush=True)  # noqa: T201
-    return bool(failed)
+def _play_seed(seed):
+    audit, text = play(Schedule.draw(seed))
+    outcomes = Counter(r.outcome for o in audit.operations for r in o.requests)
+    return audit.violations, outcomes, text
 
 
 if __name__ == "__main__":
-    sys.exit(main(*map(int, sys.argv[1:])))
+    sys.exit(play_seeds(_play_seed, *map(int, sys.argv[1:])))

@@ -30,6 +30,7 @@ from clusterkit.runtime.send.durable_call import DurableCall
 from clusterkit.store import compare_and_set
 from clusterkit.wire.state.row import State, StateCodec
 
+from . import workshop_world
 from .bank_world import Schedule, play
 
 
@@ -56,12 +57,30 @@ class Rule:
             **usual | self.options,
         )
 
+    def play(self, seed):
+        """Return the promises that a seed breaks, and its story."""
+        audit, story = play(self.schedule(seed))
+        return audit.violations, story
+
     def is_missed(self, seed):
         """Return whether a seed breaks one of the promises without the rule."""
         with pytest.MonkeyPatch.context() as patch:
             self.switch_off(patch)
-            audit, _ = play(self.schedule(seed))
-        return any(v.promise in self.breaks.split() for v in audit.violations)
+            violations, _ = self.play(seed)
+        return any(v.promise in self.breaks.split() for v in violations)
+
+
+class WorkRule(Rule):
+    """A rule that the workshops notice. Its mix has their ways."""
+
+    def play(self, seed):
+        usual = {"is_harsh": True, "keys": 2, "seconds": 8, "tempo": 6, "settled": 300}
+        mix = dict.fromkeys(self.mix.split(), 1)
+        schedule = workshop_world.Schedule(
+            seed, tuple(self.faults.split()), mix, **usual | self.options
+        )
+        violations, _, story = workshop_world.play(schedule)
+        return violations, story
 
 
 def returns(owner, name, value=None):

@@ -1,4 +1,4 @@
-"""The bank notices each rule that is switched off. So the random schedules test it."""
+"""An audit notices each rule that is switched off. So the random schedules test it."""
 
 import os
 
@@ -6,11 +6,10 @@ import pytest
 
 from tests.marks import some_long
 
-from .bank_world import play
 from .rules import RULES
 
 SEEDS = 16
-"""Seeds in which the bank has to miss a rule. Mostly the first will do."""
+"""Seeds in which the audit has to miss a rule. Mostly the first will do."""
 
 NAMES = list(RULES)
 
@@ -25,5 +24,5 @@ def test_a_promise_breaks_without_the_rule(name):
 )
 @pytest.mark.parametrize("name", RULES)
 def test_no_promise_breaks_with_the_rule(name, sim_seed):
-    audit, story = play(RULES[name].schedule(sim_seed))
-    assert not audit.violations, story
+    violations, story = RULES[name].play(sim_seed)
+    assert not violations, story

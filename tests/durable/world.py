@@ -6,7 +6,9 @@ A subclass of `World` adds the entities, the requests and the audit.
 from __future__ import annotations
 
 import logging
+import traceback
 from abc import ABC, abstractmethod
+from collections import Counter
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from dataclasses import replace
 from itertools import count
@@ -25,6 +27,7 @@ CLIENTS = ("c0", "c1")
 FAULTS = (
     "crash", "restart", "pause", "partition", "cut", "slow", "move", "join", "deploy",
     "outage", "lost_answers", "late_commits", "slow_store", "clock", "store_clock",
+    "isolate",
 )  # fmt: skip
 
 LATE = 8.0
@@ -39,6 +42,9 @@ class World(ABC):
     The schedule has `faults`, `seconds`, `latency`, `call_timeout`, `store_timeout` and
     `is_harsh`, as that of the bank describes them.
     """
+
+    tempo = 1.0
+    """Stretches the pauses between requests, and between faults."""
 
     def __init__(self, sim, schedule, **settings):
         self.sim, self.schedule = sim, schedule
@@ -86,6 +92,13 @@ class World(ABC):
         finally:
             logger.propagate = before
             logger.removeHandler(handler)
+
+    def explain(self, violations, module):
+        """Return the story, the first broken promises, and the command that repeats them."""
+        told = [f"{v.promise}: {v.account} {v.text}" for v in violations[:10]]
+        told.append(f"in all: {dict(Counter(v.promise for v in violations))}")
+        repeat = f"repeat it: python -m {module} {self.schedule.seed}"
+        return "\n".join([str(self.schedule), *self.story, *told, repeat])
 
     @asynccontextmanager
     async def running(self):
@@ -146,7 +159,7 @@ class World(ABC):
     async def work(self):
         while not self.is_over and self.sim.now < self.work_until:
             self.burst()
-            await trio.sleep(self.rng.expovariate(4))
+            await trio.sleep(self.rng.expovariate(4) * self.tempo)
 
     def burst(self):
         """Begin a few requests at once, so that their turns share commits."""
@@ -160,7 +173,7 @@ class World(ABC):
         """Begin each fault while requests are under way."""
         ends, rng = self.sim.now + self.schedule.seconds, self.rng
         while self.sim.now < ends and self.schedule.faults:
-            await trio.sleep(rng.choice([0.02, 0.5, 2, 3]) * rng.random())
+            await trio.sleep(rng.choice([0.02, 0.5, 2, 3]) * rng.random() * self.tempo)
             self.burst()
             await trio.sleep(rng.uniform(0, 3 * self.schedule.latency))
             nursery.start_soon(self.fault, rng.choice(self.schedule.faults))
@@ -228,9 +241,23 @@ class World(ABC):
 
     async def partition(self):
         side = [self.victim(), *self.rng.sample(CLIENTS, self.pick(0, 1))]
+        await self.divide(side, seconds=(1, 9, 14))
+
+    async def divide(self, side, *, seconds):
+        """Cut some machines off from the others. Both sides reach the store."""
         self.sim.partition(side)
-        await self.last(f"{side} are cut off", 1, 9, 14)
+        await self.last(f"{side} are cut off", *seconds)
         self.sim.heal()
+
+    async def isolate(self, seconds=(1, 14)):
+        """The contact of a client loses its peers and the store, but not the clients."""
+        host = self.clients["c0"].connected_to or HOSTS[0]
+        others = [name for name in {*HOSTS, *self.sim.nodes} if name != host]
+        self.sim.partition([host, *CLIENTS], [*others, *CLIENTS])
+        self.store.down(host, silent=self.rng.random() < 0.5)
+        await self.last(f"{host} reaches only the clients", *seconds)
+        self.sim.heal()
+        self.store.up(host)
 
     async def cut(self):
         pair, half_open = self.pair(), self.rng.random() < 0.3
@@ -314,6 +341,26 @@ class World(ABC):
         self.store_ahead = max(ahead, self.store_ahead)
         self.tell(f"the clock of the store is {ahead:+} s off")
         self.store.set_clock(ahead)
+
+
+def play_seeds(play, first, end=None):
+    """Play the seeds from `first` to before `end`; return whether one has failed.
+
+    `play(seed)` returns the broken promises, counts, and a text that explains them.
+    """
+    counts, failed = Counter(), []
+    for seed in range(first, end or first + 1):
+        try:
+            violations, counted, text = play(seed)
+        except Exception:
+            violations, counted, text = True, {}, traceback.format_exc()
+        counts.update(counted)
+        if violations:
+            failed.append(seed)
+        if violations or end is None:
+            print(text)  # noqa: T201
+        print(f"to seed {seed}: {dict(counts)}; failed seeds: {failed}", flush=True)  # noqa: T201
+    return bool(failed)
 
 
 class _Story(logging.Handler):

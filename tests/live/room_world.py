@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import re
 import sys
-import traceback
 from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -23,7 +22,7 @@ import trio
 from clusterkit import GenServer, aio, task
 from clusterkit.errors import ClusterError, NotSaved
 from clusterkit.testing import simulate
-from tests.durable.world import CLIENTS, FAULTS, HOSTS, LATE, World
+from tests.durable.world import CLIENTS, FAULTS, HOSTS, LATE, World, play_seeds
 
 from .audit import WORDS, Record, Tab, audit, open_jobs
 from .rooms import MIX, Refused, draw_request, follow, may_fail, room_class
@@ -31,7 +30,7 @@ from .rooms import MIX, Refused, draw_request, follow, may_fail, room_class
 ORDERLY = ("deploy", "join", "move", "restart")
 """Faults in which hosts hand their keys over."""
 
-DEADLY = ("crash", "cut", "partition", "pause", "slow")
+DEADLY = ("crash", "cut", "isolate", "partition", "pause", "slow")
 """Faults in which a host dies, or may seem to."""
 
 STORE_FAULTS = ("late_commits", "lost_answers", "outage", "slow_store")
@@ -333,45 +332,30 @@ def play(schedule):
         with world.telling():
             violations = await world.run()
         counts = world.record.counts() + Counter(faults=world.begun.total())
-        told = [f"{v.promise}: {v.account} {v.text}" for v in violations[:10]]
-        repeat = f"repeat it: python -m {__spec__.name} {schedule.seed}"
-        lines = [str(schedule), *world.story, *told, repeat]
-        results.extend([violations, counts, "\n".join(lines)])
+        results.extend([violations, counts, world.explain(violations, __spec__.name)])
 
     simulate(main, seed=schedule.seed)
     return results
 
 
 def shortest(schedule):
-    """Return the text of the simplest schedule found that breaks the same promise."""
-    violations, _, text = play(schedule)
-    while violations:
+    """Play the simplest schedule found that breaks the same promise."""
+    result = play(schedule)
+    while violations := result[0]:
         for simpler in schedule.simpler():
-            found, _, story = play(simpler)
-            if found and found[0].promise == violations[0].promise:
-                schedule, text = simpler, story
+            found = play(simpler)
+            if found[0] and found[0][0].promise == violations[0].promise:
+                schedule, result = simpler, found
                 break
         else:
             break
-    return text
+    return result
 
 
 def main(first, end=None):
-    """Play the seeds from `first` to before `end`; return whether one has failed."""
-    if end is None:
-        print(shortest(Schedule.draw(first)))  # noqa: T201
-    counts, failed = Counter(), []
-    for seed in range(first, end or first + 1):
-        try:
-            violations, counted, text = play(Schedule.draw(seed))
-        except Exception:
-            violations, counted, text = True, {}, traceback.format_exc()
-        counts.update(counted)
-        if violations:
-            failed.append(seed)
-            print(text if end else "")  # noqa: T201
-        print(f"to seed {seed}: {dict(counts)}; failed seeds: {failed}", flush=True)  # noqa: T201
-    return bool(failed)
+    """Play seeds; shorten the schedule of a single one."""
+    how = play if end else shortest
+    return play_seeds(lambda seed: how(Schedule.draw(seed)), first, end)
 
 
 if __name__ == "__main__":

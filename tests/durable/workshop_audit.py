@@ -1,0 +1,336 @@
+"""What must hold between the runs of work, the faults, and the journals at the end.
+
+| promise | meaning |
+|---|---|
+| `once` | each part of a work has counted once, or never if its order did not count |
+| `waste` | only a fault makes a part run again, and each fault only a few times |
+| `progress` | no workshop with open work rests for long, unless a fault lasts |
+| `pauses` | the pauses of failing work double |
+| `present` | a handler that has passed `committed()` sees all that was answered |
+| `doomed` | a step that can no longer count is cut soon after the fault |
+| `ids` | all runs of a handler or a hook have one `message_id`, which no other has |
+| `answers` | without a fault a call is answered when its handler ends, and a post at once |
+| `given-up` | only deaths make a task give up, and only after it has begun |
+
+This module does no I/O.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import Counter, defaultdict
+from dataclasses import dataclass
+from itertools import pairwise
+from math import inf
+from typing import NamedTuple
+
+from clusterkit import Config
+
+from .audit import DONE, NOT_DONE, REJECTED, UNKNOWN, Violation
+
+RECOVERY = 20.0
+"""Seconds after its end in which a fault may still waste or delay work."""
+
+PROMPT = 2.0
+"""Seconds that an answer may take without a fault, beside its handler."""
+
+LEARNING = 10.0
+"""Seconds after a fault in which a host must learn that its task is stale."""
+
+REPEATS = {
+    "crash": 1, "kill": 1, "restart": 2, "move": 2, "join": 2, "deploy": 6, "pause": 2,
+    "cut": 2, "partition": 6, "split": 8, "isolate": 2,
+    "outage": 2, "slow_store": 4, "lost_answers": 6, "late_commits": 6,
+}  # fmt: skip
+"""How often one fault may make one handler or step run again, however long it lasts."""
+
+ORDERLY = {"deploy", "join", "move", "restart"}
+"""Faults in which hosts hand their keys over."""
+
+
+class Work(NamedTuple):
+    """What a customer wants once."""
+
+    number: int
+    way: str
+    """`call`, `post` from outside, `reminder`, `task`, or `relay`: a post from a turn of
+    `sender`. `erased` is such a post whose sender is erased while the call is open."""
+    key: str
+    seconds: float = 0
+    """Of its handler, or of each step."""
+    ending: str = "writes"
+    """Or `reads`, `rejects`, `crashes`, `group`: rejects from a task group, or `undone`:
+    the turn that has posted it rejects."""
+    confirms: bool = False
+    """Whether its handler or hook begins with `committed()`."""
+    fate: str = ""
+    """Whether its first runs fail (`fails`) or kill their host (`kills`)."""
+    failures: int = 0
+    steps: int = 0
+    hook_seconds: float = 0
+    notes_begin: bool = False
+    """Whether its task writes something each time that it begins."""
+    sender: str = ""
+
+    @classmethod
+    def of(cls, plan):
+        return cls(*json.loads(plan))
+
+    @property
+    def plan(self):
+        return json.dumps(self)
+
+    @property
+    def first_key(self):
+        """The workshop that gets the customer's request."""
+        others = {"relay": self.sender, "erased": f"erased{self.number}"}
+        return others.get(self.way, self.key)
+
+    @property
+    def parts(self):
+        steps = [f"step {n}" for n in range(self.steps)]
+        return [*steps, "hook"] if self.way == "task" else ["handler"]
+
+
+@dataclass
+class Run:
+    """One run of a part of a work, or of its `order`, or the `begin` of its task."""
+
+    id: str
+    number: int
+    part: str
+    host: str
+    began: float
+    ended: float = inf
+    how: str = "cut"
+    """Or `finished`, or the fate of its work."""
+    message_id: str = ""
+    error: str = ""
+    """What a hook was told."""
+    asked: float = -inf
+    """When it called `committed()`."""
+    seen: int = 0
+    """The lines of the journal after that."""
+
+    def __str__(self):
+        return (
+            f"{self.id} on {self.host} {self.began:.2f} to {self.ended:.2f} {self.how}"
+        )
+
+
+@dataclass
+class Fault:
+    name: str
+    began: float
+    ended: float = inf
+    number: int | None = None
+    """The work that has killed a host."""
+
+
+class Audit:
+    """Compares the runs with the journals; `violations` has the result.
+
+    Args:
+        customers: The `Customers`.
+        runs: All runs.
+        lines: The ids in the journals.
+        faults: All faults.
+        attempts: Those of the tasks.
+        has_grace: Whether the grace outlasts all tasks.
+        is_timed: Whether to check how long things take, which needs virtual time.
+    """
+
+    def __init__(
+        self, customers, runs, lines, faults, *, attempts, has_grace, is_timed=True
+    ):
+        self.customers, self.faults, self.lines = customers, faults, Counter(lines)
+        self.attempts, self.has_grace = attempts, has_grace
+        self.runs = defaultdict(list)
+        for run in sorted(runs, key=lambda run: run.began):
+            self.runs[run.number].append(run)
+        self.counts = Counter(works=len(customers.works), faults=len(faults))
+        self.violations = list(self._distinct_ids(runs))
+        checks = [self._once, self._waste, self._present, self._ids, self._given_up]
+        if is_timed:
+            self.violations += self._progress()
+            checks += [self._pauses, self._doomed, self._answers]
+        for work in customers.works:
+            for check in checks:
+                for promise, text in check(work):
+                    told = [f"{text}: {work}", customers.requests[work.number]]
+                    told = "\n  ".join(map(str, told + self.runs[work.number][:30]))
+                    self.violations.append(Violation(promise, work.key, told))
+
+    def _of(self, work, part):
+        return [run for run in self.runs[work.number] if run.part == part]
+
+    def _counted(self, work, part):
+        return sum(self.lines[run.id] for run in self._of(work, part))
+
+    def _near(self, began, ended, after=RECOVERY):
+        """Return the faults that may have had an effect between two times."""
+        return [f for f in self.faults if f.began <= ended and began <= f.ended + after]
+
+    def _has_given_up(self, work):
+        hooks = self._of(work, "hook")
+        return any(run.error == "gave up" and self.lines[run.id] for run in hooks)
+
+    def _once(self, work):
+        outcome = self.customers.requests[work.number].outcome
+        counts = [self._counted(work, part) for part in work.parts]
+        allowed = {DONE: {1}, UNKNOWN: {0, 1}, REJECTED: {0}, NOT_DONE: {0}}[outcome]
+        if work.ending != "writes":
+            runs = self._of(work, "handler")
+            if outcome == DONE and not any(run.how == "finished" for run in runs):
+                yield "progress", "it was never done"
+            if work.ending == "undone" and runs:
+                yield "once", "the post of an undone turn has arrived"
+            allowed = {0}
+        if self._has_given_up(work):
+            counts = [count for count in counts if count]
+        if max(counts) > max(allowed):
+            yield "once", f"its parts have counted {counts} times"
+        elif min(counts) < max(*counts, min(allowed)):
+            yield "progress", f"its parts have counted {counts} times"
+
+    def _waste(self, work):
+        for part in work.parts if work.way == "erased" else ["order", *work.parts]:
+            runs = [r for r in self._of(work, part) if r.how != work.fate]
+            self.counts["runs"] += len(runs)
+            if len(runs) < 2:
+                continue
+            self.counts["repeats"] += len(runs) - 1
+            for run, repeat in pairwise(runs):
+                if not self._excuses(part, run.began, repeat.began):
+                    yield "waste", f"no fault explains {repeat}"
+                    break
+            faults = self._excuses(part, runs[0].began, runs[-1].began)
+            if len(runs) - 1 > sum(REPEATS[fault.name] for fault in faults) > 0:
+                names = [fault.name for fault in faults]
+                yield "waste", f"its {part} has run {len(runs)} times for {names}"
+
+    def _excuses(self, part, began, ended):
+        faults = self._near(began, ended)
+        is_kept = self.has_grace and part.startswith("step")
+        return [] if is_kept and {f.name for f in self.faults} <= ORDERLY else faults
+
+    def _pauses(self, work):
+        """Another fault can lose the count of a try, and so can the first death."""
+        runs = [r for r in self.runs[work.number] if r.part in work.parts[:1]]
+        failures = 0
+        for run, repeat in pairwise(runs):
+            failures += run.how == work.fate
+            faults = self._near(runs[0].began, repeat.began)
+            lost = sum(REPEATS[f.name] for f in faults if f.number != work.number)
+            doublings = failures - 1 - lost - (work.fate == "kills")
+            is_short = repeat.began - run.began < 2**doublings / 2
+            if run.how == work.fate and doublings >= 0 and is_short:
+                yield "pauses", f"{repeat} follows failure {failures} too soon"
+                break
+
+    def _progress(self):
+        """A workshop may rest for the pause that its failures and deaths have earned."""
+        by_key = defaultdict(list)
+        for work in self.customers.works:
+            by_key[work.key] += self.runs[work.number]
+        for key, runs in by_key.items():
+            for run in runs:
+                if (rest := self._rest_before(run, runs)) > RECOVERY:
+                    failed = [
+                        r for r in runs if r.began < run.began and self._failed(r)
+                    ]
+                    failures = max(
+                        Counter(r.number for r in failed).values(), default=0
+                    )
+                    if rest > RECOVERY + 2**failures:
+                        text = f"{key} has rested for {rest:.1f} s before {run}"
+                        yield Violation("progress", key, text)
+        for fault in self.faults:
+            if fault.name == "split":
+                yield from self._progress_in_split(fault, by_key)
+
+    def _failed(self, run):
+        deaths = [
+            f for f in self._near(run.ended, run.ended, 0) if f.name not in ORDERLY
+        ]
+        is_dead = any(f.name in {"crash", "kill"} for f in deaths)
+        return run.how in {"fails", "kills"} or is_dead
+
+    def _rest_before(self, run, runs):
+        """Return for how long nothing has run in a workshop, though nothing hindered it."""
+        ordered = self.customers.requests[run.number].began
+        ends = [r.ended for r in runs if r.began < run.began]
+        ends += [f.ended for f in self.faults if f.began < run.began]
+        return run.began - max([ordered, *ends])
+
+    def _progress_in_split(self, split, by_key):
+        """While healthy work runs and runs, some of it counts."""
+        began = split.ended - 90
+        if began < split.began or self._near(began, split.ended) != [split]:
+            return
+        for key, runs in by_key.items():
+            within = [r for r in runs if began < r.began < split.ended]
+            healthy = [r for r in within if r.how != "fails" and r.part != "begin"]
+            is_done = any(self.lines[r.id] for r in runs if r.ended > began
+                          and r.began < split.ended and r.part != "begin")  # fmt: skip
+            if len(healthy) > 3 and not is_done:
+                text = f"none of {len(healthy)} runs at {key} has counted in the split"
+                yield Violation("progress", key, text)
+
+    def _present(self, work):
+        for run in self.runs[work.number]:
+            for key, time, lines in self.customers.answers:
+                if key == work.key and time < run.asked and run.seen < lines:
+                    yield "present", f"{run} saw {run.seen} lines, not {lines}"
+                    return
+
+    def _doomed(self, work):
+        runs = self.runs[work.number]
+        for run in runs:
+            is_lost = run.part.startswith("step") and not self.lines[run.id]
+            later = [r for r in runs if r.part == "begin" and r.began > run.began]
+            is_late = later and later[0].began + LEARNING < run.ended
+            if is_lost and is_late and not self._near(run.ended, run.ended, LEARNING):
+                yield "doomed", f"{run} went on, though {later[0]} had replaced it"
+
+    def _ids(self, work):
+        if len({run.message_id for run in self._of(work, work.parts[-1])}) > 1:
+            yield "ids", "its runs have several message ids"
+
+    def _distinct_ids(self, runs):
+        first = {}
+        for run in runs:
+            if first.setdefault(run.message_id or run.id, run).number != run.number:
+                yield Violation(
+                    "ids", "", f"{run} has the id of {first[run.message_id]}"
+                )
+
+    def _answers(self, work):
+        request = self.customers.requests[work.number]
+        if self._near(request.began, request.ended):
+            return
+        if work.way == "post":
+            if request.outcome != DONE or request.ended > request.began + PROMPT:
+                yield "answers", "the post has waited"
+            return
+        runs = self._of(work, "handler" if work.way == "call" else "order")
+        deadline = request.began + Config().durable_timeout
+        if runs and runs[0].ended + PROMPT < deadline and work.way != "erased":
+            usual = {"writes": DONE, "reads": DONE, "crashes": NOT_DONE}
+            if request.outcome != usual.get(work.ending, REJECTED):
+                yield "answers", "it has the wrong answer"
+            elif request.ended > runs[0].ended + PROMPT:
+                yield "answers", "its answer has waited"
+
+    def _given_up(self, work):
+        for run in self._of(work, "hook"):
+            if run.error not in {"", "gave up"} and self.lines[run.id]:
+                yield "given-up", f"its hook got {run.error}"
+        if self._has_given_up(work):
+            self.counts["given up"] += 1
+            if not self._of(work, "begin"):
+                yield "given-up", "it was given up before it had begun"
+            names = [fault.name for fault in self.faults]
+            deaths = sum(REPEATS[name] for name in names)
+            if deaths < self.attempts or set(names) <= ORDERLY:
+                yield "given-up", f"it was given up after {names}"
