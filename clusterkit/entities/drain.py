@@ -130,6 +130,9 @@ class Drain:
 
         Call it when the node has announced its shutdown, and is still in the ring.
         """
+        self._host.reminders.refund_tries()
+        if self._host.durables is not None:
+            self._host.durables.posts.refund_tries()
         if self._host.durables is not None and self._host.durables.finders:
             seconds = max(0.0, deadline - self._runtime.now())
             with trio.move_on_after(seconds * REFUND_SHARE):

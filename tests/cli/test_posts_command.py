@@ -173,7 +173,7 @@ async def test_a_retrying_post_is_due_now_and_runs_once_in_its_place(
     async def error():
         return str((await at_foo("posts")).data["posts"][0]["error"])
 
-    monkeypatch.setattr(delivery, "pause_after", lambda tries: 300_000_000)
+    monkeypatch.setattr(delivery, "retry_pause", lambda *_: 300)
     monkeypatch.setattr(Box, "gate", trio.Event(), raising=False)
     box = foo.entity(Box, "to")
     await box.call(Box.fail, {"a": "crash"})

@@ -4,6 +4,7 @@ from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 from math import inf, nan
+from random import Random
 
 import pytest
 import trio
@@ -11,6 +12,7 @@ import trio
 from clusterkit import Reminder
 from clusterkit.entities.reminders import schedule
 from clusterkit.entities.reminders.arguments import checked_name, checked_timing
+from clusterkit.entities.retry_pause import retry_pause
 from clusterkit.errors import BadArguments, ConfigError, NotSaved, RemoteFault
 from clusterkit.testing import simulate
 from tests.store.alarms import LONG_AGO, STORE, Deaf, World, once, sleeping
@@ -291,8 +293,9 @@ def test_bad_names_are_refused(name):
 def test_pauses_and_the_count_of_failures_are_bounded():
     kept = schedule.Schedule(0, 0, 1, 0, 0)
     for _ in range(40):
-        kept = schedule.postponed(kept, kept, 0)
-    assert (kept.failures, kept.retry) == (15, 300 * schedule.SECOND)
+        kept = kept.counted()
+    assert kept.failures == 15
+    assert 150 <= retry_pause(kept.failures, Random(0)) <= 300
 
 
 @pytest.mark.long_cases

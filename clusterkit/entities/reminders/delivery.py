@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING
 
 from clusterkit.actors.runner import run_method
 from clusterkit.entities.reminders.schedule import ended, followed, handled
-from clusterkit.errors import NotSaved, Rejected, StoreError
+from clusterkit.errors import NotSaved, Rejected, Stale, StoreError
+from clusterkit.runtime.faults import describe
 
 if TYPE_CHECKING:
     from clusterkit.actors.entity import Entity
@@ -74,7 +75,7 @@ class Delivery:
             return None
         if is_stale:
             activation.close("stale")
-            raise Rejected("another node has saved this entity, so it loads again")
+            raise Rejected(describe(Stale("another node has saved this entity")))
         return cls(activation, table, name, kept, now)
 
     async def run(self) -> None:
@@ -97,7 +98,9 @@ class Delivery:
                 await activation.save(entity)  # raises, unless the version was our own
                 await self._change(self._handled, checks=False)
         except StoreError as error:
-            raise Rejected(f"the reminder ran, and may run again: {error}") from error
+            raise Rejected(
+                f"the reminder ran, and may run again: {describe(error)}"
+            ) from error
 
     async def follow(self, timing: Timing, stamp: int) -> None:
         """Set the reminder anew, for the time after this delivery."""

@@ -26,6 +26,7 @@ from clusterkit.errors import (
 )
 from clusterkit.logs import log
 from clusterkit.names import is_key
+from clusterkit.runtime.faults import describe
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -49,6 +50,7 @@ class Reminders:
     def __init__(self, host: EntityHost) -> None:
         self._host = host
         self._tables: dict[str, ReminderTable] = {}
+        self._schedulers: list[Scheduler] = []
         self._deliveries: dict[str, Delivery] = {}  # by entity, while its hook runs
         self._unsaved = Unsaved()
         self._warned = set[str]()
@@ -67,7 +69,13 @@ class Reminders:
             if self.are_kept_for(kind.name):
                 scheduler = Scheduler(host, kind.name)
                 self._tables[kind.name] = scheduler.table
+                self._schedulers.append(scheduler)
                 host.runtime.spawn(scheduler.run)
+
+    def refund_tries(self) -> None:
+        """Begin to take back the counts of the tries that run, since the host shuts down."""
+        for scheduler in self._schedulers:
+            self._host.runtime.spawn(scheduler.refund_tries)
 
     async def set(
         self,
@@ -134,7 +142,7 @@ class Reminders:
         except ConfigError as error:
             raise NoSuchHandler(str(error)) from error
         except StoreError as error:
-            raise Rejected(f"the reminder cannot be read: {error}") from error
+            raise Rejected(f"the reminder cannot be read: {describe(error)}") from error
         if delivery is not None:
             self._unsaved.discard(activation.stored, name)
             self._deliveries[activation.name] = delivery

@@ -12,6 +12,7 @@ from functools import lru_cache
 from typing import Final, NamedTuple
 
 from clusterkit.actors.entity import Reminder
+from clusterkit.entities.retry_pause import LONGEST_PAUSE
 from clusterkit.errors import ConfigError
 from clusterkit.locks.schedule import as_datetime, decode_calendar
 
@@ -19,9 +20,6 @@ SECOND: Final = 1_000_000
 
 LEASE: Final = 10.0
 """Seconds after which another host may claim a reminder, unless the claim is renewed."""
-
-LONGEST_PAUSE: Final = 300
-"""Seconds between two tries of a reminder that fails. The pause doubles from a second."""
 
 STAMP_BITS: Final = 58
 MAX_FAILURES: Final = 15
@@ -38,7 +36,7 @@ class Schedule(NamedTuple):
         every: The period; 0 for none.
         stamp: New each time that the reminder is set. It is random if `due` was given as
             a moment. Otherwise it is minus the time from which `due` was counted.
-        failures: Deliveries for `due` that have failed.
+        failures: Deliveries for `due` that have failed, or whose end the store has not seen.
         retry: When a host may claim it: at `due`, or after a lease or a pause.
         cron: Its zone and its cron line or time of day, in place of a period; or "".
         then: What replaces it once `due` is handled.
@@ -85,8 +83,17 @@ class Schedule(NamedTuple):
         return Reminder(name, due, missed, every or None, cron or None, zone or None)
 
     def leased(self, now: int) -> Schedule:
-        """Return it with a claim that begins now."""
-        return self._replace(retry=now + int(LEASE * SECOND))
+        """Return it with a claim that begins now. A longer pause stays."""
+        return self._replace(retry=max(self.retry, now + int(LEASE * SECOND)))
+
+    @property
+    def is_suspect(self) -> bool:
+        """Whether a claim before this one has failed, or has ended without a result."""
+        return self.failures > 0 or self.retry > self.due
+
+    def counted(self) -> Schedule:
+        """Return it with one more failure."""
+        return self._replace(failures=min(self.failures + 1, MAX_FAILURES))
 
     def is_same_time(self, other: Schedule) -> bool:
         """Return whether it was neither handled nor set anew between the two."""
@@ -188,20 +195,14 @@ def renewed(claimed: Schedule, kept: Schedule | None, now: int) -> Schedule | No
     return kept.leased(now) if kept and kept.is_same_try(claimed) else kept
 
 
-def released(claimed: Schedule, kept: Schedule | None, _now: int) -> Schedule | None:
-    """Give up a claim, so that another host can take it at once."""
-    return kept._replace(retry=kept.due) if kept and kept.is_same_try(claimed) else kept
-
-
 def postponed(
-    claimed: Schedule, kept: Schedule | None, now: int, *, share: float = 1.0
+    claimed: Schedule, failures: int, pause: float, kept: Schedule | None, now: int
 ) -> Schedule | None:
-    """Pause after a delivery has failed, for a share of the full pause."""
+    """Set the failures, and let any host claim it after a pause; at once for 0."""
     if kept is None or not kept.is_same_try(claimed):
         return kept
-    pause = int(min(1 << kept.failures, LONGEST_PAUSE) * SECOND * share)
-    failures = min(kept.failures + 1, MAX_FAILURES)
-    return kept._replace(failures=failures, retry=now + pause)
+    retry = now + int(pause * SECOND) if pause else kept.due
+    return kept._replace(failures=failures, retry=retry)
 
 
 def corrected(latest: int, kept: Schedule | None, now: int) -> Schedule | None:

@@ -7,13 +7,16 @@ so a second call for the same time does nothing.
 Reminders that are due together often need one service, and fail together if it is
 overloaded. So their pauses are random, and retries pass a narrower gate than first tries.
 
+A hook may end its process. So each try but the first is counted before it runs, with the
+pause that follows it. A lost race, an outage or a shutdown takes that count back.
+
 A look at the store reads two index entries, however many reminders wait.
 """
 
 from __future__ import annotations
 
 import logging
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
@@ -21,19 +24,29 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 import trio
 
 from clusterkit.actors.entity import REMIND
+from clusterkit.entities.backoff import LOSSES, Backoff
 from clusterkit.entities.reminders.gate import Gate
 from clusterkit.entities.reminders.schedule import (
     LEASE,
     SECOND,
     postponed,
-    released,
     renewed,
 )
 from clusterkit.entities.reminders.sql import Request, next_claim
 from clusterkit.entities.reminders.table import ReminderTable
-from clusterkit.errors import ActorDown, ClusterError, NodeDown, StoreError
+from clusterkit.entities.retry_pause import retry_pause
+from clusterkit.errors import (
+    ActorDown,
+    ClusterError,
+    NewerState,
+    NodeDown,
+    NotSaved,
+    StoreDown,
+    StoreError,
+)
 from clusterkit.logs import LogThrottle, log
 from clusterkit.names import OWNER
+from clusterkit.net.link import Link
 from clusterkit.runtime.faults import describe
 
 if TYPE_CHECKING:
@@ -96,6 +109,8 @@ class Scheduler:
         self._claimed: dict[Lane, dict[str, Schedule]] = {}  # each by name
         self._all = Gate(host.runtime.config.max_reminders)
         self._retries = Gate(MIN_RETRIES)
+        self._backoff = Backoff(host.runtime)
+        self._refunds: dict[Change, Id] = {}  # of the counted tries that run
         self._count = 0
         self._progress = trio.lowlevel.ParkingLot()
         self._sleep = trio.CancelScope()
@@ -197,37 +212,87 @@ class Scheduler:
                 self._all.place(),
             ):
                 claimed = names[name]
-                change = await self._deliver(key, name, claimed)
+                tried, change = await self._try(key, name, names)
             if change is not None:
-                await self._record((key, name), change)
-            if names[name] is claimed:  # otherwise it was claimed again meanwhile
+                await self._record((key, name), change, insists=tried is not claimed)
+            if names[name] is tried:  # otherwise it was claimed again meanwhile
                 del names[name]
                 self._count -= 1
                 self._progress.unpark()
         del self._claimed[lane]
 
-    async def _deliver(self, key: str, name: str, claimed: Schedule) -> Change | None:
+    async def _try(
+        self, key: str, name: str, names: dict[str, Schedule]
+    ) -> tuple[Schedule, Change | None]:
+        """Count and deliver; return the schedule during the try, and what to record."""
+        claimed, entity = names[name], f"{self._kind}/{key}"
+        if not self._is_host() or self._backoff.left(entity):
+            return claimed, self._released(entity, claimed, claimed)
+        if not claimed.is_suspect:
+            return claimed, await self._deliver(entity, name, claimed, claimed)
+        tried = names[name] = claimed.counted()
+        pause = max(LEASE, retry_pause(tried.failures, self._rng))
+        count = partial(postponed, claimed, tried.failures, pause)
+        refund = partial(postponed, tried, claimed.failures, LEASE)
+        self._refunds[refund] = key, name
+        try:
+            kept, _, _ = await self.table.change((key, name), count)
+            if kept is None or not kept.is_same_try(tried):
+                return tried, None
+            return tried, await self._deliver(entity, name, claimed, tried)
+        except StoreError as error:
+            self._report("reminders_not_claimed", error)
+            return tried, refund
+        finally:
+            del self._refunds[refund]
+
+    async def refund_tries(self) -> None:
+        """Let the shutdown of this host count no failure of the reminders that run now."""
+        if changes := [Request(at, refund) for refund, at in self._refunds.items()]:
+            with suppress(StoreError):  # then each has one longer pause
+                await self.table.change_all(changes)
+
+    async def _deliver(
+        self, entity: str, name: str, claimed: Schedule, tried: Schedule
+    ) -> Change | None:
         """Call the entity; return what is left to record."""
-        runtime, entity = self._runtime, f"{self._kind}/{key}"
-        if not self._is_host():
-            return partial(released, claimed)
+        runtime = self._runtime
         owner = runtime.router.owner(entity)
         timeout = min(FIRST_TIMEOUT * 2**claimed.failures, LONGEST_TIMEOUT)
         try:
             knows_cron = await runtime.call(OWNER, entity, REMIND, (name,), {}, timeout)
         except ClusterError as error:
             has_left = not self._is_host() or runtime.router.owner(entity) != owner
-            if has_left and isinstance(error, (ActorDown, NodeDown)):
-                return partial(released, claimed)  # the hook is not at fault
+            if has_left and self._is_move(owner, error):
+                return self._released(entity, claimed, tried)
             self._report("reminder_failed", error, entity=entity, reminder=name)
+            if is_loss(error):
+                self._backoff.lose(entity)
+                return self._released(entity, claimed, tried)
             self._adapt(claimed, has_failed=True)
-            return partial(postponed, claimed, share=self._rng.uniform(0.5, 1.0))
+            failures = claimed.counted().failures
+            return partial(postponed, tried, failures, retry_pause(failures, self._rng))
         self._adapt(claimed, has_failed=False)
+        self._backoff.win(entity)
         if claimed.cron and not knows_cron:
             why = "its owner runs clusterkit 0.1.0, without cron reminders; upgrade that host"
             self._report("reminder_waits", why, entity=entity, reminder=name)
-            return partial(renewed, claimed)  # removes it if that host has cancelled it
+            # This removes it if that host has cancelled it.
+            return partial(postponed, tried, claimed.failures, LEASE)
         return None
+
+    def _is_move(self, owner: str | None, error: ClusterError) -> bool:
+        """Return whether a host has left for a reason that cannot be the hook."""
+        if not isinstance(error, NodeDown):
+            return isinstance(error, (ActorDown, NotSaved))
+        link = self._runtime.kernel.peers.get(owner or "")
+        has_shut_down = isinstance(link, Link) and link.ended_with_bye
+        return has_shut_down or error.outcome == "not sent" or not self._is_host()
+
+    def _released(self, entity: str, claimed: Schedule, tried: Schedule) -> Change:
+        """Give up a claim without a failure. Other hosts may take it while this one rests."""
+        pause = min(self._backoff.left(entity), LEASE / 3)
+        return partial(postponed, tried, claimed.failures, pause)
 
     def _adapt(self, claimed: Schedule, *, has_failed: bool) -> None:
         """Fit the retries at a time to what succeeds, as TCP does with its window."""
@@ -236,13 +301,19 @@ class Scheduler:
             limit = limit / 2 if has_failed else limit + GROWTH / limit
             self._retries.limit = min(max(limit, MIN_RETRIES), self._all.limit)
 
-    async def _record(self, id: Id, change: Change) -> None:
-        try:
-            await self.table.change(id, change)
-        except StoreError as error:  # it is tried again after the lease
-            if self._runtime.ending is None:
-                entity = f"{self._kind}/{id[0]}"
-                self._report("reminder_not_postponed", error, entity=entity)
+    async def _record(self, id: Id, change: Change, *, insists: bool = False) -> None:
+        """Store a change. If that fails, the reminder is claimed again after the lease."""
+        while True:
+            try:
+                await self.table.change(id, change)
+            except StoreError as error:
+                if self._runtime.ending is None:
+                    entity = f"{self._kind}/{id[0]}"
+                    self._report("reminder_not_postponed", error, entity=entity)
+                    if insists and isinstance(error, StoreDown):
+                        await trio.sleep(POLL)
+                        continue
+            return
 
     async def _renew_claims(self) -> None:
         while True:
@@ -263,3 +334,12 @@ class Scheduler:
             text = error if isinstance(error, str) else describe(error)
             fields |= {"error": text, **more}
             log(logger, logging.WARNING, event, kind=self._kind, **fields)
+
+
+def is_loss(error: ClusterError) -> bool:
+    """Return whether a call has failed for a lost race, an outage or a deploy.
+
+    The error of a load or a save reaches the caller only as its class and text.
+    """
+    text = describe(error)
+    return any(f"{cls.__name__}: " in text for cls in (*LOSSES, NewerState))

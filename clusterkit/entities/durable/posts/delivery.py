@@ -1,16 +1,21 @@
 """`Delivery`: one try of a post, as a turn of its receiver.
 
 The turn deletes the post. If it is undone, it records the failure instead.
+
+A try that may end the process is counted before it runs. A shutdown takes that count back
+at once. A host that has lost a race or the store cannot write, so its next try does that.
 """
 
 from __future__ import annotations
 
 import logging
+from contextlib import nullcontext
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.actors.secrecy import is_secret
+from clusterkit.entities.backoff import LOSSES
 from clusterkit.entities.durable.outcome import run_turn
 from clusterkit.entities.durable.posts.parts import POSTPONED, TAKEN
 from clusterkit.entities.durable.posts.post import (
@@ -19,13 +24,13 @@ from clusterkit.entities.durable.posts.post import (
     SET_ASIDE,
     Content,
     event_of,
-    pause_after,
 )
-from clusterkit.errors import DecodeError, NewerState, NotSaved, Rejected
+from clusterkit.entities.durable.turn import Turn
+from clusterkit.entities.retry_pause import retry_pause
+from clusterkit.errors import DecodeError, NewerState, NotSaved, Rejected, Stale
 from clusterkit.events import PostSetAside
 from clusterkit.runtime.faults import describe, text_of
 from clusterkit.runtime.local_peer import LocalPeer
-from clusterkit.runtime.middleware.hooks import MiddlewareFailed
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
@@ -33,14 +38,15 @@ if TYPE_CHECKING:
 
     from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.entities.durable.posts.post import Post
-    from clusterkit.entities.durable.turn import Turn
     from clusterkit.wire.messages import Record
 
 MAX_ERROR: Final = 1000
 """Characters of an error that are stored."""
 
-DEPLOY_PAUSE: Final = 10 * SECOND
-"""The pause after a failure that does not count as a try."""
+DEPLOY_FAILURES: Final = 4
+"""A failure that does not count as a try is followed by the pause of so many."""
+
+_AS_IT_IS: Final = nullcontext()
 
 NO_END: Final = (
     "Unfinished: the last try has begun and was not committed; its handler still runs, or "
@@ -60,7 +66,15 @@ class Delivery:
         comes_again: Whether the post has failed, and waits for its next try.
     """
 
-    __slots__ = ("_activation", "_due", "_now", "_post", "comes_again")
+    __slots__ = (
+        "_activation",
+        "_began",
+        "_due",
+        "_now",
+        "_post",
+        "_refund",
+        "comes_again",
+    )
 
     def __init__(
         self, activation: DurableActivation, post: Post, now: Callable[[], int]
@@ -70,6 +84,8 @@ class Delivery:
         self._post = post
         self._due = post.due  # as it is in the row
         self._now = now
+        self._began = activation.runtime.now(), activation.runtime.router.placement
+        self._refund: Turn | None = None
 
     def __repr__(self) -> str:
         return f"<Delivery of post {self._post.id} to {self._activation.name}>"
@@ -88,17 +104,46 @@ class Delivery:
             self._fail(turn, error)
             return turn
         if counts_first and not await self._count_try():
+            self._note_loss()
             return None
         record, origin = self._record(content), LocalPeer(content.node, content.role)
         activation.current = record, origin, 0, inf
         turn = activation.begin(record, origin)
         turn.message_id = post.message_id
-        await run_turn(turn)
+        turn.observe(self._note_end)
+        with activation.durables.posts.refunding(self) if counts_first else _AS_IT_IS:
+            await run_turn(turn)
+        if self._refund is not None:  # one commit cannot change a row twice
+            self._refund.drop_effects()
         if turn.error is None:
             turn.add(TAKEN, (self._due, post.id))
         else:
             self._fail(turn, turn.error)
         return turn
+
+    def refund(self) -> None:
+        """Take back the count of this try while its handler runs on."""
+        if self._refund is None:
+            turn = self._refund = Turn(self._activation)
+            self._postpone(turn, self._due, self._post.tries, NO_END)
+            self._activation.gate.add(turn)
+
+    def _note_end(self, error: NotSaved | None) -> None:
+        if error is None:
+            self._activation.durables.posts.note_win(self._activation.name, self._post)
+        else:
+            self._note_loss()
+
+    def _note_loss(self) -> None:
+        activation, runtime = self._activation, self._activation.runtime
+        office, name = activation.durables.posts, activation.name
+        (began, hosts), failure = self._began, activation.gate.failure
+        if isinstance(failure, LOSSES):
+            office.note_loss(name, self._post)
+        if isinstance(failure, Stale):
+            # A rival may have begun this post just now, unless the partition has ended.
+            has_rival = hosts is runtime.router.placement
+            office.backoff.lose(name, runtime.now() - began if has_rival else 0.0)
 
     def _record(self, content: Content) -> Record:
         """Return the post as the kind of message that its handler takes."""
@@ -113,7 +158,7 @@ class Delivery:
         """Commit the try as failed, before it runs; return whether the store has that."""
         activation, tries = self._activation, self._post.tries + 1
         turn = activation.begin()
-        self._postpone(turn, self._next_try(pause_after(tries)), tries, NO_END)
+        self._postpone(turn, self._next_try(tries), tries, NO_END)
         activation.end(turn)
         try:
             await activation.committed()
@@ -124,12 +169,12 @@ class Delivery:
     def _fail(self, turn: Turn, error: BaseException) -> None:
         text, is_try = self._text_of(error), counts_as_try(error)
         tries = self._post.tries + is_try
-        if tries >= MAX_TRIES or is_final(error):
+        if tries >= MAX_TRIES or isinstance(error, Rejected):
             self._set_aside(turn, tries, text)
             return
         self.comes_again = True
-        pause = pause_after(tries) if is_try else DEPLOY_PAUSE
-        self._postpone(turn, self._next_try(pause), tries, text)
+        due = self._next_try(tries if is_try else DEPLOY_FAILURES)
+        self._postpone(turn, due, tries, text)
         turn.after_commit(partial(self._report_failure, tries, text))
 
     def _set_aside(self, turn: Turn, tries: int, error: str) -> None:
@@ -140,10 +185,9 @@ class Delivery:
         turn.add(POSTPONED, (self._due, self._post.id, due, tries, error))
         self._due = due
 
-    def _next_try(self, pause: int) -> int:
-        """Posts that fail together often need one service, so their pauses are random."""
-        rng = self._activation.runtime.kernel.rng
-        return max(1, self._now() + round(pause * rng.uniform(0.5, 1.0)))
+    def _next_try(self, failures: int) -> int:
+        pause = retry_pause(failures, self._activation.runtime.kernel.rng)
+        return max(1, self._now() + round(pause * SECOND))
 
     def _text_of(self, error: BaseException) -> str:
         if is_secret(self._activation.kind.cls, event_of(self._post.data)):
@@ -184,8 +228,3 @@ class Delivery:
 def counts_as_try(error: BaseException) -> bool:
     """Return whether a post is at fault, and not a deploy that is under way."""
     return not isinstance(error, NewerState)
-
-
-def is_final(error: BaseException) -> bool:
-    """Return whether an error refuses a post, so that another try is of no use."""
-    return isinstance(error, Rejected) and not isinstance(error, MiddlewareFailed)

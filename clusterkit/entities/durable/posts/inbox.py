@@ -62,8 +62,11 @@ class Inbox:
             self._activation.inbox = None
 
     def take(self, page: Page) -> None:
-        """Queue the posts that a query has returned, unless the run has ended."""
+        """Queue the posts that a query has returned, unless they have to wait."""
         if self._activation.inbox is not self:
+            return
+        if self._office.backoff.left(self._activation.name):
+            self.end()
             return
         self._reads += 1
         self._read_at = page.now
@@ -93,7 +96,9 @@ class Inbox:
         if not self._posts:
             return
         post = self._posts.popleft()
-        delivery = Delivery(activation, post, self.now)
+        delivery = Delivery(
+            activation, self._office.refunded(activation.name, post), self.now
+        )
         turn = await delivery.run(counts_first=self.is_suspect(post))
         if turn is None:
             return

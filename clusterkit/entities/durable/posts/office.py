@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Final, cast as typed
@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final, cast as typed
 import trio
 
 from clusterkit.cluster.reserved_names import ENTITIES
+from clusterkit.entities.backoff import Backoff
 from clusterkit.entities.durable.posts import reads
 from clusterkit.entities.durable.starter import Starter
 from clusterkit.entities.handover_protocol import MAX_KEYS
@@ -28,7 +29,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from clusterkit.entities.durable.activation import DurableActivation
+    from clusterkit.entities.durable.posts.delivery import Delivery
     from clusterkit.entities.durable.posts.inbox import Inbox
+    from clusterkit.entities.durable.posts.post import Post
     from clusterkit.entities.durable.posts.reads import Backlog
     from clusterkit.entities.durable.tables import Tables
     from clusterkit.entities.host import EntityHost
@@ -61,10 +64,14 @@ class PostOffice:
 
     Attributes:
         failures: Tries that have failed on this host, by the receiver's kind.
+        backoff: The receivers that take no post on this host for now.
     """
 
     def __init__(self, host: EntityHost, tables: Tables) -> None:
         self.failures: Counter[str] = Counter()
+        self.backoff = Backoff(host.runtime)
+        self._lost: dict[str, dict[int, int]] = {}  # true tries, by receiver and post
+        self._counted: dict[Delivery, None] = {}
         self._host = host
         self._tables = tables
         self._runtime = host.runtime
@@ -150,6 +157,39 @@ class PostOffice:
         if (more := self._throttle.due(event, kind)) is not None:
             log(logger, level, event, **fields, **more)
 
+    # Tries that do not count.
+
+    def note_loss(self, name: str, post: Post) -> None:
+        """Remember the tries of a post before a lost race or an outage."""
+        self._lost.setdefault(name, {})[post.id] = post.tries
+
+    def note_win(self, name: str, post: Post) -> None:
+        """Forget the losses of a post whose try is committed."""
+        self.backoff.win(name)
+        if name in self._lost:
+            self._lost[name].pop(post.id, None)
+
+    def refunded(self, name: str, post: Post) -> Post:
+        """Return a post without the tries since this host has lost one of them."""
+        tries = self._lost[name].get(post.id) if name in self._lost else None
+        return post if tries is None else post._replace(tries=min(tries, post.tries))
+
+    @contextmanager
+    def refunding(self, delivery: Delivery) -> Iterator[None]:
+        """Let a shutdown take back the counted try whose handler runs in the block."""
+        if self._runtime.ending is not None:
+            delivery.refund()
+        self._counted[delivery] = None
+        try:
+            yield
+        finally:
+            del self._counted[delivery]
+
+    def refund_tries(self) -> None:
+        """Let the shutdown of this host use up no try of the posts that run now."""
+        for delivery in self._counted:
+            delivery.refund()
+
     # Wake-ups.
 
     def wake(self, name: str) -> None:
@@ -172,7 +212,7 @@ class PostOffice:
     def wake_here(self, name: str) -> None:
         """Wake a receiver that this host owns; start it if it does not run."""
         self.look_soon()
-        if not self._wake_running(name):
+        if not self.backoff.left(name) and not self._wake_running(name):
             self._starter.start(name)
 
     def _wake_running(self, name: str) -> bool:
@@ -200,7 +240,10 @@ class PostOffice:
     def until_due(self, transaction: Transaction) -> float:
         """Return the seconds until a receiver here can take a post; see `ClockUser`."""
         tries = reads.next_tries(transaction)
-        return min((wait for n, wait in tries if self._starter.serves(n)), default=inf)
+        serves, rests = self._starter.serves, self.backoff.left
+        return min(
+            (wait for n, wait in tries if serves(n) and not rests(n)), default=inf
+        )
 
     def clock_skipped(self, seconds: float) -> None:
         """Look at the store at once; see `ClockUser`."""
@@ -239,8 +282,10 @@ class PostOffice:
         if counts:
             self._counted_at = now
             self._set_aside = [b for b in found if b.set_aside]
+        earlier = {b.name: b for b in self._backlogs if b.name in self._lost}
         self._backlogs = [b for b in found if b.waiting]
         self._counts = Counter({b.name: b.waiting for b in self._backlogs})
+        self._follow_rivals(earlier)
         due = [b.name for b in self._backlogs if b.is_due and self._owns(b.name)]
         self._starter.keep_rests(due)
         if self._backlogs:
@@ -248,6 +293,15 @@ class PostOffice:
         for name in due:
             self.wake_here(name)
         self.wake_overdue()
+
+    def _follow_rivals(self, earlier: dict[str, Backlog]) -> None:
+        """Go on backing off while another host takes the posts, until none is left."""
+        for backlog in self._backlogs if earlier else ():
+            if backlog.has_moved_since(earlier.get(backlog.name, backlog)):
+                self.backoff.extend(backlog.name)
+        for name in self._lost.keys() - self._counts.keys():
+            del self._lost[name]
+            self.backoff.win(name)
 
     def wake_overdue(self) -> None:
         """Wake once the receivers of other hosts that lag, as their host may be idle."""

@@ -22,11 +22,12 @@ POSTED: Final = Part(
 TAKEN: Final = Part(
     "taken",
     {"due": int, "id": int},
-    # With a join, PostgreSQL often reads the whole table, which is mostly dead rows.
-    """delete from ck_post where ctid = any (array(
-      select (select ctid from ck_post kept where kept.kind = given.kind
-        and kept.key = given.key and kept.due = given.due and kept.id = given.id)
-      from given))""",
+    # Only a match by the key finds a row that another transaction has just updated. The
+    # last line is always true. It makes PostgreSQL expect one row and use the index; for
+    # more it often reads the whole table, which is mostly dead rows.
+    """delete from ck_post kept using given where kept.kind = given.kind
+    and kept.key = given.key and kept.due = given.due and kept.id = given.id
+    and given.place + 0 = given.place and given.id + 0 = given.id""",
     sqlite="""delete from ck_post
     where (kind, key, due, id) in (select kind, key, due, id from given)""",
 )

@@ -28,9 +28,6 @@ it holds back the later posts of the sender."""
 MAX_TRIES: Final = 12
 """Tries after which a post is set aside."""
 
-LONGEST_PAUSE: Final = 300
-"""Seconds between two tries. The pause doubles from a second."""
-
 
 class Post(NamedTuple):
     """A post, as its receiver has read it.
@@ -89,8 +86,3 @@ def event_of(data: bytes) -> str:
     """Return the handler's name from the beginning of `data`; "" if that is damaged."""
     event = first_item(data)
     return event if type(event) is str else ""
-
-
-def pause_after(tries: int) -> int:
-    """Return the full pause that follows a number of tries."""
-    return min(1 << max(tries - 1, 0), LONGEST_PAUSE) * SECOND

@@ -9,11 +9,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from clusterkit.entities.durable.posts.post import (
-    LONGEST_PAUSE,
     SECOND,
     SET_ASIDE,
     Post,
 )
+from clusterkit.entities.retry_pause import LONGEST_PAUSE
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -122,6 +122,10 @@ class Backlog(NamedTuple):
     def name(self) -> str:
         """The receiver, as `kind/key`."""
         return f"{self.kind}/{self.key}"
+
+    def has_moved_since(self, earlier: Backlog) -> bool:
+        """Return whether a host has taken some of its posts."""
+        return self.waiting < earlier.waiting or self.age < earlier.age
 
 
 def pages(receivers: Sequence[tuple[str, str]], transaction: Transaction) -> list[Page]:

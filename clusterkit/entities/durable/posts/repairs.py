@@ -15,11 +15,11 @@ from clusterkit.entities.durable.posts.delivery import NO_END
 from clusterkit.entities.durable.posts.post import (
     AT_ONCE,
     HURRIED,
-    LONGEST_PAUSE,
     SECOND,
     SET_ASIDE,
     event_of,
 )
+from clusterkit.entities.retry_pause import LONGEST_PAUSE
 from clusterkit.locks.schedule import as_text
 from clusterkit.store.schema import exists
 
