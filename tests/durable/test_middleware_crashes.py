@@ -1,0 +1,73 @@
+"""A middleware's crash is a crash, also as an earlier release sends and stores it."""
+
+from __future__ import annotations
+
+import pytest
+
+from clusterkit import Middleware, Rejected, call
+from clusterkit.errors import RemoteFault
+from clusterkit.testing import simulated
+
+from .tills import STORE, Till, cluster, script
+
+once = simulated(seeds=[0])
+
+
+def old_crash():
+    """Return the error that earlier releases make of a middleware's crash."""
+    error = Rejected("middleware failed: OSError: away")
+    error.code = "middleware_failed"
+    return error
+
+
+class Flaky(Middleware):
+    """Crashes once, with the name of an error that callers repeat."""
+
+    crashes = 1
+
+    def incoming(self, message):
+        if message.event == "add" and self.crashes:
+            self.crashes -= 1
+            raise type("DecodeError", (Exception,), {})("bad token")
+
+
+@once
+async def test_the_caller_gets_a_fault_and_the_key_stays_free(sim):
+    a = await sim.start(
+        "a", entities=[Till], store=STORE, middleware=[flaky := Flaky()]
+    )
+    keyed = a.entity(Till, "ann").idempotent("one")
+    with pytest.raises(RemoteFault, match="MiddlewareFailed: DecodeError: bad token"):
+        await keyed.call(Till.add, 5)
+    assert await keyed.call(Till.add, 5) == 5
+    flaky.crashes, keyed = 1, a.entity(Till, "bob").idempotent("two")
+    with pytest.raises(
+        RemoteFault, match="bad token"
+    ):  # in a call that its handler makes
+        await keyed.call(Till.ask, "ann")
+    assert await keyed.call(Till.ask, "ann") == 5
+
+
+@once
+async def test_the_rejection_of_an_earlier_host_is_a_fault(sim):
+    web, a = await cluster(sim, "a")
+    script(a, old_crash())
+    with pytest.raises(RemoteFault, match="away") as caught:
+        await web.entity(Till, "ann").call(Till.add, 5)
+    assert caught.value.type == "MiddlewareFailed"
+
+
+@once
+async def test_a_crash_that_an_earlier_release_has_stored_is_a_fault(sim):
+    errors = [old_crash()]
+
+    class Old(Till, kind="till"):
+        @call
+        def earn(self) -> None:
+            if errors:
+                raise errors.pop()
+
+    a = await sim.start("a", entities=[Old], store=STORE)
+    for _ in "12":
+        with pytest.raises(RemoteFault, match="away"):
+            await a.entity(Old, "ann").idempotent("one").call(Old.earn)
