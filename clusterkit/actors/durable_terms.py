@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from clusterkit.actors.handler_errors import WrongMark, not_a_handler
 from clusterkit.actors.handlers import CallHandler, CastHandler, Marked
-from clusterkit.actors.turn import current_turn
 from clusterkit.errors import ConfigError
 from clusterkit.names import OWNER, check_timeout
 from clusterkit.wire.turn import why_no_key
@@ -22,11 +21,17 @@ class Terms(NamedTuple):
         timeout: Seconds for all tries; None for `Config.durable_timeout`.
         key: The idempotency key.
         is_post: Whether the message is a post.
+        is_probe: Whether the call only waits for a host, and then raises `HostFound`.
     """
 
     timeout: float | None = None
     key: str | None = None
     is_post: bool = False
+    is_probe: bool = False
+
+
+class HostFound(Exception):
+    """Ends a probe, which has sent nothing: the sender knows a host of the entity."""
 
 
 class Keyed:
@@ -46,19 +51,13 @@ class Keyed:
         return f"<{type(self).__name__} {self._ref.name}>"  # a key may be a secret
 
 
-def turn_on(runtime: object) -> Any:
-    """Return the turn that the current code belongs to, if it is one of this node."""
-    turn = current_turn.get()
-    return turn if turn is not None and turn.activation.runtime is runtime else None
-
-
 def checked_timeout(timeout: object) -> float | Terms:
     """Return a `Duration` as seconds, also within `Terms`; see `check_timeout`."""
     if not isinstance(timeout, Terms):
         return check_timeout(timeout)
     if timeout.timeout is None:
         return timeout
-    return Terms(check_timeout(timeout.timeout), timeout.key, timeout.is_post)
+    return Terms(check_timeout(timeout.timeout), *timeout[1:])
 
 
 def checked_key(key: object, name: str, node: str | None) -> str:

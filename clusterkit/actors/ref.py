@@ -2,22 +2,24 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar
 
 from clusterkit.actors.durable_terms import (
+    HostFound,
     Keyed,
     Terms,
     check_cast,
     checked_key,
     keyed_event,
     posted_event,
-    turn_on,
 )
 from clusterkit.actors.handler_errors import not_a_handler
 from clusterkit.actors.handlers import CallHandler, CastHandler
 from clusterkit.actors.proxy import Proxy
 from clusterkit.actors.stream_handlers import StreamHandler
 from clusterkit.actors.subscription import watch_terms
+from clusterkit.actors.turn import current_turn
 from clusterkit.names import OWNER, Duration, to_seconds
 
 if TYPE_CHECKING:
@@ -29,6 +31,7 @@ if TYPE_CHECKING:
     from clusterkit.actors.stream import OpenStream
     from clusterkit.actors.subscription import Subscription
     from clusterkit.runtime.runtime import Runtime
+    from clusterkit.runtime.send.turn_posts import TurnPost
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -202,6 +205,11 @@ class ActorRef(Generic[S_co]):
         undone with the turn. Elsewhere it is a durable call that returns when the store
         has the message.
 
+        It joins the turn also if a client or another node of the same cluster has made the
+        reference. Its sender is then the turn's node, with the metadata from the outgoing
+        middleware of that client or node. A client that knows no host yet waits for one in
+        the `await`. A post to another cluster is a durable call.
+
         The arguments are encoded at once, so later changes of them do not count. Middleware
         sees the post when it is delivered, with the role, name and metadata of its sender.
         All posts of a turn share its commit, which has to end within `store_timeout`; so
@@ -231,7 +239,8 @@ class ActorRef(Generic[S_co]):
             operator.
 
         Cancellation:
-            In a turn it does not wait. Elsewhere the message is stored once or never.
+            A post that joins a turn does not wait for the store. Any other is stored once
+            or never.
         """
         return self._post(None, handler, args, kwargs)
 
@@ -240,11 +249,24 @@ class ActorRef(Generic[S_co]):
     ) -> Coroutine[Any, Any, None]:
         event = posted_event(handler, self.name, self.node)
         terms = Terms(self._timeout, key, is_post=True)
-        if (turn := turn_on(self._runtime)) is None:
-            return self._call(event, args, kwargs, terms)
-        # At once: a turn that forgets the `await` must not commit without its post.
-        self._runtime.durable.join_turn(turn, self.name, handler, args, kwargs, terms)
-        return _joined()
+        if current_turn.get() is not None:
+            post = self._runtime.durable.turn_post(
+                self.name, handler, args, kwargs, key
+            )
+            # At once: a turn that forgets the `await` must not commit without its post.
+            if post.join():
+                return _joined()
+            if post.needs_view:
+                return self._post_with_view(post, event, args, kwargs, terms)
+        return self._call(event, args, kwargs, terms)
+
+    async def _post_with_view(
+        self, post: TurnPost, event: str, args: Any, kwargs: Any, terms: Terms
+    ) -> None:
+        with suppress(HostFound):
+            await self._call(event, (), {}, terms._replace(is_probe=True))
+        if not post.join():
+            await self._call(event, args, kwargs, terms)
 
     def _call(self, event: str, *message: Any) -> Coroutine[Any, Any, Any]:
         runtime = self._runtime
@@ -467,9 +489,12 @@ class IdempotentRef(Keyed, Generic[S_co]):
     ) -> Coroutine[Any, Any, None]:
         """Store a message, unless that was done for this key; see `ActorRef.post`.
 
+        A key cannot join a turn. Through a client or another node the post is therefore a
+        durable call, which the turn does not undo; the host logs `post_outside_turn`.
+
         Raises:
             KeyReused: As for `call`.
-            ConfigError: This is a turn, whose posts need no key.
+            ConfigError: This is a turn of the reference's node, whose posts need no key.
 
         Cancellation:
             The message is stored once or never.

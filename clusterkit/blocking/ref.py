@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from contextvars import copy_context
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, TypeVar
 
 from clusterkit.actors.addressing import node_name
 from clusterkit.actors.durable_terms import (
+    HostFound,
     Keyed,
     Terms,
     check_cast,
     checked_key,
     keyed_event,
     posted_event,
-    turn_on,
 )
 from clusterkit.actors.handler_errors import not_a_handler
 from clusterkit.actors.handlers import CallHandler, CastHandler, is_durable_class
@@ -24,7 +24,7 @@ from clusterkit.actors.subscription import watch_terms
 from clusterkit.actors.turn import current_turn
 from clusterkit.blocking.streams import BlockingStream
 from clusterkit.blocking.subscription import BlockingSubscription
-from clusterkit.bridge.requests import Ask, CastNowait
+from clusterkit.bridge.requests import CastNowait
 from clusterkit.names import (
     OWNER,
     Duration,
@@ -112,7 +112,7 @@ class BlockingRef(Generic[S_co]):
         self, event: str, args: Any, kwargs: Any, terms: Terms = _PLAIN_TERMS
     ) -> Any:
         bridge, left = self._bridge.within(self._timeout, "durable_timeout")
-        terms = Terms(to_seconds(left), terms.key, terms.is_post)
+        terms = Terms(to_seconds(left), *terms[1:])
         return bridge.call(self._target(bridge), event, args, kwargs, terms)
 
     def post(
@@ -129,11 +129,12 @@ class BlockingRef(Generic[S_co]):
         event = posted_event(handler, self.name, self._at)
         terms = Terms(None, key, is_post=True)
         if current_turn.get() is not None:  # a handler waits for this thread
-            runtime = self._bridge.thread.runtime
-            if (turn := turn_on(runtime)) is not None:
-                post = turn, self.name, handler, args, kwargs, terms
-                join = partial(copy_context().run, runtime.durable.join_turn, *post)
-                self._bridge.carry(Ask(join))
+            calls = self._bridge.thread.runtime.durable
+            post = calls.turn_post(self.name, handler, args, kwargs, key)
+            if post.needs_view:
+                with suppress(HostFound):
+                    self._call_durably(event, (), {}, terms._replace(is_probe=True))
+            if post.join():
                 return
         self._call_durably(event, args, kwargs, terms)
 

@@ -142,6 +142,11 @@ class Codec:
         self._pack = self._packer()  # one for all messages
         self._spare: list[Callable[[Any], bytes]] = []
 
+    def copy(self) -> Codec:
+        """Return an equal codec, for another thread."""
+        make_ref = self._build.get(ext.REF)
+        return Codec(self.max_message, take_ref=self._take_ref, make_ref=make_ref)
+
     def _packer(self) -> Callable[[Any], bytes]:
         # With `autoreset`, an argument that fails to pack leaves nothing in the buffer
         # for the next message.

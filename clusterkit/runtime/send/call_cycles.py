@@ -20,7 +20,7 @@ from clusterkit.errors import BadArguments, ClusterError
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from trio.lowlevel import Task
 
@@ -100,7 +100,7 @@ class Cycles:
                 if pending.id in self._runtime.calls.pending:
                     cycle = await self._follow([first], set())
             if cycle:
-                pending.cycle = _described(cycle)
+                pending.cycle = _described(cycle, self._runtime.durable.is_durable)
             await trio.sleep_until(deadline)  # this limits the searches per second
         finally:
             self._searches -= 1
@@ -216,7 +216,7 @@ def _address(actor: str, node: str) -> str:
     return actor if "/" in actor else f"{actor}@{node}"
 
 
-def _described(cycle: list[Call]) -> str:
+def _described(cycle: list[Call], is_durable: Callable[[str], bool]) -> str:
     """Return the text for a cycle, with the remedy."""
 
     def steps() -> Iterator[str]:
@@ -225,7 +225,9 @@ def _described(cycle: list[Call]) -> str:
             if following.caller != call.callee:
                 yield f"{call.callee} waits for {following.caller} to start or stop"
 
-    return (
-        f"deadlock in a cycle of calls: {', '.join(steps())}; make one of these calls a "
-        "cast, or make it from a concurrent handler"
-    )
+    # A durable entity takes posts and no casts, and has no concurrent handlers.
+    forms = {"a post" if is_durable(call.callee) else "a cast" for call in cycle}
+    remedy = f"make one of these calls {' or '.join(sorted(forms))}"
+    if not all(is_durable(call.caller) for call in cycle):
+        remedy += ", or make it from a concurrent handler"
+    return f"deadlock in a cycle of calls: {', '.join(steps())}; {remedy}"

@@ -10,7 +10,9 @@ import time
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from clusterkit.runtime.send.turn_posts import join_turn
+import trio
+
+from clusterkit.runtime.send.turn_posts import TurnPost
 from clusterkit.wire.turn import CALLER_BYTES
 
 if TYPE_CHECKING:
@@ -43,6 +45,7 @@ class DurableCalls:
         kinds: The kinds that are durable on some host, or were so on their last one.
         wall_clock: Returns the seconds since 1970.
         store: On a host of durable kinds, the id of its store.
+        token: Leads from other threads to the node's.
         post_in_turn: There, adds a post to a turn. It takes the turn, the receiver, the
             event, both kinds of arguments, and the metadata.
     """
@@ -54,6 +57,7 @@ class DurableCalls:
         self.kinds: frozenset[str] = frozenset()
         self.wall_clock: Callable[[], float] = time.time
         self.store = ""
+        self.token = trio.lowlevel.current_trio_token()
         self._runtime = runtime
         self._seen: frozenset[str] = frozenset()
         self._last_number = 0
@@ -97,6 +101,23 @@ class DurableCalls:
         hosts, store = (self.hosts or {}).items(), self.store
         return [n for n, host in hosts if kind in host.kinds and host.store != store]
 
+    def shares_cluster_with(self, other: Runtime) -> bool:
+        """Return whether a node or client knows a host of this host's cluster.
+
+        The id of the store does not tell: a copy of a store has the same. Neither do the
+        name and the address, which may be those of a loopback. All three have to match.
+        """
+        runtime, announced = self._runtime, other.durable.hosts
+        ours = {host.node for host in runtime.router.placement.hosts}
+        for node in (host.node for host in other.router.placement.hosts):
+            # In a partition this host knows the address of one that it takes for dead.
+            if node in ours or runtime.kernel.address_of(node.id) == node.address:
+                if announced is None:  # its connected node does not pass the store on
+                    return True
+                if node.id in announced and announced[node.id].store == self.store:
+                    return True
+        return False
+
     def longest_call(self, actor: str) -> float:
         """Return the seconds that a call to an entity may take without `within`."""
         config, kind = self._runtime.config, actor.partition("/")[0]
@@ -106,9 +127,9 @@ class DurableCalls:
 
     # Posts
 
-    def join_turn(self, *post: Any) -> None:
-        """Add a post to the turn of its sender; see `turn_posts.join_turn`."""
-        join_turn(self._runtime, *post)
+    def turn_post(self, *post: Any) -> TurnPost:
+        """Return a post that the current turn sends through this node or client."""
+        return TurnPost(self._runtime, *post)
 
     # Numbers
 

@@ -63,6 +63,7 @@ class Envelope:
         durable: The state of a call to a durable entity.
         is_post: Whether it is a post: a call from outside, or a cast in a turn, which is
             never sent.
+        is_probe: Whether it ends as soon as it has a node; see `Terms`.
         began: When the message began to wait.
         metadata: What middleware has added.
         may_wait: Whether a cast waits, rather than raise, if it cannot be queued.
@@ -87,7 +88,7 @@ class Envelope:
     context: Context | None = None
     make: Callable[[], Pending] = Pending
     opener: Opener
-    is_resolved = is_admitted = is_post = False
+    is_resolved = is_admitted = is_post = is_probe = False
     on_end: tuple[Callable[[BaseException | None], None], ...] = ()
     link: Link | None = None
     data = b""

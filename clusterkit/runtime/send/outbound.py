@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit import shortcuts
-from clusterkit.actors.durable_terms import Terms, checked_timeout
+from clusterkit.actors.durable_terms import HostFound, Terms, checked_timeout
 from clusterkit.actors.metadata import Metadata, checked, stamp
 from clusterkit.actors.middleware import Message
 from clusterkit.actors.turn import WAKE, held_turn
@@ -96,7 +96,7 @@ class Outbound:
         if node == OWNER:
             made.asked = timeout
             if terms is not None:
-                made.is_post = terms.is_post
+                made.is_post, made.is_probe = terms.is_post, terms.is_probe
                 made.durable = DurableCall(runtime, made, terms)
         return made
 
@@ -109,6 +109,8 @@ class Outbound:
             if not envelope.is_resolved:
                 if (wait := runtime.resolver.resolve(envelope)) is not None:
                     return wait
+                if envelope.is_probe:
+                    raise HostFound  # noqa: TRY301 - the call ends as after any error
                 envelope.is_resolved = True
                 if envelope.kind == m.CAST:  # it may wait as long again for room
                     envelope.began = runtime.now()
@@ -323,6 +325,8 @@ class Outbound:
                     "a serial handler cannot call its own actor, which waits for it: "
                     f"write await self.{event}(…)"
                 )
+                if process.has_gate:
+                    what += ", or post to self.ref for a turn of its own"
             raise CallingSelf(what, to=actor, event=event)
         runtime.backpressure.require_room(process, event)
         if envelope.kind == m.CALL:

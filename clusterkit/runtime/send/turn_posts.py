@@ -2,55 +2,136 @@
 
 from __future__ import annotations
 
+import logging
+from concurrent.futures import Future
+from contextvars import copy_context
 from typing import TYPE_CHECKING, Any
 
+from clusterkit.actors.turn import current_turn
 from clusterkit.errors import BadArguments, ConfigError
 from clusterkit.wire.messages import CAST
+from clusterkit.wire.stream_values import decode_value, encode_value
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from clusterkit.actors.durable_terms import Terms
     from clusterkit.actors.handlers import Marked
     from clusterkit.runtime.runtime import Runtime
 
 
-def join_turn(
-    runtime: Runtime,
-    turn: Any,
-    actor: str,
-    handler: Marked,
-    args: Sequence[Any],
-    kwargs: Mapping[str, Any],
-    terms: Terms,
-) -> None:
-    """Show a post to middleware, as a cast to this node, and add it to a turn.
+class TurnPost:
+    """A post that the code of the current turn sends, in any thread.
 
-    Raises:
-        ConfigError: The post has a key, or its receiver has another store.
-        TypeError: The arguments do not fit the handler.
+    Args:
+        sender: The node or client that has made the reference.
+        actor: The receiver, as `kind/key`.
+        handler: Its handler.
+        args: The arguments.
+        kwargs: The keyword arguments.
+        key: The idempotency key.
+
+    Attributes:
+        needs_view: Whether the sender has to find a host before its cluster is known.
     """
-    runtime.thread.require()
-    turn.require_open("post")
-    if terms.key is not None:
-        raise ConfigError(
-            "a post in a turn takes effect once with that turn, and has no key; leave "
-            "out idempotent(…)"
+
+    def __init__(
+        self,
+        sender: Runtime,
+        actor: str,
+        handler: Marked,
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        key: str | None,
+    ) -> None:
+        self._turn = current_turn.get()
+        self._host: Runtime = self._turn.activation.runtime
+        self._sender, self._actor, self._handler = sender, actor, handler
+        self._args, self._kwargs, self._key = args, kwargs, key
+        self._kind = actor.partition("/")[0]
+        has_view = self._kind in sender.router.placement.kinds
+        self.needs_view = not (has_view or self._turn.has_ended or self._is_for_turn())
+
+    def __repr__(self) -> str:
+        return f"<TurnPost to {self._actor} in {self._turn!r}>"
+
+    def join(self) -> bool:
+        """Add the post to the turn; return False if it has to be sent as a call.
+
+        Raises:
+            ConfigError: The turn's node sends it with a key, or to another store.
+            TypeError: The arguments do not fit the handler.
+        """
+        host = self._host
+        if not self._is_for_turn():
+            return False
+        if host.thread.is_here:
+            return self._join()
+        joined = Future[bool]()
+        host.durable.token.run_sync_soon(copy_context().run, self._join_for, joined)
+        return joined.result(host.config.durable_timeout)
+
+    def _is_for_turn(self) -> bool:
+        host = self._host
+        if host.thread.copied:  # the turn belongs to the parent process
+            return False
+        return self._sender is host or (
+            not self._turn.has_ended
+            and host.durable.shares_cluster_with(self._sender)
+            and not host.durable.with_other_store(self._kind)
         )
-    _check_arguments(handler, args, kwargs)
-    _require_same_store(runtime, actor)
-    outbound, event = runtime.outbound, handler.event
-    envelope = outbound.envelope(CAST, runtime.name, actor, event, args, kwargs)
-    envelope.is_post = True
-    try:
-        for observe in outbound.observers:
-            observe(envelope)
-        metadata = envelope.metadata or {}
-        runtime.durable.post_in_turn(turn, actor, event, args, kwargs, metadata)
-    except BaseException as error:
-        envelope.end(error)
-        raise
-    envelope.end(None)
+
+    def _join_for(self, joined: Future[bool]) -> None:
+        try:
+            joined.set_result(self._join())
+        except BaseException as error:  # noqa: BLE001 - the sender's thread raises it
+            joined.set_exception(error)
+
+    def _join(self) -> bool:
+        """Decide in the thread of the turn, which may have ended meanwhile."""
+        turn = self._turn
+        if self._sender is self._host:
+            turn.require_open("post")
+            if self._key is not None:
+                raise ConfigError(
+                    "a post in a turn takes effect once with that turn, and has no key; "
+                    "leave out idempotent(…)"
+                )
+            _require_same_store(self._host, self._actor)
+        elif turn.has_ended:
+            return False
+        elif self._key is not None:  # only a turn of the receiver can store the key
+            fields = {
+                "entity": turn.activation.name,
+                "to": self._actor,
+                "remedy": "leave out idempotent(…), so that the turn can undo the post",
+            }
+            report = turn.activation.durables.posts.report
+            report("post_outside_turn", logging.WARNING, self._kind, **fields)
+            return False
+        self._add()
+        return True
+
+    def _add(self) -> None:
+        """Show the post to the sender's middleware, as a cast to itself, and add it."""
+        sender, actor, event = self._sender, self._actor, self._handler.event
+        args, kwargs, outbound = self._args, self._kwargs, sender.outbound
+        _check_arguments(self._handler, args, kwargs)
+        envelope = outbound.envelope(CAST, sender.name, actor, event, args, kwargs)
+        envelope.is_post = True
+        try:
+            for observe in outbound.observers:
+                observe(envelope)
+            if sender is not self._host:  # a client names the node of its references
+                codec = sender.kernel.codec.copy()
+                copy = decode_value(codec, encode_value(codec, [args, kwargs]))
+                if isinstance(copy, list):  # or else its delivery says what is wrong
+                    args, kwargs = copy
+            post = actor, event, args, kwargs, envelope.metadata or {}
+            self._host.durable.post_in_turn(self._turn, *post)
+        except BaseException as error:
+            envelope.end(error)
+            raise
+        envelope.end(None)
 
 
 def _check_arguments(
