@@ -69,8 +69,7 @@ class Config:
     call_timeout: float = 5.0
     """How long a call waits for its answer; 5 s is also the default of Erlang's
     `gen_server:call/2`. Override it for one call with `ref.within()` or
-    `node.call(timeout=)`. For a durable entity it limits the first try of a call, and
-    doubles after each try that has timed out."""
+    `node.call(timeout=)`. A call to a durable entity has `durable_timeout` instead."""
 
     durable_timeout: float = 30.0
     """How long a call or post to a durable entity is repeated, through crashes, moves and

@@ -68,7 +68,9 @@ class DurableEntity(Entity, Generic[S]):
     A turn is the handling of one message. One commit stores all that the turn has done:
     its changes of `state`, its answer, its posts, its reminders, and the tasks that it
     has started or cancelled. Nobody sees them before that. If the handler raises, they
-    are undone. Other attributes of the instance are neither stored nor undone.
+    are undone. Other attributes of the instance are neither stored nor undone, so after
+    a crash the instance starts anew. That waits until its tasks have ended, for at most
+    ten minutes or their `grace`, whichever is longer.
 
     The type in the brackets is that of `state`. It may be a dataclass, a pydantic model,
     a `TypedDict` or an attrs class, each also with `| None`. A number or a container
@@ -92,8 +94,8 @@ class DurableEntity(Entity, Generic[S]):
 
     Guarantees:
         An answer means that the turn is committed. `Rejected` and `RemoteFault` mean that
-        it has changed nothing. After a timeout it has taken effect once or never. A
-        handler may run more than once, and so may its requests to the outside. A caller
+        it has changed nothing. After a timeout it has taken effect once or never. After
+        a fault a handler may run again, and so may its requests to the outside. A caller
         gives up with `NodeDown` when four hosts have died during its call, since the
         handler may be what kills them.
     """
@@ -193,15 +195,16 @@ class DurableEntity(Entity, Generic[S]):
         _keeper(self, "delete").delete_state(self)
 
     async def committed(self) -> None:
-        """Wait until the turns before this one are committed.
+        """Wait until the store confirms that this turn has begun with the latest state.
 
-        A turn may begin before that, and may see a state that never counts. So await this
-        before a request to the outside, such as a payment or a mail, and before a lock or
-        a change of `node.state`. Calls, casts, streams, channel messages and writes to the
-        store wait by themselves.
+        A turn may begin before the earlier turns are committed, or after another host has
+        changed the key. So await this before a request that depends on the state, such as
+        a payment or a mail, and before a lock or a change of `node.state`. It takes one
+        request to the store. Calls, casts, streams, channel messages and writes to the
+        store wait for the earlier turns by themselves.
 
         Raises:
-            NotSaved: One of them was not committed. This turn is undone, too.
+            NotSaved: The state does not count. This turn is undone, and runs again.
 
         Cancellation:
             Ends the wait.
@@ -249,7 +252,7 @@ class DurableKeeper(Protocol):
         """Reset the state, and let the commit remove the row, reminders and tasks."""
 
     async def wait_committed(self, entity: DurableEntity[Any]) -> None:
-        """Wait until the earlier turns are committed."""
+        """Wait until the store confirms the state that this turn has begun with."""
 
     def message_id(self, entity: DurableEntity[Any]) -> str:
         """Return the id of the message of this turn."""

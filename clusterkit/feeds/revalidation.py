@@ -1,20 +1,18 @@
 """Finds watched keys whose row another node has changed, as happens in a partition.
 
-Nothing else would: an idle entity does not run, and a durable one checks its version only
-in a turn. The times of the comparisons are those of `entities.revalidation`.
+A host compares only the entities that run, and a watched key may be idle. The times of the comparisons are those of `entities.revalidation`.
 """
 
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, cast as typed
+from typing import TYPE_CHECKING
 
 from clusterkit.entities.revalidation import BATCH, read_versions
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.entities.host import EntityHost
     from clusterkit.entities.kind import Kind
     from clusterkit.feeds.source import Source
@@ -43,8 +41,7 @@ async def renew_stale(
 def _shown(source: Source, kind: Kind) -> int | None:
     """Return the version that the watchers show; None if it is not theirs to compare."""
     if source.process is not None and kind.is_durable:
-        gate = typed("DurableActivation", source.process).gate
-        return None if gate.holds_changes else gate.version
+        return None
     activation = kind.activations.get(source.name)
     if source.row is None or (activation is not None and activation.last_save):
         return None

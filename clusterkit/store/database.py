@@ -100,6 +100,7 @@ class Database:
         self._throttle = LogThrottle(trio.current_time)
         self._outage_logged = False
         self._is_probing = False
+        self._cleared_doubt: object = None
 
     def __repr__(self) -> str:
         state = "closed" if self.is_closed else "down" if self.is_down else "open"
@@ -139,10 +140,36 @@ class Database:
         )
         return rows
 
+    async def read_replicated(self, work: Callable[[Transaction], R]) -> R:
+        """Return the result of a read, once the synchronous standby has what it shows.
+
+        PostgreSQL shows a commit too early if its wait for the standby was cut short, as
+        by a restart. So the first read after any sign of that is followed by an empty
+        write, which waits for the standby. Other reads cost nothing more.
+        """
+        result, _ = await self.request(work, "read")
+        doubt = getattr(self._engine, "doubt", None)
+        if doubt is not self._cleared_doubt:
+            try:
+                await self.request(lambda _: None, "transaction", follows_doubt=True)
+            except StoreDown as error:
+                text = (
+                    f"the store {self.location} answers reads, but confirms no write; "
+                    "see whether its synchronous standby is connected"
+                )
+                raise StoreDown(text, "not done") from error
+            self._cleared_doubt = doubt
+        return result
+
     async def request(
-        self, work: Callable[[Transaction], R], mode: Mode, timeout: float | None = None
+        self,
+        work: Callable[[Transaction], R],
+        mode: Mode,
+        timeout: float | None = None,
+        *,
+        follows_doubt: bool = False,
     ) -> tuple[R, bool]:
-        """Repeat work until it succeeds; see `transact`.
+        """Repeat work until it succeeds; see `transact`, and `Attempt.follows_doubt`.
 
         Returns:
             Its result, and whether an earlier attempt may have been committed, too.
@@ -152,7 +179,8 @@ class Database:
             raise self.closed_error(in_doubt=False)
         seconds = self.timeout if timeout is None else max(0.0, timeout)
         backoff = Backoff(0.01, 0.25, inf, 0.25)
-        attempt, in_doubt, failure = Attempt(), False, Unavailable("no answer")
+        attempt = Attempt(follows_doubt=follows_doubt)
+        in_doubt, failure = False, Unavailable("no answer")
         while True:
             began = trio.current_time()
             with trio.move_on_after(seconds) as scope:
@@ -168,7 +196,7 @@ class Database:
                             return result, in_doubt
                         self.retries += 1
                         in_doubt = in_doubt or attempt.in_doubt
-                        attempt = Attempt(follows_doubt=in_doubt)
+                        attempt = Attempt(follows_doubt=follows_doubt or in_doubt)
                         await trio.sleep(backoff.next_pause(0.0, self.rng))
                 except StoreError as error:
                     if in_doubt or attempt.in_doubt:

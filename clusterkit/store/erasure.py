@@ -4,17 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from clusterkit.store.answer_rows import erase_answers
 from clusterkit.store.schema import CRON, NEXT, exists, extra_range
 
 if TYPE_CHECKING:
     from clusterkit.store.engine import Transaction
 
-_TABLES: Final = {
-    "reminders": "reminder",
-    "tasks": "task",
-    "posts": "post",
-    "answers": "answer",
-}
+_TABLES: Final = {"reminders": "reminder", "tasks": "task", "posts": "post"}
 
 # A reminder may have extra rows, for its cron line and its next time.
 _EXTRA_REMINDERS: Final = "delete from ck_reminder where kind in (:cron, :next) and key > :low and key < :high"
@@ -32,7 +28,7 @@ class Erasure:
     def __init__(self, kind: str, key: str) -> None:
         self.kind = kind
         self.key = key
-        self.counts = dict.fromkeys(_TABLES, 0)
+        self.counts = dict.fromkeys((*_TABLES, "answers"), 0)
         self._transaction: Transaction | None = None
 
     def __repr__(self) -> str:
@@ -50,6 +46,8 @@ class Erasure:
             if exists(transaction, table):
                 sql = f"delete from ck_{table} where kind = :kind and key = :key returning 1"  # noqa: S608
                 self.counts[name] = len(transaction.execute(sql, kind=kind, key=key))
+        if exists(transaction, "answer"):
+            self.counts["answers"] = erase_answers(kind, key, transaction)
         low, high = extra_range(key)
         extras = {"cron": kind + CRON, "next": kind + NEXT}
         transaction.execute(_EXTRA_REMINDERS, **extras, low=low, high=high)

@@ -186,7 +186,8 @@ class Store:
         """Delete the value of a key, whatever its version; return whether it had one.
 
         The value is not decoded. If the key is an entity's, its reminders, durable tasks,
-        stored answers and the posts to it are deleted too. SQLite's files keep no copy.
+        stored answers and the posts to it are deleted too. SQLite's files keep no copy. A
+        call whose answer was on its way raises `DecodeError`, and does not run again.
 
         An entity that is running keeps its value in memory, but its next save fails. It then
         drops its changes with `EntityLost`, and starts again without a value.

@@ -215,10 +215,8 @@ async def test_a_delete_removes_all_rows_of_the_key_and_no_others(sim, by_progra
         keys = {
             key.split("\n")[0] for kind, key in found if kind.startswith("payments")
         }
-        # The repeat of the call above may have left an answer.
-        assert keys - ({"ann"} if table == "answer" and by_program else set()) == {
-            "anna"
-        }
+        # The numbers of open calls stay.
+        assert keys == ({"ann", "anna"} if table == "answer" else {"anna"})
 
 
 @once

@@ -12,6 +12,10 @@ place of `dispatch` and `complete`:
 - `gate` then runs the callbacks and sends the answers. After a failure it refuses all
   turns of this run with `NotSaved`, and ends the entity.
 
+A post from outside is a turn without a handler; `outside_posts` lets it pass a running
+one. `late_restart` lets the tasks of an entity outlast a crash. `revalidation` ends the
+entities that another node has changed.
+
 Anything else joins a commit through the `Turn`: `add` takes a row, `add_source` asks
 for rows when the commit begins, and `after_commit` takes a callback. An undo drops all
 three.

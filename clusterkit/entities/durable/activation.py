@@ -20,8 +20,10 @@ from clusterkit.entities.durable import outcome, reminders
 from clusterkit.entities.durable.answers.answers import Answers
 from clusterkit.entities.durable.answers.ticket import unwrap
 from clusterkit.entities.durable.gate import Gate
+from clusterkit.entities.durable.late_restart import restart_after_crash
+from clusterkit.entities.durable.mailbox import DurableMailbox
+from clusterkit.entities.durable.outside_posts import store_beside_turn, store_post
 from clusterkit.entities.durable.posts.inbox import Inbox
-from clusterkit.entities.durable.posts.sending import accept_post
 from clusterkit.entities.durable.tasks.keeper import DurableTasks
 from clusterkit.entities.durable.tasks.parts import MARKS
 from clusterkit.entities.durable.turn import Turn
@@ -32,10 +34,13 @@ from clusterkit.runtime.process.loop import INFO
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
+    import trio
+
     from clusterkit.actors.durable import DurableEntity, DurableKeeper
     from clusterkit.actors.entity import Entity, Reminder
     from clusterkit.entities.durable.answers.ticket import Ticket
     from clusterkit.entities.durable.host import DurableHost
+    from clusterkit.entities.durable.late_restart import LateRestart
     from clusterkit.entities.kind import Kind
     from clusterkit.errors import CallError, RemoteFault, StoreError
     from clusterkit.wire.messages import Record
@@ -55,27 +60,47 @@ class DurableActivation(Activation):
         gate: The turns that are not confirmed yet. Each run has a new one.
         inbox: Delivers its posts; None while it knows of none.
         kept: The entity's `state`, and its encoding after the last turn; only in a run.
+        late_restart: The restart that waits for the tasks of this run, after a crash.
+        storing: Set by the task that stores posts beside a turn; None without that task.
         turn: The turn that has begun and not ended.
     """
 
-    __slots__ = ("answers", "durables", "gate", "inbox", "kept", "turn")
+    __slots__ = (
+        "answers",
+        "durables",
+        "gate",
+        "inbox",
+        "kept",
+        "late_restart",
+        "storing",
+        "turn",
+    )
 
     has_gate: ClassVar[bool] = True
 
     answers: Answers
     kept: State
+    mailbox: DurableMailbox
 
     def __init__(self, durables: DurableHost, kind: Kind, name: str) -> None:
         super().__init__(durables.host, kind, name)
         self.durables = durables
         self.gate = Gate(self, 0)
         self.inbox: Inbox | None = None
+        self.late_restart: LateRestart | None = None
+        self.mailbox = DurableMailbox(self.mailbox.mark, self.mailbox.byte_mark)
+        self.storing: trio.Event | None = None
         self.turn: Turn | None = None
 
     @property
     def entity(self) -> DurableEntity[Any]:
         """The instance that runs."""
         return typed("DurableEntity[Any]", self.server)
+
+    @property
+    def is_loaded(self) -> bool:
+        """Whether a run has the state, and its gate the version of that state."""
+        return hasattr(self, "answers")
 
     @property
     def tasks(self) -> DurableTasks | None:
@@ -142,29 +167,25 @@ class DurableActivation(Activation):
             self.runtime.inbound_calls.fail(origin, record, error)
             origin.wake()
             return
-        turn = self.begin(record, origin)
-        turn.is_call, turn.is_cast = is_call, not is_call
-        if ticket is None:
-            await outcome.run_turn(turn)
+        if ticket is not None and ticket.head.is_post:
+            (self.mailbox.posts or {}).pop(id(record), None)
+            await store_post(self, record, origin, ticket)
         else:
-            await self._run_once(turn, ticket)
-        self.end(turn)
+            turn = self.begin(record, origin)
+            turn.is_call, turn.is_cast = is_call, not is_call
+            if ticket is None:
+                await outcome.run_turn(turn)
+            else:
+                await self._run_once(turn, ticket)
+            self.end(turn)
         if self.gate.is_full:
             await self.wait_for_room()
 
     async def _run_once(self, turn: Turn, ticket: Ticket) -> None:
         """Run a try of a call, unless its answer is known; and record the answer."""
-        if ticket.head.is_post:  # middleware sees it when it is delivered
-            await outcome.run_unseen(turn, partial(self._accept_post, turn, ticket))
-        else:
-            turn.message_id = partial(ticket.message_id, self.name)
-            await outcome.run_turn(turn, partial(self.answers.recall, turn, ticket))
+        turn.message_id = partial(ticket.message_id, self.name)
+        await outcome.run_turn(turn, partial(self.answers.recall, turn, ticket))
         self.answers.record(turn, ticket)
-
-    async def _accept_post(self, turn: Turn, ticket: Ticket) -> None:
-        handler = self.server._clusterkit_handlers.get(ticket.head.event)  # noqa: SLF001
-        if not await self.answers.recall(turn, ticket, handler):
-            accept_post(turn, turn.record or [], turn.origin)
 
     def handle_call(self, event: str, args: list[Any], kwargs: dict[str, Any]) -> Any:
         """Answer the calls that every entity has, or pass a call to the entity."""
@@ -185,6 +206,9 @@ class DurableActivation(Activation):
         """Begin a turn in the entity's task; `end` must follow."""
         turn = self.turn = Turn(self, record, origin)
         self.current_caller = None
+        self.mailbox.on_post = partial(store_beside_turn, self)
+        if self.mailbox.posts:
+            store_beside_turn(self)
         current_turn.set(turn)
         return turn
 
@@ -194,10 +218,10 @@ class DurableActivation(Activation):
         turn.error = None  # its traceback holds the frames of the handler
         self.gate.add(turn)
         if turn.crash is not None:
-            self.exit(turn.crash)
+            restart_after_crash(self, turn.crash)
 
     def _leave(self, turn: Turn) -> None:
-        turn.has_ended, self.turn = True, None
+        turn.has_ended, self.turn, self.mailbox.on_post = True, None, None
         current_turn.set(None)
 
     async def wait_for_room(self) -> None:
@@ -213,7 +237,7 @@ class DurableActivation(Activation):
             NotSaved: One of them was not.
         """
         gate = self.gate
-        await gate.wait_until_empty()
+        await gate.wait_for_ended()
         gate.require_sound()
 
     def open_turn(self, entity: object, what: str) -> Turn:
@@ -287,8 +311,9 @@ class DurableActivation(Activation):
         return await reminders.list_all(turn)
 
     async def wait_committed(self, entity: DurableEntity[Any]) -> None:
-        """Wait until the earlier turns are confirmed."""
+        """Wait until the earlier turns are confirmed, and the version as of now."""
         self.open_turn(entity, "self.committed()")
+        self.gate.add(Turn(self))  # an empty turn gets a check, or shares a commit
         await self.committed()
 
     def message_id(self, entity: DurableEntity[Any]) -> str:
@@ -308,7 +333,8 @@ class DurableActivation(Activation):
 
     def has_open_calls(self) -> bool:
         """Return whether calls or casts wait at the gate, or posts are being delivered."""
-        return self.gate.holds_messages or self.inbox is not None
+        is_posting = self.inbox is not None or self.storing is not None
+        return is_posting or self.gate.holds_messages
 
     def report_crash(
         self, error: BaseException, record: list[Any] | None, origin: Any = None
@@ -331,9 +357,10 @@ class DurableActivation(Activation):
         else:
             outcome.answer_with(self.turn, fault)
 
-    def end_unconfirmed(self, error: StoreError) -> None:
-        """End this run, because the store has not confirmed some of its turns."""
-        self.host.report_failure(self.kind, self.name, error)
+    def end_unconfirmed(self, error: StoreError | None) -> None:
+        """End this run, whose version is not confirmed; an `error` has failed turns."""
+        if error is not None:
+            self.host.report_failure(self.kind, self.name, error)
         self.close("stale")
 
     async def _drain(self, reason: str) -> str:
@@ -343,6 +370,8 @@ class DurableActivation(Activation):
         if (tasks := self.tasks) is not None:
             reason = await tasks.close(reason)
             tasks.release()
+        if self.storing is not None:
+            await self.storing.wait()
         await self.gate.wait_until_empty()
         if tasks is not None:
             tasks.hand_back()
@@ -358,7 +387,7 @@ class DurableActivation(Activation):
     def _lose(self, lost: tuple[int, int], reason: str) -> None:
         super()._lose(lost, reason)
         self._abort_turn()
-        inbox, self.inbox = self.inbox, None
+        inbox, self.inbox, self.late_restart = self.inbox, None, None
         if inbox is not None and self.gate.failure is None:  # or else at the next look
             self.durables.posts.wake(self.name)
         if hasattr(self, "kept"):

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from clusterkit.entities.durable.tables import KEEP, Commit
-from clusterkit.errors import Stale, StoreDown, StoreError, StoreReadOnly
+from clusterkit.errors import StoreDown, StoreError, StoreReadOnly
 from clusterkit.store.batch import BATCH, BATCH_BYTES
 
 if TYPE_CHECKING:
@@ -56,11 +56,16 @@ class Committer:
 
     def enlist(self, gate: Gate, waiting: Group) -> None:
         """Note that turns wait at a gate that has no commit or check under way."""
-        if waiting.has_changes:
+        if waiting.needs_commit:
             self._checks.gates.pop(gate, None)
             self._commits.add(gate)
         else:
             self._checks.add(gate)
+
+    def withdraw(self, gate: Gate) -> None:
+        """Forget a gate that has failed."""
+        self._commits.gates.pop(gate, None)
+        self._checks.gates.pop(gate, None)
 
     async def run_commits(self) -> None:
         """Commit until cancelled."""
@@ -114,7 +119,7 @@ class Committer:
             if is_current:
                 gate.confirm(gate.version)
             else:
-                gate.fail(Stale(f"another node has changed {gate.activation.name}"))
+                gate.fail_as_stale()
 
 
 def _row_of(gate: Gate) -> tuple[str, str, int]:

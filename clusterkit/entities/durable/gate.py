@@ -38,18 +38,27 @@ class Group:
 
     Attributes:
         turns: The turns, in their order.
-        has_changes: Whether one of them needs a commit.
+        needs_commit: Whether a check will not do for them.
+        has_changes: Whether one has changed something that a later turn can see.
         changes_value: Whether one has changed the value.
         value: The value after the last of those.
         size: Bytes of their answers and rows.
         casts: Each sends a cast of a later turn that could not wait for these.
     """
 
-    __slots__ = ("casts", "changes_value", "has_changes", "size", "turns", "value")
+    __slots__ = (
+        "casts",
+        "changes_value",
+        "has_changes",
+        "needs_commit",
+        "size",
+        "turns",
+        "value",
+    )
 
     def __init__(self) -> None:
         self.turns: list[Turn] = []
-        self.has_changes = self.changes_value = False
+        self.needs_commit = self.has_changes = self.changes_value = False
         self.value: bytes | None = None
         self.size = 0
         self.casts: list[Callable[[], None]] = []
@@ -58,7 +67,11 @@ class Group:
         """Add a turn that has ended."""
         self.turns.append(turn)
         self.size += turn.size + len(turn.answer or b"")
-        self.has_changes = self.has_changes or turn.has_changes
+        if turn.has_changes:
+            self.needs_commit = True
+            self.has_changes = self.has_changes or not turn.is_outside_post
+        elif turn.needs_commit:
+            self.needs_commit = True
         if turn.changes_value:
             self.changes_value, self.value, turn.value = True, turn.value, None
 
@@ -86,16 +99,26 @@ class Gate:
 
     Attributes:
         version: The version that it has loaded or committed last.
+        has_committed: Whether that was a commit.
         waiting: The turns for the next commit or check.
         sent: Those of the one that is under way.
         failure: Why one was not confirmed. No later turn of this run counts.
     """
 
-    __slots__ = ("_waiters", "activation", "failure", "sent", "version", "waiting")
+    __slots__ = (
+        "_waiters",
+        "activation",
+        "failure",
+        "has_committed",
+        "sent",
+        "version",
+        "waiting",
+    )
 
     def __init__(self, activation: DurableActivation, version: int) -> None:
         self.activation = activation
         self.version = version
+        self.has_committed = False
         self.waiting: Group | None = None
         self.sent: Group | None = None
         self.failure: StoreError | None = None
@@ -169,7 +192,10 @@ class Gate:
         return group
 
     def confirm(self, version: int) -> None:
-        """Let the turns that were sent pass."""
+        """Let the turns that were sent pass, unless they have failed meanwhile."""
+        if self.failure is not None:
+            return
+        self.has_committed = self.has_committed or version != self.version
         group, self.sent, self.version = self.sent, None, version
         if self.waiting is not None:
             self.activation.durables.committer.enlist(self, self.waiting)
@@ -190,15 +216,23 @@ class Gate:
 
     def fail(self, error: StoreError) -> None:
         """Fail the turns that were sent and all later ones, and end the entity."""
+        if self.failure is not None:
+            return
         sent, waiting = self.sent, self.waiting
         self.failure, self.sent, self.waiting = error, None, None
+        self.activation.durables.committer.withdraw(self)
         if sent is not None:
-            in_doubt = sent.has_changes and _may_have_landed(error)
+            in_doubt = sent.needs_commit and _may_have_landed(error)
             self._refuse(sent, self.not_saved(in_doubt=in_doubt))
         if waiting is not None:
             self._refuse(waiting, self.not_saved())
-        self.activation.end_unconfirmed(error)
+        is_harmless = sent is None and waiting is None and isinstance(error, Stale)
+        self.activation.end_unconfirmed(None if is_harmless else error)
         self._wake()
+
+    def fail_as_stale(self) -> None:
+        """Fail, since the row no longer has this version."""
+        self.fail(Stale(f"another node has changed {self.activation.name}"))
 
     def require_sound(self) -> None:
         """Raise `NotSaved` if a commit or check was not confirmed."""
@@ -226,8 +260,14 @@ class Gate:
             activation.dropped += 1
             runtime.drop_counts.drop("actor_ended", actor=activation.name)
 
+    async def wait_for_ended(self) -> None:
+        """Wait until the turns that have ended so far are confirmed or have failed."""
+        last = self.waiting or self.sent
+        while last is not None and last in (self.waiting, self.sent):
+            await self.changed()
+
     async def wait_until_empty(self) -> None:
-        """Wait until the turns that have ended are confirmed or have failed."""
+        """Wait until it holds no turn. During a turn, posts may keep it busy for ever."""
         while self.is_busy:
             await self.changed()
 

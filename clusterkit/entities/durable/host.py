@@ -6,6 +6,7 @@ The host imports it, and with it this package, only if it has a durable kind.
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING
 
 from clusterkit.entities.durable.activation import DurableActivation
@@ -13,9 +14,11 @@ from clusterkit.entities.durable.committer import Committer
 from clusterkit.entities.durable.indexes import Indexes
 from clusterkit.entities.durable.posts.office import PostOffice
 from clusterkit.entities.durable.posts.sending import post_in_turn
+from clusterkit.entities.durable.revalidation import end_stale
 from clusterkit.entities.durable.tables import Tables
 from clusterkit.entities.durable.tasks.finder import Finder
 from clusterkit.entities.durable.tasks.refund import refund_attempts
+from clusterkit.entities.revalidation import revalidate
 from clusterkit.errors import StoreDown
 
 if TYPE_CHECKING:
@@ -71,6 +74,11 @@ class DurableHost:
         runtime.spawn(self.posts.run)
         for finder in self.finders.values():
             runtime.spawn(finder.run)
+        for kind in self.host.kinds.values():
+            if kind.is_durable:
+                runtime.spawn(
+                    revalidate, self.host, kind, partial(end_stale, self.tables)
+                )
 
     async def refund_attempts(self) -> None:
         """Let the shutdown of this host use up no attempt of the tasks that run now."""

@@ -17,7 +17,7 @@ from clusterkit.actors.runner import call_method
 from clusterkit.entities.durable.encoded_answer import encode_error, encode_value
 from clusterkit.errors import CallError, EncodeError, MessageTooLarge
 from clusterkit.runtime.crash_barrier import is_crash
-from clusterkit.runtime.faults import is_an_answer
+from clusterkit.runtime.faults import is_an_answer, ungrouped
 from clusterkit.runtime.process import crash_log
 from clusterkit.runtime.process.dispatch import (
     handler_for,
@@ -78,7 +78,7 @@ async def run_turn(
             _keep(turn, handler, await _call(turn, handler, record))
     except BaseException as raised:  # the crash barrier
         turn.has_ended = True
-        error = raised.error if isinstance(raised, Refusal) else raised
+        error = raised.error if isinstance(raised, Refusal) else ungrouped(raised)
         if not is_crash(raised):
             if around is not None:
                 around.end(error)
@@ -104,14 +104,6 @@ def _show_if_failed(
     """Show sampled middleware a message that it has missed, if the commit fails."""
     if error is not None:
         show(activation, handler, record, origin, error, None)
-
-
-async def run_unseen(turn: Turn, work: Callable[[], Awaitable[None]]) -> None:
-    """Answer a call without its handler and middleware; `work` may raise a `Refusal`."""
-    try:
-        await work()
-    except Refusal as refusal:
-        _fail(turn, refusal.error, is_answer=True)
 
 
 async def run_info(turn: Turn, handle: Callable[[], Awaitable[None]]) -> None:

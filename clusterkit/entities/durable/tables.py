@@ -249,7 +249,7 @@ class Tables:
 
     async def _load_batch(self, keys: list[tuple[str, str]]) -> list[Loaded]:
         work = partial(read_snapshots, keys, self._branches)
-        found, _ = await self._database.request(work, "read")
+        found = await self._database.read_replicated(work)
         self._set_clock(found[0].now)
         return [
             Loaded(-now if version is None else version, data, rows, now)

@@ -39,6 +39,8 @@ class Turn:
         is_cast: Whether the message is lost if the turn is not committed.
         is_repeatable: Whether the call has come as a `_turn`. An error travels as
             `Answered` then.
+        is_outside_post: Whether it only stores a post, which later turns cannot see.
+        needs_commit: Whether a check will not do, even without changes.
         answer: The encoded answer, after `run_turn`; see `encoded_answer`.
         error: What the handler or middleware has raised; the turn is undone then.
         crash: The name of that error, if the entity has to start anew.
@@ -67,7 +69,9 @@ class Turn:
         "has_ended",
         "is_call",
         "is_cast",
+        "is_outside_post",
         "is_repeatable",
+        "needs_commit",
         "origin",
         "record",
         "reminders",
@@ -88,6 +92,7 @@ class Turn:
         self.record = record
         self.origin = origin
         self.is_call = self.is_cast = self.is_repeatable = False
+        self.is_outside_post = self.needs_commit = False
         self.has_ended = self.changes_value = self.shares_state = False
         self.answer: bytes | None = None
         self.error: BaseException | None = None
@@ -125,7 +130,7 @@ class Turn:
 
     @property
     def has_changes(self) -> bool:
-        """Whether it needs a commit; otherwise a check of the version will do."""
+        """Whether it has something to write."""
         return self.changes_value or bool(self.rows or self.sources)
 
     @property

@@ -4,6 +4,9 @@ The call is repeated until a turn answers it, or its deadline passes. It is *in 
 from the first try that may have run. A refusal of a later try says nothing about that
 one, so it cannot end the call any more.
 
+A try has all the time that is left, as a slow handler is no fault. The link ends the try
+if its host is lost.
+
 The router and `Outbound` send the tries, for all fronts alike; this only decides.
 """
 
@@ -60,7 +63,6 @@ class DurableCall:
     Attributes:
         is_plain: Whether the present try is a plain call, for a host without `_turn`.
         in_doubt: Whether an earlier try may have run.
-        limit: Seconds that the next try may take.
     """
 
     is_plain = in_doubt = False
@@ -75,7 +77,6 @@ class DurableCall:
         self._terms = terms
         self._actor, self._event = envelope.actor, envelope.event
         self._kind = envelope.actor.partition("/")[0]
-        self.limit = runtime.config.call_timeout
         seconds = terms.timeout
         seconds = runtime.config.durable_timeout if seconds is None else seconds
         self._seconds = envelope.patience = min(seconds, LONGEST_CALL)
@@ -112,9 +113,8 @@ class DurableCall:
         return not self.in_doubt and self._terms.key is None and not self._terms.is_post
 
     def timeout(self, now: float) -> float:
-        """Return the seconds for a try that begins now. A plain one is the last."""
-        left = max(0.0, self._deadline - now)
-        return left if self.is_plain else min(left, self.limit)
+        """Return the seconds for a try that begins now."""
+        return max(0.0, self._deadline - now)
 
     def head(self) -> list[Any]:
         """Return the fields of `wire.turn.Head` for a try."""
@@ -178,9 +178,6 @@ class DurableCall:
             self.in_doubt = True
             if isinstance(error, NodeDown):
                 self._note_lost(node)
-        if isinstance(error, CallTimeout):
-            # Or a call that waits longer in the mailbox would lose its place each time.
-            self.limit *= 2
 
     def _note_lost(self, node: str) -> None:
         """Count each run of a host once: if it is lost again, it had not died."""

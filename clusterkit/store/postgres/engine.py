@@ -67,6 +67,11 @@ class PostgresEngine(Pool):
         """Whether the latest connection goes through a pooler."""
         return self._primary.is_pooled
 
+    @property
+    def doubt(self) -> object:
+        """See `Primary.doubt` and `Database.read_replicated`."""
+        return self._primary.doubt
+
     async def listen(self, deliver: Callable[[str], None]) -> None:
         """Pass on the notices of all nodes, without a thread; see `Engine.listen`."""
         if self.is_pooled:
@@ -130,6 +135,8 @@ class _Connection:
             failure = error
         else:
             return result
+        if isinstance(failure, Unavailable):
+            self._primary.raise_doubt()
         if session.closed or isinstance(failure, ReadOnly):
             self.close()  # the address may lead to a new primary
         raise failure
@@ -162,8 +169,10 @@ class _Connection:
         self._open = None
 
     def _connected(self) -> Session:
-        if self._open is None or not self._open.is_idle:
+        if self._open is not None and not self._open.is_idle:
+            self._primary.raise_doubt()  # a crash of any backend ends all sessions
             self.close()
+        if self._open is None:
             self._open = self._primary.connect()
         return self._open
 

@@ -43,10 +43,14 @@ class Primary:
 
     Attributes:
         is_pooled: Whether the latest session goes through a pooler.
+        doubt: A new object after each sign that the server may show a commit which its
+            standby lacks: another start of the server, or a session that has failed.
     """
 
     def __init__(self, location: StoreLocation, timeout: float) -> None:
         self.is_pooled = False
+        self.doubt = object()
+        self._server = ""
         self._parameters = _parameters(location, timeout)
         self._timeout = timeout
         self._patience = min(PATIENCE, max(0.1, timeout / 8))
@@ -74,6 +78,10 @@ class Primary:
                 self._sessions.discard(session)
         return session
 
+    def raise_doubt(self) -> None:
+        """Replace `doubt`."""
+        self.doubt = object()
+
     def close(self) -> None:
         """Sever all sessions, also those that are still connecting."""
         self._closed.set()
@@ -92,6 +100,9 @@ class Primary:
             self._timelines[found.system] = found.timeline
             self._last_good, self.is_pooled = address, found.is_pooled
             self._sessions.add(found)
+            if found.server != self._server:
+                self._server = found.server
+                self.raise_doubt()
         for session in self._all():
             if session.server != found.server or self._closed.is_set():
                 session.sever()

@@ -8,8 +8,10 @@ refuses is recorded nowhere, and its error does not settle a call that is in dou
 
 from __future__ import annotations
 
-from struct import Struct
+from functools import partial
 from typing import TYPE_CHECKING, Final
+
+import trio
 
 from clusterkit.entities.durable.answers.callers import (
     CallerRow,
@@ -19,17 +21,19 @@ from clusterkit.entities.durable.answers.callers import (
     pack_rows,
     unpack_rows,
 )
-from clusterkit.entities.durable.answers.digest import DIGEST_BYTES, digest_of
+from clusterkit.entities.durable.answers.digest import digest_of
 from clusterkit.entities.durable.answers.keys import Keys
 from clusterkit.entities.durable.encoded_answer import error_in
 from clusterkit.entities.durable.outcome import Refusal
 from clusterkit.entities.durable.parts import ANSWERED, CALLERS, FORGOTTEN, KEYS, PAGES
 from clusterkit.errors import ActorDown, KeyReused, NotSaved, Rejected, StoreError
+from clusterkit.runtime.process.mailbox import abandoned
+from clusterkit.store.answer_rows import FIRST_CALL, KEY_LIFE, MARGIN
 from clusterkit.wire import messages as m
-from clusterkit.wire.turn import CALLER_BYTES, LINGER, LONGEST_CALL, WrongTime
+from clusterkit.wire.turn import LINGER, LONGEST_CALL, WrongTime
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
     from clusterkit.actors.handlers import Handler
     from clusterkit.entities.durable.activation import DurableActivation
@@ -41,16 +45,6 @@ if TYPE_CHECKING:
     from clusterkit.wire.turn import Head
 
 _SECOND: Final = 1_000_000
-
-_FIRST_CALL: Final = Struct(f">{DIGEST_BYTES}s{CALLER_BYTES}sQ")
-"""What the row of a key has before its answer: a digest, a caller and a number."""
-
-KEY_LIFE: Final = 86_400 * _SECOND
-"""How long an idempotency key stays after the end of its first call."""
-
-MARGIN: Final = 10 * _SECOND
-"""How long a caller's row stays after the last end. A load reads the clock a moment
-before the rows."""
 
 FURTHEST_END: Final = int(LONGEST_CALL + 2 * LINGER) * _SECOND
 """A later end comes from a clock that is ahead, and would keep its row for too long."""
@@ -70,8 +64,10 @@ class Answers:
     __slots__ = (
         "_activation",
         "_changed",
+        "_is_recalling",
         "_keys",
         "_last_page",
+        "_next_recall",
         "_pruned_at",
         "_rows",
     )
@@ -81,6 +77,8 @@ class Answers:
         self._rows: dict[bytes, CallerRow] | bytes = {}  # see `compact`
         self._changed: dict[bytes, CallerRow] | None = None
         self._last_page: tuple[Page, dict[int, bytes]] | None = None
+        self._is_recalling = False
+        self._next_recall: trio.Event | None = None
         self._pruned_at = loaded.now  # what had expired by then may be gone
         keys = [row_id for (row_id,) in loaded.rows[KEYS]]
         self._keys = Keys(activation, keys) if keys else None
@@ -123,6 +121,23 @@ class Answers:
         Raises:
             Refusal: The try may not run, or the stored answer is an error.
         """
+        while (
+            self._is_recalling
+        ):  # a post is stored beside a turn; they take turns here
+            self._next_recall = self._next_recall or trio.Event()
+            await self._next_recall.wait()
+        self._is_recalling = True
+        try:
+            return await self._recall(turn, ticket, handler)
+        finally:
+            self._is_recalling = False
+            if self._next_recall is not None:
+                self._next_recall.set()
+                self._next_recall = None
+
+    async def _recall(
+        self, turn: Turn, ticket: Ticket, handler: Handler | None
+    ) -> bool:
         head, now = ticket.head, self._now()
         try:
             self._prune(now)
@@ -214,45 +229,76 @@ class Answers:
         data = await self._keys.find(head.key)
         turn.is_repeatable = True
         codec, kwargs = activation.runtime.kernel.codec, record[m.KWARGS] or {}
-        ticket.digest = digest_of(codec, head, handler, record[m.ARGS], kwargs)
+        digest_as = partial(
+            digest_of, codec, handler=handler, args=record[m.ARGS], kwargs=kwargs
+        )
+        ticket.digest = digest_as(head)
         if data is None:
             ticket.takes_key = True
+            self._keys.reserve(head.key, _first_call(ticket))
             return None
-        digest, caller, number = _FIRST_CALL.unpack_from(data)
+        digest, caller, number = FIRST_CALL.unpack_from(data)
         # Another release may read the same arguments differently.
         if (caller, number) != (head.caller, head.number):
-            self._refuse_other_call(ticket, digest)
-        return data[_FIRST_CALL.size :]
+            self._refuse_other_call(ticket, digest, digest_as)
+        return data[FIRST_CALL.size :]
 
-    def _refuse_other_call(self, ticket: Ticket, digest: bytes) -> None:
-        if digest != ticket.digest:
-            text = (
-                f"the idempotency key {ticket.head.key!r:.100} was used for another "
-                "handler or other arguments; give each request a key of its own"
+    def _refuse_other_call(
+        self, ticket: Ticket, digest: bytes, digest_as: Callable[[Head], bytes]
+    ) -> None:
+        head = ticket.head
+        if digest == ticket.digest:
+            return
+        why = "another handler or other arguments; give each request a key of its own"
+        if digest == digest_as(head._replace(is_post=not head.is_post)):
+            first, this = ("call", "post") if head.is_post else ("post", "call")
+            why = (
+                f"another kind of message: first a {first}, now a {this}; repeat it as "
+                f"a {first}, or give the {this} a key of its own"
             )
-            raise Refusal(KeyReused(text))
+        text = f"the idempotency key {head.key!r:.100} was used for {why}"
+        raise Refusal(KeyReused(text))
 
     # After the handler.
 
     def record(self, turn: Turn, ticket: Ticket) -> None:
         """Let the answer of a turn join its commit, if a further try would need it."""
+        head, keys, mailbox = ticket.head, self._keys, self._activation.mailbox
+        is_repeated = mailbox.forget_repeat(head)
         if ticket.found is not None:
-            turn.answer = ticket.found
-        if not self._activation.mailbox.queue:
+            turn.answer, turn.needs_commit = ticket.found, self._may_be_unreplicated()
+        if not mailbox.queue:
             self._last_page = None
+        if ticket.takes_key and keys and head.key:
+            keys.release(head.key)
         if not turn.is_repeatable or ticket.is_duplicate or turn.answer is None:
             return
-        head, keys = ticket.head, self._keys
         if ticket.takes_key and self._is_kept_by_key(turn) and keys and head.key:
-            first = _FIRST_CALL.pack(ticket.digest, head.caller, head.number)
-            keys.add(turn, head.key, _end_of(head) + KEY_LIFE, first + turn.answer)
-        elif turn.has_changes or self._may_have_rival(head):
+            data = _first_call(ticket) + turn.answer
+            keys.add(turn, head.key, _end_of(head) + KEY_LIFE, data)
+        elif (
+            turn.has_changes
+            or self._may_have_rival(head)
+            or self._is_awaited_by_repeat(turn, is_repeated=is_repeated)
+        ):
             self._changed = self._changed or {}
             row = self._changed[head.caller] = self._row_of(head.caller)
             row.floor = max(row.floor, head.floor)
             row.expires = max(row.expires, _end_of(head) + MARGIN)
             row.answers[head.number] = turn.answer
             turn.add_source(self)
+
+    def _may_be_unreplicated(self) -> bool:
+        """Return whether a failover could take back an answer that the store has shown.
+
+        PostgreSQL shows a commit whose wait for the standby was cut short. A further
+        commit waits for the standby, and so for all before it.
+        """
+        return not self._activation.gate.has_committed
+
+    def _is_awaited_by_repeat(self, turn: Turn, *, is_repeated: bool) -> bool:
+        """Return whether the caller has lost this try, and will ask or has asked again."""
+        return is_repeated or abandoned(turn.record or [], turn.origin)
 
     def _is_kept_by_key(self, turn: Turn) -> bool:
         """Return whether the outcome is the handler's decision, and no failure."""
@@ -286,6 +332,10 @@ class Answers:
         if now >= self._pruned_at + PRUNE_INTERVAL:
             self._rows = {c: r for c, r in self._callers.items() if r.expires > now}
             self._pruned_at = now
+
+
+def _first_call(ticket: Ticket) -> bytes:
+    return FIRST_CALL.pack(ticket.digest, ticket.head.caller, ticket.head.number)
 
 
 def _end_of(head: Head) -> int:

@@ -11,6 +11,7 @@ from __future__ import annotations
 from heapq import heappop, heappush
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from clusterkit.store.answer_rows import page_id
 from clusterkit.wire.frame import pack, unpack
 
 if TYPE_CHECKING:
@@ -120,14 +121,16 @@ class CallerRow:
         if self.pages is None:
             self.pages = Pages()
         self.pages.add(page, numbers)
+        self.expires = max(
+            self.expires, page.expires
+        )  # an erasure may leave only pages
 
     def rows(self, caller: bytes) -> tuple[list[Row], list[Row]]:
         """Return what a commit writes for it, and the ids of the pages that it removes."""
         written: list[Row] = []
         answers = {n: answer for n, answer in self.answers.items() if n >= self.floor}
         if _is_large(answers):
-            first, last = min(answers), max(answers)
-            page = Page(last, first, self.expires, f"p{caller.hex()}.{first}.{last}")
+            _, page = Page.parse(page_id(caller, answers), self.expires)
             written.append((page.id, page.expires, pack(answers)))
             self.add_page(page, answers)
             answers = {}

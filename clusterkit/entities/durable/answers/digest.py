@@ -17,6 +17,7 @@ from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import BadArguments, EncodeError, MessageTooLarge
+from clusterkit.store.answer_rows import DIGEST_BYTES
 from clusterkit.wire import arrays
 from clusterkit.wire.class_codecs import BESIDE, Aside
 from clusterkit.wire.class_fields import fields_of
@@ -32,8 +33,6 @@ if TYPE_CHECKING:
     from clusterkit.actors.handlers import Handler
     from clusterkit.wire.codec import Codec
     from clusterkit.wire.turn import Head
-
-DIGEST_BYTES: Final = 16
 
 _LEVELS: Final = 2 * MAX_DEPTH + 4
 """An instance and its content take a level each."""

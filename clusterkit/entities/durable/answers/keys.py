@@ -62,6 +62,14 @@ class Keys:
             self._read = {}
         return data
 
+    def reserve(self, key: str, data: bytes) -> None:
+        """Let `find` return data for a new key while its handler runs."""
+        self._unconfirmed[_id(key)] = data
+
+    def release(self, key: str) -> None:
+        """Take back `reserve`."""
+        del self._unconfirmed[_id(key)]
+
     def add(self, turn: Turn, key: str, expires: int, data: bytes) -> None:
         """Let the row of a new key join the commit of a turn."""
         row_id = _id(key)

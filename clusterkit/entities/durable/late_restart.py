@@ -1,0 +1,78 @@
+"""Postpones the restart after a crash while tasks of the entity are working.
+
+An undo restores the state, but no other attribute, so the instance has to start anew. That
+would cut its tasks, and a durable one would begin again. So the instance goes on until
+they have ended.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+if TYPE_CHECKING:
+    from clusterkit.entities.durable.activation import DurableActivation
+    from clusterkit.entities.durable.tasks.keeper import DurableTasks
+
+LONGEST_WAIT: Final = 600.0
+"""Seconds for which a restart waits for a task, unless the task's `grace` is longer."""
+
+
+class LateRestart:
+    """The restart that one run of an entity owes since its first crash.
+
+    Args:
+        tasks: The tasks of that run.
+        reason: What `terminate` gets.
+    """
+
+    def __init__(self, tasks: DurableTasks, reason: str) -> None:
+        self._tasks = tasks
+        self._reason = reason
+        self._since = tasks.activation.runtime.now()
+        tasks.activation.runtime.spawn(self._wait)
+
+    def __repr__(self) -> str:
+        return f"<LateRestart of {self._tasks.activation.name}>"
+
+    def _awaited(self) -> list[tuple[trio.Event, float]]:
+        """Return the end of each task that still has time, and its deadline."""
+        now = self._tasks.activation.runtime.now()
+        return [
+            (run.finished, deadline)
+            for run in self._tasks.runs
+            if (deadline := self._since + max(run.spec.grace, LONGEST_WAIT)) > now
+        ]
+
+    async def _wait(self) -> None:
+        for finished, deadline in self._awaited():
+            with trio.move_on_at(deadline):
+                await finished.wait()
+        activation = self._tasks.activation
+        if activation.tasks is self._tasks and activation.state == "running":
+            activation.queue_step(partial(self._restart, activation))
+
+    async def _restart(self, activation: DurableActivation) -> None:
+        await activation.gate.wait_until_empty()  # a task begins after its commit
+        if self._awaited():
+            activation.runtime.spawn(self._wait)
+        else:
+            activation.close(self._reason)
+
+
+def restart_after_crash(activation: DurableActivation, reason: str) -> None:
+    """End the run of an entity whose turn has crashed: now, or after its tasks."""
+    tasks = activation.tasks
+    if tasks is None or activation.exit_reason is not None or not _is_working(tasks):
+        activation.exit(reason)
+        return
+    activation.state, activation.crash = "running", None
+    if activation.late_restart is None:
+        activation.late_restart = LateRestart(tasks, reason)
+
+
+def _is_working(tasks: DurableTasks) -> bool:
+    """Return whether a task runs or awaits its hook, apart from one that has crashed."""
+    return any(not run.is_cut and not run.is_reported for run in tasks.runs)

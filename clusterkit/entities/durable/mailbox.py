@@ -1,0 +1,69 @@
+"""`DurableMailbox`: notes the two kinds of calls that concern the turn that is running.
+
+A post from outside does not wait for that turn (`outside_posts`). A repeat of the running
+call needs its answer, so the turn has to keep it (`answers`).
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from clusterkit.entities.durable.answers.ticket import head_of
+from clusterkit.runtime.process.mailbox import Mailbox
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.runtime.process.mailbox import Item
+    from clusterkit.wire.turn import Head
+
+
+class DurableMailbox(Mailbox):
+    """The mailbox of a durable entity.
+
+    Attributes:
+        posts: The posts from outside that may still be queued, by the `id` of the record.
+        on_post: Called when another one arrives.
+    """
+
+    __slots__ = ("_repeats", "on_post", "posts")
+
+    def __init__(self, mark: int, byte_mark: int) -> None:
+        super().__init__(mark, byte_mark)
+        self.posts: dict[int, Item] | None = None
+        self.on_post: Callable[[], None] | None = None
+        self._repeats: set[tuple[bytes, int]] | None = None
+
+    def put(self, item: Item) -> None:
+        """Queue an item, and note it if it is a post or a repeat."""
+        if not self.queue:
+            self.posts = self._repeats = None
+        super().put(item)
+        if (head := head_of(item[0])) is None:
+            return
+        if head.is_post:
+            self.posts = self.posts or {}
+            self.posts[id(item[0])] = item
+            if self.on_post is not None:
+                self.on_post()
+        elif head.is_repeat:
+            self._repeats = self._repeats or set()
+            self._repeats.add((head.caller, head.number))
+
+    def take_post(self) -> Item | None:
+        """Remove and return the oldest post from outside; None if none is queued."""
+        while self.posts:
+            item = self.posts.pop(next(iter(self.posts)))
+            for index, queued in enumerate(self.queue):
+                if queued is item:
+                    del self.queue[index]
+                    self.bytes -= item[2]
+                    return item
+        return None
+
+    def forget_repeat(self, head: Head) -> bool:
+        """Return whether a repeat of a call has arrived, and drop the note of it."""
+        if self._repeats is None or (head.caller, head.number) not in self._repeats:
+            return False
+        self._repeats.remove((head.caller, head.number))
+        return True

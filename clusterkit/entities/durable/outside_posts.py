@@ -1,0 +1,76 @@
+"""Stores the posts that come from outside, also while a handler runs.
+
+Such a post is a call whose turn only writes rows, and never touches the state. So it can
+join a commit beside the turn that is running, under the same revision. An idle entity
+takes it from its mailbox like any call. While a turn is open, a second task does that.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import trio
+
+from clusterkit.actors.turn import current_turn
+from clusterkit.entities.durable.answers.ticket import unwrap
+from clusterkit.entities.durable.outcome import Refusal, answer_with
+from clusterkit.entities.durable.posts.sending import accept_post
+from clusterkit.entities.durable.turn import Turn
+from clusterkit.errors import CallError
+from clusterkit.runtime.process.dispatch import is_wanted
+
+if TYPE_CHECKING:
+    from clusterkit.entities.durable.activation import DurableActivation
+    from clusterkit.entities.durable.answers.ticket import Ticket
+    from clusterkit.wire.messages import Record
+
+
+async def store_post(
+    activation: DurableActivation, record: Record, origin: object, ticket: Ticket
+) -> None:
+    """Pass a post to the gate, or its refusal. Middleware sees only its delivery."""
+    answers, gate, event = activation.answers, activation.gate, ticket.head.event
+    turn = Turn(activation, record, origin)
+    turn.is_call = turn.is_outside_post = turn.has_ended = True
+    handler = activation.server._clusterkit_handlers.get(event)  # noqa: SLF001
+    try:
+        if not await answers.recall(turn, ticket, handler):
+            accept_post(turn, record, origin)
+    except Exception as raised:  # noqa: BLE001 - no handler has run, so the entity is sound
+        if not isinstance(raised, (Refusal, CallError)):
+            activation.log_crash(raised, event)
+        turn.error = raised.error if isinstance(raised, Refusal) else raised
+        turn.drop_effects()
+        answer_with(turn, turn.error)
+    answers.record(turn, ticket)
+    turn.error = None
+    gate.add(turn)
+
+
+def store_beside_turn(activation: DurableActivation) -> None:
+    """Start the task that stores the queued posts, unless it runs."""
+    if activation.storing is None and not activation.is_in_init:
+        activation.storing = done = trio.Event()
+        activation.runtime.spawn(_store_queued, activation, done)
+
+
+async def _store_queued(activation: DurableActivation, done: trio.Event) -> None:
+    current_turn.set(None)
+    gate = activation.gate
+    try:
+        while activation.turn is not None and gate.failure is None:
+            if gate.is_full:
+                await gate.changed()
+                continue
+            if (item := activation.mailbox.take_post()) is None:
+                return
+            record, origin, _, deadline = item
+            activation.handled += 1
+            activation.release_senders()
+            if is_wanted(activation, record, origin, deadline):
+                ticket = unwrap(record)
+                assert ticket is not None  # noqa: S101 - the mailbox has read its head
+                await store_post(activation, record, origin, ticket)
+    finally:
+        activation.storing = None
+        done.set()

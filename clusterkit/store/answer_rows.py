@@ -1,0 +1,87 @@
+"""The rows of `ck_answer`, and what an erasure leaves of them.
+
+A caller that has not received its answer repeats its call. If the entity had forgotten
+the call, the handler would run a second time. So an erasure keeps the numbers of the calls
+that may be open, and replaces what they were answered. These rows expire as usual.
+"""
+
+from __future__ import annotations
+
+from struct import Struct
+from typing import TYPE_CHECKING, Final
+
+from clusterkit.errors import RemoteFault
+from clusterkit.wire import messages as m
+from clusterkit.wire.frame import pack, unpack
+from clusterkit.wire.turn import CALLER_BYTES
+from clusterkit.wire.undecodable import UNDECODABLE
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from clusterkit.store.engine import Row, Transaction
+
+DIGEST_BYTES: Final = 16
+
+FIRST_CALL: Final = Struct(f">{DIGEST_BYTES}s{CALLER_BYTES}sQ")
+"""What the row of a key has before its answer: a digest, a caller and a number."""
+
+KEY_LIFE: Final = 86_400_000_000
+"""Microseconds for which an idempotency key stays after the end of its first call."""
+
+MARGIN: Final = 10_000_000
+"""Microseconds for which a caller's row stays after the last end. A load reads the clock
+a moment before the rows."""
+
+_ERASED: Final = pack(
+    [m.FAULT, 0, RemoteFault.code, [UNDECODABLE, "it was deleted with its entity"]]
+)
+
+# It returns data only for the calls that may be open.
+_REMOVE: Final = f"""
+delete from ck_answer where kind = :kind and key = :key returning id, expires, case
+  when id < 'k' or id >= 'l' then case when expires > {{wall}} then data end
+  when expires > {{wall}} + {KEY_LIFE - MARGIN}
+  then substr(data, 1, {FIRST_CALL.size}) end"""  # noqa: S608
+
+_INSERT: Final = """
+insert into ck_answer (kind, key, id, expires, data)
+values (:kind, :key, :id, :expires, :data)"""
+
+
+def page_id(caller: bytes, numbers: Iterable[int]) -> str:
+    """Return the id of the page that has a caller's answers for these numbers."""
+    listed = list(numbers)
+    return f"p{caller.hex()}.{min(listed)}.{max(listed)}"
+
+
+def erase_answers(kind: str, key: str, transaction: Transaction) -> int:
+    """Remove the content of an entity's answers; return how many rows had some."""
+    removed = transaction.execute(_REMOVE, kind=kind, key=key)
+    kept = _without_content([row for row in removed if row[2] is not None])
+    for id_, expires, data in kept:
+        columns = {"id": id_, "expires": expires, "data": data}
+        transaction.execute(_INSERT, kind=kind, key=key, **columns)
+    return len(set(removed).difference(kept))
+
+
+def _without_content(rows: list[Row]) -> list[Row]:
+    """Return the rows that replace these. The calls of keys move to a page per caller."""
+    kept: list[Row] = []
+    known: set[tuple[str, int]] = set()  # a number may stand in only one row
+    for id_, expires, data in rows:
+        if id_[0] != "k":
+            floor, answers, *_ = unpack(data) if id_[0] == "c" else (None, unpack(data))
+            known.update((id_[1:].partition(".")[0], number) for number in answers)
+            answers = dict.fromkeys(answers, _ERASED)
+            data = pack(answers if floor is None else (floor, answers))  # noqa: PLW2901
+            kept.append((id_, expires, data))
+    pages: dict[bytes, dict[int, bytes]] = {}
+    ends: dict[bytes, int] = {}
+    for id_, expires, data in rows:
+        if id_[0] == "k":
+            _, caller, number = FIRST_CALL.unpack_from(data)
+            if (caller.hex(), number) not in known:
+                pages.setdefault(caller, {})[number] = _ERASED
+                ends[caller] = max(ends.get(caller, 0), expires - KEY_LIFE + MARGIN)
+    return kept + [(page_id(c, page), ends[c], pack(page)) for c, page in pages.items()]

@@ -1,0 +1,72 @@
+"""No answer shows a turn that the synchronous standby lacks."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+from trio.to_thread import run_sync
+
+from clusterkit import Config, DurableEntity, call, create_cluster
+from clusterkit.errors import ClusterError
+from clusterkit.store.postgres.primary import Primary
+from tests.store.postgres import replicated
+from tests.store.test_postgres_failover import WAITING
+from tests.waiting import until
+
+from .tills import Money
+
+pytestmark = pytest.mark.long
+
+
+class Till(DurableEntity[Money], kind="till", index=["cents"]):
+    @call
+    def add(self, cents: int) -> int:
+        self.state.cents += cents
+        return self.state.cents
+
+
+async def fails(work, *args, **kwargs):
+    with pytest.raises(ClusterError):
+        await work(*args, **kwargs)
+
+
+@pytest.mark.parametrize("end", ["restart", "terminate", "unnoticed"])
+async def test_a_commit_that_only_the_primary_has_is_not_shown(
+    postgres, end, monkeypatch
+):
+    with replicated(postgres.programs) as (primary, standby):
+        options = {"entities": [Till], "config": Config(store_timeout=1)}
+        async with create_cluster(
+            "a", port=0, cookie="x", store=primary.url(), **options
+        ) as node:
+            till = node.entity(Till, "ann")
+            await till.call(Till.add, 1)
+            assert await node.find(Till, {"cents": 1})
+            if end == "unnoticed":  # as if the commit were another host's
+                monkeypatch.setattr(Primary, "raise_doubt", lambda _: None)
+            await run_sync(standby.stop)
+            deposit = till.idempotent("x")
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(
+                    fails, till.within(0.5).idempotent("x").call, Till.add, 100
+                )
+                await until(lambda: primary.execute(WAITING))
+            store = node.store.database()
+            await until(lambda: store.is_down)
+            if end == "restart":
+                await run_sync(primary.stop)
+                await run_sync(primary.start)
+            else:
+                primary.execute(f"select pg_terminate_backend(pid) from ({WAITING}) w")
+            shown = "select 1 from ck_entity where state->>'cents' = '101'"
+            await until(lambda: primary.execute(shown))
+
+            async with trio.open_nursery() as nursery:
+                repeat = till.within(3).idempotent("x").call
+                nursery.start_soon(fails, repeat, Till.add, 100)
+                if end != "unnoticed":
+                    nursery.start_soon(fails, till.within(3).call, Till.add, 0)
+                    await fails(node.find, Till, {"cents": 101}, timeout=3)
+            await run_sync(standby.start)
+            assert await deposit.call(Till.add, 100) == 101
+            assert await till.call(Till.add, 0) == 101
