@@ -35,8 +35,9 @@ class ClusterClient(Messaging):
     While none of the given nodes is connected, any other member tells the client about
     members and hosts. Calls to entities and to named nodes then go on, and the client finds
     a given node at its new address. Events, channels and calls to the connected node wait
-    for a given node. The client also replaces a connected node that has left the ring, if
-    another given node knows more members.
+    for a given node. The client also replaces a connected node that has left the ring, or is
+    cut off in a partition. It prefers a side that reaches the store, and then the larger
+    one. If no given node is on that side, only entities and their feeds go there.
 
     After a change of the connected node, the client joins its channels again. Messages in
     between are lost, except kept ones with `kept=True`. Receivers see the connected node as
@@ -88,7 +89,7 @@ class ClusterClient(Messaging):
 
     @property
     def ring(self) -> HashRing:
-        """The members of the ring, as the connected node knows them.
+        """The members of the ring, as the connected node or its stand-in knows them.
 
         Without a connected node they are those that were known last.
         """

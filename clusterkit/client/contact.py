@@ -2,7 +2,8 @@
 
 The client learns from this node who the members are, and gets events and messages of
 channels through it. When the node goes, another one takes its place. While none of the
-given nodes is connected, any other member stands in, but only to tell the members.
+given nodes is connected, any other member stands in, but only to tell the members. A
+stand-in also does that if the connected node is cut off, and no given node is better.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.client.older_nodes import followed_by_commands
+from clusterkit.client.partition import choose_side, is_store_failure
 from clusterkit.client.view import read_members
 from clusterkit.cluster.reserved_names import CLIENTS
 from clusterkit.core.backoff import Backoff
@@ -22,7 +24,7 @@ from clusterkit.inspection.sender import EarlierRelease
 from clusterkit.logs import log
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Sequence
+    from collections.abc import Awaitable, Callable, Collection, Sequence
 
     from clusterkit.actors.stream import OpenStream
     from clusterkit.client.view import Seen, View
@@ -37,10 +39,18 @@ All at once would make each client a client of the nearest node."""
 
 AFTER_LEAVING: Final = 1.0
 """Seconds for which the other nodes come first after the client has left one, because
-that one shuts down or is alone in its ring."""
+that one shuts down, is cut off, or is alone in its ring."""
 
 LOOK_AGAIN: Final = 10.0
-"""Seconds between two searches for another node than one that is alone in its ring."""
+"""Seconds between two searches for a stand-in, or for a way out of a side that is cut off."""
+
+SETTLE: Final = 0.5
+"""Seconds for which the members must not change before sides are compared. When a
+partition heals, each side briefly believes the other's word that its own members are dead."""
+
+LONGEST_PAUSE: Final = 300.0
+"""Most seconds between two comparisons of sides. The pauses double from `RETRY`, so a
+cluster whose members have really died costs next to nothing."""
 
 STAND_INS: Final = 3
 """Members that are dialled at a time to find a stand-in, for `LOOK_AGAIN` seconds."""
@@ -77,8 +87,13 @@ class Contact:
         self._left: str | None = None
         self._changed = trio.lowlevel.ParkingLot()
         self._uses: dict[trio.CancelScope, None] = {}
-        self._alone: Seen | None = None  # the view of a node that is alone in its ring
-        self._is_believed = False  # whether no other node knows more than that one
+        self._seen: Seen | None = None  # by the connected node
+        self._source: tuple[str, Seen] | None = None  # that node, or the stand-in
+        self._better: NodeInfo | None = None  # a node on a better side than that one
+        self._is_believed = False  # whether a source that is alone knows most
+        self._has_store_failed = False  # a call, since the last comparison of sides
+        self._doubts = trio.lowlevel.ParkingLot()
+        self._checking = trio.CancelScope()
         self._following = trio.CancelScope()
         self._standing_in = trio.CancelScope()
         self._scope = trio.CancelScope()
@@ -96,12 +111,17 @@ class Contact:
             self._hurried_at = trio.current_time()
             self._pauses.unpark_all()
 
+    def doubt(self, failure: BaseException | None) -> None:
+        """Compare the sides of a possible partition soon, since a try has failed."""
+        self._has_store_failed |= is_store_failure(failure)
+        self._doubts.unpark_all()
+
     async def run(self) -> None:
         """Keep a connection to one of the nodes, until cancelled."""
         with self._scope:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._run)
-                nursery.start_soon(self._check_alone)
+                nursery.start_soon(self._check_source)
                 nursery.start_soon(self._keep_stand_in)
 
     def stop(self) -> None:
@@ -113,7 +133,9 @@ class Contact:
         config, rng = self._runtime.config, self._runtime.kernel.rng
         backoff = Backoff(config.backoff_first, RETRY, inf, RETRY)
         while True:
-            name = await self._first_up(rng.sample(self._nodes, len(self._nodes)))
+            order = rng.sample(self._nodes, len(self._nodes))
+            order.sort(key=lambda node: node != self._better)
+            name = await self._first_up(order)
             try:
                 await self._follow(name)
             except ClusterError as error:
@@ -284,91 +306,138 @@ class Contact:
                     self._take(name, table)
 
     def _take(self, name: str, table: object) -> None:
-        """Take over the members that the connected node has sent.
+        """Take the members that the connected node has sent."""
+        seen = self._seen = read_members(table)
+        if self.node is None or self._better is None or self._better.id in seen.present:
+            self._return_to(name, seen)
+        self._set(name)
+
+    def _return_to(self, name: str, seen: Seen) -> None:
+        """Make the connected node the source, in place of any stand-in."""
+        self._better = None
+        self._standing_in.cancel()
+        self._learn(name, seen)
+
+    def _learn(self, name: str, seen: Seen) -> None:
+        """Take over the members as the source sees them.
 
         A node that is alone may have left the ring, or been removed from it. So this is
         believed only when no other node knows more.
         """
-        seen = read_members(table)
-        is_alone = len(self._nodes) > 1 and seen.is_alone
-        self._alone = seen if is_alone else None
-        self._is_believed &= is_alone
-        if not is_alone or self._is_believed or not self._view.ring.number_nodes():
+        if self._source == (name, seen):
+            return
+        self._source = name, seen
+        self._is_believed = seen.is_alone and (self._is_believed or self._is_only(name))
+        if not seen.is_alone or self._is_believed or not self._view.ring.number_nodes():
             self._view.update(seen)
-        self._set(name)
+        self._checking.cancel()
         self.wake()
 
-    async def _check_alone(self) -> None:
-        """Look for a node with others in its ring while the connected one has none."""
+    async def _check_source(self) -> None:
+        """Leave a source that is cut off or outside the ring, if another node is not."""
         while True:
-            while self._alone is None:
-                await self._changed.park()
-            number = self._number
-            is_outside = await self._any_has_others(self._nodes, self.node)
-            if self._number == number and self._alone is not None:
-                if is_outside:
-                    self._following.cancel()
-                else:
-                    self._is_believed = True
-                    self._view.update(self._alone)
-            with trio.move_on_after(LOOK_AGAIN):
-                while self._number == number and self._alone is not None:
-                    await self._changed.park()
+            with trio.CancelScope() as self._checking:
+                self._runtime.router.cut_off, self._has_store_failed = None, False
+                if self._source is not None:
+                    name, seen = self._source
+                    if seen.dead or (seen.is_alone and not self._is_only(name)):
+                        self._move_to(await self._find_better(name, seen))
+                await trio.sleep_forever()
 
-    async def _any_has_others(self, nodes: Sequence[NodeInfo], but: str | None) -> bool:
-        """Return whether one of the nodes answers and is not alone in its ring."""
-        found: list[NodeInfo] = []
+    def _is_only(self, name: str) -> bool:
+        return all(node.id == name for node in self._nodes)
 
-        async def ask(node: NodeInfo) -> None:
+    async def _find_better(self, name: str, seen: Seen) -> NodeInfo:
+        """Return a node on a better side than the source, as soon as one answers."""
+        runtime, pause = self._runtime, RETRY
+        text = f"{name} reaches neither the store nor most members"
+        cut_off = NodeDown(f"{text}, and this client finds no better node", "not sent")
+        await trio.sleep(0.0 if seen.is_alone else SETTLE)
+        while True:
+            others = [*self._nodes, *self._stand_ins(seen.dead)]
+            has_failed, self._has_store_failed = self._has_store_failed, False
+            choice = await choose_side(
+                runtime, name, seen, others, self._ask, has_store_failed=has_failed
+            )
+            await trio.lowlevel.checkpoint()  # the source may have changed meanwhile
+            if choice.better is not None:
+                fields = {"peer": name, "better": choice.better.id}
+                log(logger, logging.INFO, "contact_left", **fields)
+                return choice.better
+            runtime.router.cut_off = cut_off if choice.is_cut_off else None
+            self._is_believed = seen.is_alone
+            self._view.update(seen)
+            pause = min(2 * pause, LOOK_AGAIN if choice.is_cut_off else LONGEST_PAUSE)
+            with trio.move_on_after(pause):
+                await trio.sleep(RETRY)
+                if not self._has_store_failed:
+                    await self._doubts.park()
+
+    def _move_to(self, node: NodeInfo) -> None:
+        """Make a node the source: as the connected node if it is given, else as stand-in."""
+        self._better = node
+        self._standing_in.cancel()
+        if node.id != self.node and node in self._nodes:
+            self._following.cancel()
+        elif node.id == self.node and self._seen is not None:
+            self._return_to(node.id, self._seen)
+        self.wake()
+
+    async def _ask(self, node: NodeInfo) -> Seen | None:
+        """Return the members as a node sees them; None if it does not answer in time."""
+        with trio.move_on_after(self._runtime.config.down_after):
             try:
                 if await self._connect(node) is None:
                     async with self._tables(node.id) as tables:
-                        if not read_members(await anext(tables)).is_alone:
-                            found.append(node)
-                            scope.cancel()
+                        return read_members(await anext(tables))
             except (ClusterError, StopAsyncIteration) as error:
                 log(logger, logging.DEBUG, "not_asked", peer=node.id, error=error)
-
-        with trio.move_on_after(self._runtime.config.down_after) as scope:
-            async with trio.open_nursery() as nursery:
-                for node in nodes:
-                    if node.id != but:
-                        nursery.start_soon(ask, node)
-        return bool(found)
+        return None
 
     async def _keep_stand_in(self) -> None:
-        """Follow the members through one of them while no given node is connected.
+        """Follow the members through one of them while no given node can tell them.
 
         Only so can the client learn where keys have gone, and where the given nodes are.
         """
         while True:
-            while self.node is not None or not self._stand_ins():
-                await self._changed.park()
             with trio.CancelScope() as self._standing_in:
-                await trio.sleep(STAGGER * len(self._nodes))  # these come first
-                with trio.move_on_after(LOOK_AGAIN) as search:
-                    name = await self._first_up(self._stand_ins())
-                    search.deadline = inf
-                    await self._follow_stand_in(name)
+                if self._better is not None and self._better not in self._nodes:
+                    await self._follow_stand_in(self._better.id)
+                elif self.node is not None or not self._stand_ins():
+                    await self._changed.park()
+                else:
+                    await trio.sleep(STAGGER * len(self._nodes))  # these come first
+                    with trio.move_on_after(LOOK_AGAIN) as search:
+                        name = await self._first_up(self._stand_ins())
+                        search.deadline = inf
+                        await self._follow_stand_in(name)
 
-    def _stand_ins(self) -> list[NodeInfo]:
-        """Return some members that were not given, those that seem alive first."""
+    def _stand_ins(self, first: Collection[str] = ()) -> list[NodeInfo]:
+        """Return some members that were not given: `first`, then those that seem alive."""
         view, given = self._view, {node.id for node in self._nodes}
         others = [node for node in view.ring.nodes() if node.id not in given]
         self._runtime.kernel.rng.shuffle(others)
-        return sorted(others, key=lambda node: node.id in view.absent)[:STAND_INS]
+        others.sort(key=lambda node: (node.id not in first, node.id in view.absent))
+        return others[:STAND_INS]
 
     async def _follow_stand_in(self, name: str) -> None:
         try:
             async with self._tables(name) as tables:
                 async for table in tables:
-                    seen, others = read_members(table), self._stand_ins()
-                    if seen.is_alone and await self._any_has_others(others, name):
-                        return
-                    if self.node is None:  # else the cancellation is on its way
-                        self._view.update(seen)
+                    if not self._standing_in.cancel_called:
+                        self._learn(name, read_members(table))
         except ClusterError as error:
             log(logger, logging.DEBUG, "not_asked", peer=name, error=error)
+        await trio.lowlevel.checkpoint()  # another source may have replaced it
+        self._better = None
+        if self.node is not None and self._seen is not None:
+            self._learn(self.node, self._seen)
+        else:
+            self._drop_source()
+
+    def _drop_source(self) -> None:
+        self._source, self._is_believed = None, False
+        self._checking.cancel()
 
     def _set(self, node: str | None) -> None:
         """Note which node is connected; end what used the one before."""
@@ -376,13 +445,12 @@ class Contact:
             return
         self.node = node
         if node is None:
-            self._alone, self._is_believed = None, False
+            self._drop_source()
             self._lost_at = trio.current_time()
             for scope in self._uses:
                 scope.cancel()
         else:
             self._number += 1
             self._left = None
-            self._standing_in.cancel()
             log(logger, logging.INFO, "contact", peer=node)
         self.wake()

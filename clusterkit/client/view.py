@@ -62,6 +62,21 @@ class Seen:
         """Whether the node is in no ring, or the only member of its ring."""
         return not self.name or self.ring.number_nodes() <= 1
 
+    @property
+    def present(self) -> set[str]:
+        """The members that are alive or suspect."""
+        return {name for name, state in self.states.items() if state not in ABSENT}
+
+    @property
+    def dead(self) -> set[str]:
+        """The members that have crashed or are cut off from the node."""
+        return {name for name, state in self.states.items() if state == "dead"}
+
+    @property
+    def has_majority(self) -> bool:
+        """Whether the node is not alone, and more members are present than dead."""
+        return not self.is_alone and len(self.present) > len(self.dead)
+
 
 def read_members(table: Any) -> Seen:
     """Return what a message of the stream `members` says; see `ClientServer`.
@@ -94,7 +109,7 @@ def _durable_hosts(table: Any) -> dict[str, DurableKinds]:
 
 
 class View:
-    """The cluster as the connected node sees it, or has seen it last.
+    """The cluster as the connected node or its stand-in sees it, or has seen it last.
 
     Args:
         kernel: Learns the addresses of the members.

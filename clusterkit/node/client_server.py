@@ -171,6 +171,14 @@ class ClientServer(GenServer):
         except ClusterError as error:
             raise Rejected(str(error)) from error
 
+    @call(concurrent=True)
+    async def lacks_store(self) -> bool:
+        """Return whether this node has a store, and does not reach it now."""
+        store = self._node.store
+        if not store.is_configured:
+            return False
+        return store.database().is_down or not await store.database().probe()
+
     @property
     def _node(self) -> ClusterNode:
         return self.node

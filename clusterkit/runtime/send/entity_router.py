@@ -65,12 +65,14 @@ class Router:
         placement: The hosts, as this node sees them now.
         is_starting: Whether the node starts its `actors=`, and has met no other yet.
         why_no_view: Says why no host can be known just now, if that is so.
+        cut_off: Says why the hosts in `placement` miss what other hosts commit, if known.
     """
 
     def __init__(self, runtime: Runtime) -> None:
         self.placement = Placement()
         self.is_starting = False
         self.why_no_view: Callable[[], str | None] = lambda: None
+        self.cut_off: NodeDown | None = None
         self._runtime = runtime
         self._now = runtime.now
         self._durable = runtime.durable

@@ -84,7 +84,12 @@ class Cursor:
     @property
     def error(self) -> Exception | None:
         """Why nothing arrives."""
-        return None if self._replica is None else self._replica.error
+        replica = self._replica
+        if replica is None:
+            return None
+        if replica.error is None and replica.key[0] == OWNER:
+            return replica.watcher.runtime.router.cut_off
+        return replica.error
 
     @property
     def has_ended(self) -> bool:

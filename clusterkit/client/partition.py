@@ -1,0 +1,119 @@
+"""Chooses the side of a partition that a client believes.
+
+A node cannot tell whether the others are dead or it is cut off. A client that reaches both
+sides can. It prefers a side with hosts that reaches the store, and then the larger one. In
+a tie it stays where it is.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import trio
+
+from clusterkit.cluster.reserved_names import CLIENTS
+from clusterkit.errors import (
+    ClusterError,
+    NoSuchHandler,
+    NotSaved,
+    RemoteFault,
+    StoreDown,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Sequence
+
+    from clusterkit.client.view import Seen
+    from clusterkit.names import NodeInfo
+    from clusterkit.runtime.runtime import Runtime
+
+GATHER: Final = 0.2
+"""Seconds that other nodes have to answer after one that no side can beat."""
+
+
+class Choice(NamedTuple):
+    """The result of `choose_side`.
+
+    Attributes:
+        better: A node on a better side; None if none has answered.
+        is_cut_off: Whether the present side has neither the store nor a majority.
+    """
+
+    better: NodeInfo | None = None
+    is_cut_off: bool = False
+
+
+async def choose_side(
+    runtime: Runtime,
+    name: str,
+    seen: Seen,
+    others: Sequence[NodeInfo],
+    ask: Callable[[NodeInfo], Awaitable[Seen | None]],
+    *,
+    has_store_failed: bool,
+) -> Choice:
+    """Compare the side of a node with those of others.
+
+    Args:
+        runtime: The client's.
+        name: The node that the client follows.
+        seen: The members as it sees them.
+        others: The nodes to ask. Of equals the first is chosen.
+        ask: Returns the members as a node sees them; None without an answer.
+        has_store_failed: Whether a call has just failed for lack of the store.
+    """
+    ranks: dict[str, tuple[bool, int]] = {}
+
+    async def rank(node: str, side: Seen) -> bool:
+        guess = has_store_failed and node == name
+        can_work = bool(side.hosts) and not await _lacks_store(
+            runtime, node, guess=guess
+        )
+        ranks[node] = can_work, len(side.present)
+        return can_work
+
+    async def rank_other(node: NodeInfo) -> None:
+        side = await ask(node)
+        # While it counts `name` as alive, it knows of no partition yet, or any more.
+        if (
+            side is None
+            or side.is_alone
+            or (name in side.present and not seen.is_alone)
+        ):
+            return
+        if await rank(node.id, side) and side.has_majority:
+            scope.deadline = min(scope.deadline, trio.current_time() + GATHER)
+
+    if seen.has_majority and (await rank(name, seen) or not seen.hosts):
+        return Choice()
+    async with trio.open_nursery() as nursery:
+        scope = nursery.cancel_scope
+        if not (seen.has_majority or seen.is_alone):
+            nursery.start_soon(rank, name, seen)
+        for node in others:
+            if node.id not in seen.present:
+                nursery.start_soon(rank_other, node)
+    own = ranks.get(name, (False, 0))
+    better = [node for node in others if ranks.get(node.id, own) > own]
+    if better:
+        return Choice(max(better, key=lambda node: ranks[node.id]))
+    lacks_store = bool(seen.hosts) and not own[0]
+    return Choice(is_cut_off=lacks_store and not (seen.has_majority or seen.is_alone))
+
+
+async def _lacks_store(runtime: Runtime, node: str, *, guess: bool) -> bool:
+    """Return whether a node has lost its store; `guess` if its release does not tell."""
+    timeout = runtime.config.store_timeout
+    try:
+        return await runtime.call(node, CLIENTS, "lacks_store", (), {}, timeout) is True
+    except NoSuchHandler:
+        return guess
+    except ClusterError:  # it waits for the store, or is of no use for another reason
+        return True
+
+
+def is_store_failure(error: BaseException | None) -> bool:
+    """Return whether a try of a durable call has failed since its host lacks the store."""
+    if isinstance(error, NotSaved):
+        return error.outcome != "stale"
+    return isinstance(error, RemoteFault) and error.type == StoreDown.__name__
