@@ -134,7 +134,8 @@ class Reconnect:
             await trio.sleep(self._config.down_after)
             if link.dial is not None and link.dial.is_slow:
                 await link.dial.ended.wait()
-            if link.connection is None:
+            # A task that is already scheduled runs on after `cancel`, in the next outage.
+            if link.connection is None and not self._scope.cancel_called:
                 self._restarted = trio.Event()
                 link.declare_down()
             await self._restarted.wait()
