@@ -11,7 +11,7 @@ from clusterkit.errors import NodeDown
 from tests.marks import some_long
 from tests.waiting import until
 
-from .nodes import got, wired
+from .nodes import got, open_wire, running, wired
 
 FAST = {
     "ping_after": 0.1,
@@ -138,10 +138,20 @@ async def test_a_pending_call_survives_a_cut():
 
 
 async def test_an_unreachable_peer_is_down_and_comes_back():
-    config = FAST | {"down_after": 0.1}
-    async with wired(config=config) as (a, b, (to_a, to_b)):
-        port, to_b.target = to_b.target, to_b.port + 1  # a closed port
-        b.kernel.stop_accepting()
+    """Only `a` is impatient, so no handshake has to fit into its `down_after`."""
+    async with (
+        open_wire() as to_a,
+        open_wire() as to_b,
+        running(
+            "b", config={"down_after": 60}, advertise=f"127.0.0.1:{to_b.port}"
+        ) as b,
+        running("a", config={"down_after": 0.1}) as a,
+    ):
+        to_a.target, to_b.target = a.port, b.port
+        to_b.frozen = True  # so only `b` can connect
+        address = f"a@127.0.0.1:{to_a.port}"
+        link = await b.kernel.connect(address)
+        link.pinned = False
         async with trio.open_nursery() as nursery:
 
             async def ask():
@@ -149,18 +159,17 @@ async def test_an_unreachable_peer_is_down_and_comes_back():
                     await a.call("sink@b", "wait", 60, timeout=60)
                 assert caught.value.outcome == "unknown"
 
-            to_a.target, back = to_b.port + 1, to_a.target
             nursery.start_soon(ask)
             await until(lambda: a.statistics().pending_calls)
-            to_b.cut()
+            await a.call("sink@b", "read", timeout=60)  # so the first call has arrived
+            to_a.frozen = True
             to_a.cut()
         with pytest.raises(NodeDown) as caught:
             await a.call("sink@b", "add", 1)
         assert caught.value.outcome == "not sent"
         await a.cast("sink@b", "put", "kept")
-        to_b.target, to_a.target = port, back
-        # `b` has closed its listener, so only `b` can connect.
-        await b.kernel.connect(a.address)
+        to_a.frozen = False
+        await b.kernel.connect(address)
         await until(lambda: got(b) == ["kept"])
 
 
