@@ -340,8 +340,9 @@ class Contact:
                 self._runtime.router.cut_off, self._has_store_failed = None, False
                 if self._source is not None:
                     name, seen = self._source
-                    if seen.dead or (seen.is_alone and not self._is_only(name)):
+                    while seen.dead or (seen.is_alone and not self._is_only(name)):
                         self._move_to(await self._find_better(name, seen))
+                        await trio.sleep(RETRY)  # that node may fail before it tells
                 await trio.sleep_forever()
 
     def _is_only(self, name: str) -> bool:
@@ -379,6 +380,7 @@ class Contact:
         self._standing_in.cancel()
         if node.id != self.node and node in self._nodes:
             self._following.cancel()
+            self.hurry()
         elif node.id == self.node and self._seen is not None:
             self._return_to(node.id, self._seen)
         self.wake()

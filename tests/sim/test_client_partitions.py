@@ -237,3 +237,18 @@ async def test_it_leaves_a_stand_in_that_is_cut_off_while_no_given_node_runs(sim
         stand_in, _ = client._contact._source
         cut(sim, stand_in)
         await until(lambda: owners(client) == set("bcd") - {stand_in}, 40)
+
+
+@LONG
+@few_seeds
+async def test_it_looks_again_if_the_better_node_fails_at_once(sim, monkeypatch):
+    def move_and_lose(self, node):
+        monkeypatch.undo()
+        sim.network.wall("web", node.id)
+        sim.network.abort("web", node.id)
+        self._move_to(node)
+
+    async with cluster(sim, "abc", "a") as (client, _):
+        monkeypatch.setattr(Contact, "_move_to", move_and_lose)
+        cut(sim, "a")
+        await until(lambda: owners(client) == set("bc"), 40)
