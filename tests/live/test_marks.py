@@ -378,7 +378,7 @@ async def test_two_sides_of_a_partition_do_not_use_up_each_others_attempts(sim):
     await world.do(("start", "n", *[3, ("turn",)] * 20))
     sim.network.partition({"a"}, {"b"})
     await trio.sleep(40)
-    assert len(world.begun) > 4
+    assert len(world.begun) == 3
     sim.network.heal()
     await until(lambda: not world.marks(), 120)
     assert world.lines() == ["done n"]
@@ -410,8 +410,10 @@ async def test_a_hook_that_always_crashes_loses_the_task(sim, caplog):
 async def test_a_hook_that_never_outlives_its_host_loses_the_task(sim, caplog):
     world = await World(sim, hook=[LONG], attempts=1).start()
     await world.do(("start", "n"))
-    for _ in range(6):
+    for n in range(6):
         await trio.sleep(0.5)
+        while len(world.hooks) <= n:
+            await trio.sleep(1)
         await world.kill_and_restart()
     await world.settled()
     await until(lambda: "its hook has not ended" in caplog.text)

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from hashlib import sha256
 from pathlib import Path
 
+import psycopg
 import pytest
 import trio
 
@@ -21,6 +22,7 @@ from clusterkit.store.location import parse_location
 from clusterkit.store.schema import script
 from tests.durable import test_kept_format as without_tasks
 from tests.store.nodes import node_with, together
+from tests.waiting import until
 
 KEPT = Path(__file__).parent / "format1"
 KEY = 'ключ "\\'
@@ -97,6 +99,50 @@ async def test_a_refund_counts_once_and_spares_the_attempts_of_other_hosts(store
         await together(*(node._features.entities.drain.refund_attempts() for _ in "12"))
         found = await marks(node)
         assert found == [(KEY, KEY, "running", 0), (KEY, "taken", "running", 1)]
+
+
+async def test_a_commit_finds_the_marks_that_a_refund_changes_meanwhile(postgres):
+    url = f"{postgres.url()}&schema=refunded"
+    postgres.execute("drop schema if exists refunded cascade")
+    is_blocked = "select from pg_stat_activity where wait_event_type = 'Lock'"
+
+    async def during_refund(node, handler, *args):
+        with psycopg.connect(postgres.url()) as refund, psycopg.connect(
+            postgres.url(), autocommit=True
+        ) as watch:
+            refund.execute("update refunded.ck_task set unfinished = 0")
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(node.entity(Oven, KEY).call, handler, *args)
+                await until(lambda: watch.execute(is_blocked).rowcount)
+                refund.commit()
+
+    class Emptied(SlowOven, kind="oven"):
+        @call
+        def empty(self):
+            self.delete()
+
+    async with node_with(url, entities=[Emptied]) as node:
+        await node.entity(Oven, KEY).call(Oven.order, "a")
+        await during_refund(node, Emptied.empty)
+        assert await marks(node) == []
+        await node.entity(Oven, KEY).call(Oven.order, "b")
+        await during_refund(node, Oven.cancel, "b")
+        assert await marks(node) == [(KEY, "b", "cancelled", 1)]
+
+
+async def test_a_mark_keeps_its_arguments_and_counts_its_deaths(store_url):
+    died = "update ck_task set unfinished = unfinished + 1"
+    async with node_with(store_url, entities=[SlowOven]) as node:
+        await node.entity(Oven, KEY).call(Oven.order, KEY)
+    async with node_with(store_url) as node:
+        await node.store.database().transact(lambda t: t.execute(died))
+    async with node_with(store_url, entities=[SlowOven]) as node:
+        await node.entity(Oven, KEY).call(Oven.show)
+        [(data,)] = await node.store.database().read("select data from ck_task")
+        *arguments, extras = node.store.decode("task", "bake", data)
+        assert arguments == [[*ARGUMENTS], {"times": 2}]
+        assert extras == bytes([0, 0, 0, 1, 0, 0, 0, 1, 0, 0])
+    assert await finished(store_url) == [f"{KEY} 3 done (True, 2)"]
 
 
 def restored(request, folder, schema):

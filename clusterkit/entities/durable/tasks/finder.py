@@ -14,6 +14,8 @@ from typing import TYPE_CHECKING, Final, cast as typed
 import trio
 
 from clusterkit.entities.durable.starter import Starter
+from clusterkit.entities.durable.tasks.pauses import Pauses
+from clusterkit.entities.durable.tasks.standby import Standby
 from clusterkit.errors import StoreError
 from clusterkit.logs import LogThrottle, log
 from clusterkit.runtime.faults import describe
@@ -50,6 +52,11 @@ class Finder:
     Args:
         durables: What the durable entities of the host share.
         kind: A kind with durable tasks.
+
+    Attributes:
+        pauses: Those of its tasks.
+        standby: Holds them back after a lost race.
+        cut_off: By entity, the marks whose attempts have ended here, unrecorded.
     """
 
     def __init__(self, durables: DurableHost, kind: Kind) -> None:
@@ -60,7 +67,9 @@ class Finder:
         self._held: dict[tuple[str, int], int] = {}  # with the last sweep that saw each
         self._sweeps = 0
         self._wanted: dict[str, None] = {}
-        self._cut_off: set[str] = set()
+        self.cut_off: dict[str, set[int]] = {}
+        self.pauses = Pauses(durables.host)
+        self.standby = Standby(durables, kind, self._wanted.__contains__)
         self._is_trying = False
         self._hosts_changed = trio.Event()
         self._throttle = LogThrottle(runtime.now, silence=10.0)
@@ -77,38 +86,39 @@ class Finder:
         else:
             self._held.pop((name, mark), None)
 
-    def restart(self, name: str, *, is_cut_off: bool) -> None:
-        """Start an entity again that has ended with marks, wherever it belongs.
-
-        Args:
-            name: The entity.
-            is_cut_off: Whether it could not commit that its attempts have ended.
-        """
-        if is_cut_off:
-            self._cut_off.add(name)
+    def restart(self, name: str) -> None:
+        """Start an entity again that has ended with marks, wherever it belongs."""
         self._want_later(name)
         if self._runtime.router.owner(name) != self._runtime.name:
             self._try(name)
 
-    def was_cut_off(self, name: str) -> bool:
-        """Return whether the unfinished attempts of an entity have ended here, unrecorded."""
-        return name in self._cut_off
+    def started(self, name: str) -> None:
+        """Note that an entity runs, and has taken in its marks."""
+        self._wanted.pop(name, None)
 
     def resumed(self, name: str) -> None:
-        """Note that an entity has committed the next attempts of its marks, or has none."""
-        self._cut_off.discard(name)
-        self._wanted.pop(name, None)
+        """Note that an entity has no marks, or that they are another host's."""
+        self.cut_off.pop(name, None)
+        self.started(name)
 
     def report_unknown(self, name: str, task: str) -> None:
         """Log that an entity has a mark for which its class has no durable task."""
         remedy = "it waits for a host whose class has it; self.delete() removes it"
         self._report("task_unknown", entity=name, task=task, remedy=remedy)
 
+    def report_random_id(self, name: str, task: str) -> None:
+        """Log that a durable task has used the `message_id` of a `run.turn()`."""
+        remedy = (
+            "self.message_id is random in run.turn(), so it differs when the task starts "
+            "again; pass an id to start() as an argument, or use it in the hook"
+        )
+        self._report("message_id_random", task, entity=name, task=task, remedy=remedy)
+
     def _report_wait(self, name: str, error: str) -> None:
         self._report("tasks_wait", entity=name, error=error)
 
-    def _report(self, event: str, **fields: object) -> None:
-        if (more := self._throttle.due(event)) is not None:
+    def _report(self, event: str, *kind: str, **fields: object) -> None:
+        if (more := self._throttle.due(event, *kind)) is not None:
             log(logger, logging.WARNING, event, **fields, **more)
 
     # Starts.
@@ -140,12 +150,14 @@ class Finder:
         if activation is not None and activation.state == "running":
             durable = typed("DurableActivation", activation)
             activation.queue_step(partial(self._check, durable))
-        elif owner in {None, self._runtime.name}:
+            self.started(name)
+        elif owner not in {None, self._runtime.name}:
+            self._durables.posts.wake(
+                name
+            )  # if it is lost, the owner's sweep finds them
+            self.resumed(name)
+        elif not self.standby.is_waiting(name):
             self._starter.start(name)
-            return
-        else:  # if this wake-up is lost, the owner's sweep finds the marks
-            self._durables.posts.wake(name)
-        self.resumed(name)
 
     async def _check(self, activation: DurableActivation) -> None:
         """Run an empty turn, which ends the entity if another node has changed its marks."""
@@ -175,8 +187,12 @@ class Finder:
                 await self._hosts_changed.wait()
 
     async def _follow_hosts(self) -> None:
+        router = self._runtime.router
         while True:
-            await self._runtime.router.changed()
+            before = {host.node.id for host in router.placement.hosts}
+            await router.changed()
+            if any(host.node.id not in before for host in router.placement.hosts):
+                self.standby.end_all()
             self._hosts_changed.set()
 
     async def _sweep(self, *, hurries: bool) -> bool:

@@ -4,41 +4,51 @@
 
 A turn only changes marks, and an undo takes that back. The runs follow what is committed.
 The marks of one name and key form a line: a task begins when the one before it is over.
+An attempt is opened, and so counted, only when nothing but its commit holds it back.
 """
 
 from __future__ import annotations
 
+import logging
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.actors.runner import run_method
+from clusterkit.actors.tasks import ATTEMPTS
 from clusterkit.entities.durable import outcome
+from clusterkit.entities.durable.answers.ticket import message_id
 from clusterkit.entities.durable.tasks.marks import (
     CANCELLED,
     RUNNING,
     Mark,
     Progress,
+    attempt_of,
+    progress_of,
     rows_for,
 )
 from clusterkit.entities.durable.tasks.parts import UNMARKED
 from clusterkit.entities.durable.tasks.task_turn import DurableTaskTurn
-from clusterkit.errors import DecodeError, TaskGaveUp, TaskRunning
+from clusterkit.entities.durable.turn import Turn
+from clusterkit.entities.retry_pause import LONGEST_PAUSE
+from clusterkit.errors import DecodeError, Stale, TaskGaveUp, TaskRunning
+from clusterkit.logs import log
 from clusterkit.runtime.process.loop import STEP
 from clusterkit.runtime.process.task_run import Run
 from clusterkit.runtime.process.tasks import Tasks
 from clusterkit.store.rows import check_text
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
+    from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from clusterkit.actors.server import GenServer
     from clusterkit.actors.tasks import TaskSpec
     from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.entities.durable.tasks.finder import Finder
     from clusterkit.entities.durable.tasks.marks import Arguments
-    from clusterkit.entities.durable.turn import Turn
     from clusterkit.store.engine import Row
     from clusterkit.store.parts import Part
+
+logger = logging.getLogger("clusterkit.entities")
 
 MAX_LINE: Final = 1000
 """Most marks of one name and key. Each hook takes a commit, but many starts share one."""
@@ -61,6 +71,7 @@ class DurableTasks(Tasks):
         self._strays: list[int] = []  # the ids of rows that this class has no task for
         self._last_id = 0
         self._is_closing = False
+        self._standby_version: int | None = None  # of the load, while it stands by
 
     @property
     def _finder(self) -> Finder:
@@ -116,7 +127,8 @@ class DurableTasks(Tasks):
         mark = Mark(spec, key, self._last_id, arguments)
         self._add(mark)
         turn.after_undo(partial(self._drop, mark))
-        self._change(turn, mark, Progress())
+        self._change(turn, mark, Progress(is_new=spec.attempts < ATTEMPTS))
+        self._open_next(turn, line or [mark])
 
     async def cancel(self, spec: TaskSpec, key: str) -> None:
         """Let the cancellation of a task join the turn; see `KeyedTask.cancel`."""
@@ -124,6 +136,7 @@ class DurableTasks(Tasks):
         mark = self._latest_mark(spec, key)
         if mark is not None and mark.progress is not None:
             self._change(turn, mark, mark.progress.cancelled())
+            self._open_next(turn, self._line(spec, key))
 
     def turn(self, run: Run) -> DurableTaskTurn:
         """Return the block of `run.turn()`."""
@@ -172,12 +185,86 @@ class DurableTasks(Tasks):
             mark.confirmed, mark.is_removed = progress, progress is None
             if mark.spec.durable:
                 self._finder.note(self.activation.name, mark.id, held=bool(progress))
+                self._finder.cut_off.pop(self.activation.name, None)
             if mark.run is not None and progress is None:
                 mark.run.cut()
             elif mark.run is not None and progress and progress.state == CANCELLED:
                 mark.run.cancel()
         for mark in changes:
             self._advance(mark)
+
+    # Attempts.
+
+    def _open_next(self, turn: Turn, line: Sequence[Mark]) -> None:
+        """Let the next attempt in a line join a turn, unless it has to wait."""
+        for mark in line:
+            if (progress := mark.progress) is None:
+                continue
+            stands_by = mark.spec.durable and self._standby_version is not None
+            if progress.is_open or stands_by:
+                return
+            opened = progress.resumed(mark.spec.attempts)
+            if opened is None:
+                self._change(turn, mark, None)
+                turn.after_commit(partial(self._report_lost, mark, "has not ended"))
+                continue
+            pause = progress.pause(self.activation.runtime.kernel.rng)
+            if pause and opened.state == progress.state:
+                turn.after_commit(partial(self._pause, mark, progress, pause))
+            else:
+                self._change(turn, mark, opened)
+                mark.is_attempted = True
+            return
+
+    def _pause(self, mark: Mark, progress: Progress, pause: float) -> None:
+        if (
+            not progress.attempt
+        ):  # it has waited since its start, perhaps on another host
+            pause -= max(self.activation.durables.tables.now() - mark.id, 0) / 1e6
+        key = self.activation.name, attempt_of(mark.id, progress)
+        self._finder.pauses.start(key, pause, partial(self._queue, self._wake, mark))
+
+    def _wake(self, turn: Turn, mark: Mark) -> None:
+        if mark.progress is not None and not mark.progress.is_open:
+            mark.progress = mark.progress._replace(is_paused=False)
+            self._open_next(turn, self._line(mark.spec, mark.key))
+
+    def _queue(self, change: Callable[..., None], *args: object) -> None:
+        """Call a function with a turn of its own, between two messages."""
+
+        async def step() -> None:
+            turn = self.activation.begin()
+            change(turn, *args)
+            self.activation.end(turn)
+
+        if not self._is_closing:
+            self.activation.queue_step(step)
+
+    def _open_all(self, turn: Turn) -> None:
+        for lines in self._lines.values():
+            for line in lines.values():
+                self._open_next(turn, line)
+
+    # What `Standby` uses.
+
+    def has_fenced_rival(self) -> bool:
+        """Return whether it stands by, though its commit has made other hosts stale."""
+        return self._standby_version not in {None, self.activation.gate.version}
+
+    def go_on(self) -> None:
+        """Take the tasks over, if it stands by."""
+        if self._standby_version is not None:
+            self._standby_version = None
+            self._queue(self._open_all)
+
+    def heartbeat(self) -> None:
+        """Raise the revision if an attempt is open, also while a slow handler runs."""
+        if not self._is_closing and any(
+            m.spec.durable for m in self.marks_of_runs.values()
+        ):
+            turn = Turn(self.activation)
+            turn.add_source(self)
+            self.activation.gate.add(turn)
 
     # Runs.
 
@@ -186,9 +273,11 @@ class DurableTasks(Tasks):
         line = self._line(mark.spec, mark.key)
         while line and line[0].is_removed and line[0].run not in self.runs:
             self._drop(line[0])
-        if line and line[0].run is None and line[0].confirmed and not self._is_closing:
-            first = line[0]
-            first.run = first.context.run(self._begin, first, line[0].confirmed)
+        if not line or line[0].run is not None or self._is_closing:
+            return
+        first, progress = line[0], line[0].confirmed
+        if progress is not None and progress.is_open:
+            first.run = first.context.run(self._begin, first, progress)
             self.marks_of_runs[first.run] = first
 
     def _begin(self, mark: Mark, progress: Progress) -> Run:
@@ -206,6 +295,17 @@ class DurableTasks(Tasks):
             except DecodeError as undecodable:
                 error = undecodable
             else:
+                if attempt > 1:
+                    fields = {"entity": self.activation.name, "task": mark.label}
+                    log(
+                        logger,
+                        logging.WARNING,
+                        "task_restarted",
+                        **fields,
+                        attempt=attempt,
+                    )
+                if progress.is_new:
+                    self._queue(self._note_begun, mark)
                 return self.launch(spec, mark.key, args, kwargs, attempt)
         else:
             error = _gave_up(mark, progress)
@@ -216,10 +316,31 @@ class DurableTasks(Tasks):
         """Begin a turn for a task or its hook; the log of a crash names the `event`."""
         return self.activation.begin([STEP, None, event])
 
+    def random_id(self, mark: Mark) -> str:
+        """Return the `message_id` of a `run.turn()`, with a warning."""
+        self._finder.report_random_id(self.activation.name, mark.spec.name)
+        return Turn(self.activation).message_id
+
+    def _note_begun(self, turn: Turn, mark: Mark) -> None:
+        if (
+            mark.progress
+            and mark.progress.is_new
+            and mark.progress is not mark.refunded
+        ):
+            self._change(turn, mark, mark.progress._replace(is_new=False))
+
     def note_progress(self, turn: Turn, mark: Mark) -> None:
         """Forget the deaths of earlier hosts, if a turn of the task changes something."""
-        if turn.has_changes and mark.progress and mark.progress.unfinished > 1:
-            self._change(turn, mark, mark.progress._replace(unfinished=1))
+        if turn.has_changes and (before := mark.progress) is not None:
+            failures = self._failures(mark, before)
+            progress = before._replace(unfinished=1, deaths=0, failures=failures)
+            if progress != before:
+                self._change(turn, mark, progress)
+
+    def _failures(self, mark: Mark, progress: Progress) -> int:
+        """Return the failures in a row; a run that outlasts any pause ends the row."""
+        age = self.activation.runtime.now() - mark.run.began if mark.run else 0.0
+        return progress.failures if age < LONGEST_PAUSE else 0
 
     def note_crash(self, turn: Turn, mark: Mark) -> None:
         """Count a crash against the attempts of a task, with its turn that is undone."""
@@ -236,16 +357,31 @@ class DurableTasks(Tasks):
     async def report(self, run: Run) -> None:
         """Run the hook and remove the mark, as one turn."""
         mark = self.marks_of_runs[run]
-        if mark.progress is None:  # the entity was deleted
+        if (progress := mark.progress) is None:  # the entity was deleted
             return
-        turn = self.begin_turn(run.spec.hook or run.name)
+        spec = run.spec
+        turn = self.begin_turn(spec.hook or run.name)
+        if spec.durable:
+            turn.message_id = partial(message_id, "task", self.activation.name, mark.id)
         self._change(turn, mark, None)
-        if run.spec.hook is not None:
-            hook = getattr(self.server, run.spec.hook)
+        if spec.hook is not None:
+            hook = getattr(self.server, spec.hook)
             await outcome.run_info(turn, partial(run_method, self.server, hook, run))
         if turn.error is not None:
             self.note_crash(turn, mark)
+        else:
+            if spec.durable and run.outcome == "failed" and progress.state != CANCELLED:
+                self._note_retry(turn, mark, progress)
+            self._open_next(turn, self._line(spec, mark.key))
         self.activation.end(turn)
+
+    def _note_retry(self, turn: Turn, failed: Mark, progress: Progress) -> None:
+        """Pass the failures of a task on, if its hook has started it again."""
+        mark = self._latest_mark(failed.spec, failed.key)
+        if mark is not None and mark.progress is not None:
+            failures = self._failures(failed, progress)
+            waiting = Progress(failures=failures, is_new=mark.progress.is_new)
+            self._change(turn, mark, waiting.failed())
 
     def finish(self, run: Run) -> None:
         """Forget a run, and let the next of its line begin."""
@@ -263,22 +399,24 @@ class DurableTasks(Tasks):
     def resume(self, turn: Turn, rows: Sequence[Row]) -> None:
         """Take in the marks of a load, and let their next attempts join the first turn."""
         name, finder = self.activation.name, self._finder
-        was_cut_off = finder.was_cut_off(name)
-        turn.after_commit(partial(finder.resumed, name))
-        for id_, task, key, *columns, data in sorted(rows):
+        cut_off = finder.cut_off.get(name, ())
+        if finder.standby.is_waiting(name):
+            self._standby_version = self.activation.gate.version
+        turn.after_commit(partial(finder.started, name))
+        for row in sorted(rows):
+            id_, task, key, *_, data = row
             self._last_id = id_
             spec = self.server._clusterkit_tasks.get(task)  # noqa: SLF001
             if spec is None or not spec.durable:
                 self._strays.append(id_)
                 finder.report_unknown(name, task)
                 continue
-            mark, progress = Mark(spec, key, id_, data), Progress(*columns)
+            mark = Mark(spec, key, id_, data)
             mark.is_stored = True
+            mark.progress = progress_of(row).loaded(was_cut_off=id_ in cut_off)
             self._add(mark)
-            progress = progress.released() if was_cut_off else progress
-            self._change(turn, mark, progress.resumed(spec.attempts))
-            if mark.progress is None:
-                turn.after_commit(partial(self._report_lost, mark, "has not ended"))
+            finder.note(name, id_, held=True)
+        self._open_all(turn)
 
     async def close(self, reason: str) -> str:
         """Cut the tasks and wait for them; see `Tasks.close`."""
@@ -294,6 +432,7 @@ class DurableTasks(Tasks):
             for mark in self._marks()
             if mark.spec.durable
             and mark.progress
+            and mark.progress.is_open
             and mark.progress is not mark.refunded
         ]
         if left:
@@ -304,15 +443,23 @@ class DurableTasks(Tasks):
 
     def hand_back(self) -> None:
         """Have the entity started again if it may have marks; the gate is empty."""
+        self._is_closing = True
         for mark in self._marks():
             mark.run = None  # it holds this object, which would wait for the collector
         marks = [mark for mark in self._marks() if mark.spec.durable]
-        name = self.activation.name
+        if not marks:
+            return
+        name, finder = self.activation.name, self._finder
         for mark in marks:
-            self._finder.note(name, mark.id, held=False)
-        if marks:
-            has_failed = self.activation.gate.failure is not None
-            self._finder.restart(name, is_cut_off=has_failed)
+            finder.note(name, mark.id, held=False)
+        failure = self.activation.gate.failure
+        if failure is not None:
+            ended = [mark.id for mark in marks if mark.is_attempted]
+            finder.cut_off.setdefault(name, set()).update(ended)
+        if isinstance(failure, Stale):
+            own = {attempt_of(m.id, m.confirmed) for m in marks if m.confirmed}
+            finder.standby.begin(name, own)
+        finder.restart(name)
 
 
 def _gave_up(mark: Mark, progress: Progress) -> TaskGaveUp:

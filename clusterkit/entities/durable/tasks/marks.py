@@ -2,20 +2,24 @@
 
 The mark of a durable task is also a row of `ck_task`. An attempt is committed as unfinished
 before it begins, and a host that ends it in good order takes that back. So only the death
-of a host leaves the count raised.
+of a host leaves the count raised. A mark that waits has no open attempt, so a death
+costs it nothing.
 """
 
 from __future__ import annotations
 
 from contextvars import copy_context
+from struct import Struct
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from clusterkit.actors.tasks import ATTEMPTS, label
 from clusterkit.entities.durable.tasks.parts import MARKED, UNMARKED, UPDATED
+from clusterkit.entities.retry_pause import retry_pause
 from clusterkit.errors import DecodeError
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
+    from random import Random
 
     from clusterkit.actors.tasks import TaskSpec
     from clusterkit.runtime.process.task_run import Run
@@ -30,9 +34,17 @@ CANCELLED: Final = "cancelled"
 GAVE_UP: Final = "gave up"
 """The states of a mark. In the last two only the hook is left to run."""
 
+_COLUMNS: Final = 4
+"""The fields of `Progress` that are columns. The others are the third item of `data`."""
+
+_EXTRAS: Final = Struct(">II??")
+_PAIR, _TRIPLE, _BYTES = b"\x92", b"\x93", bytes([0xC4, _EXTRAS.size])
+"""The heads of encoded values. The item is spliced in, since a host may be unable to decode
+the arguments before it."""
+
 
 class Progress(NamedTuple):
-    """The columns of a mark that change.
+    """The parts of a mark that change.
 
     Attributes:
         state: `RUNNING`, `CANCELLED` or `GAVE_UP`.
@@ -41,39 +53,110 @@ class Progress(NamedTuple):
             changed something.
         crashes: How often its own turns or its hook have crashed the entity. Nothing resets
             this, or a task that commits a turn and then crashes would go on for ever.
+        deaths: Those of `unfinished` that are known to be over.
+        failures: Deaths, crashes and failed starts in a row. Only a long run resets this.
+        is_paused: Whether the next attempt follows a failure.
+        is_new: Whether it has few attempts, and no commit says that its method has begun.
     """
 
     state: str = RUNNING
-    attempt: int = 1
-    unfinished: int = 1
+    attempt: int = 0
+    unfinished: int = 0
     crashes: int = 0
+    deaths: int = 0
+    failures: int = 0
+    is_paused: bool = False
+    is_new: bool = False
+
+    @property
+    def is_open(self) -> bool:
+        """Whether an attempt is counted, and no host has noted its end."""
+        return self.unfinished > self.deaths
+
+    def loaded(self, *, was_cut_off: bool) -> Progress:
+        """Return it with no open attempt; `was_cut_off` if this host has outlived one."""
+        deaths = max(self.unfinished - was_cut_off, 0)
+        progress = self.failed() if self.is_open and not was_cut_off else self
+        return progress._replace(unfinished=deaths, deaths=deaths)
+
+    def failed(self) -> Progress:
+        """Return it after one more failure."""
+        return self._replace(failures=self.failures + 1, is_paused=True)
+
+    def pause(self, rng: Random) -> float:
+        """Return the seconds before the next attempt; a single failure causes none."""
+        if not self.is_paused or self.failures <= 1:
+            return 0.0
+        pause = retry_pause(self.failures - 1, rng)
+        if self.deaths > 1:
+            # Other work may be what kills the hosts, and that has more tries. So these pauses
+            # grow faster, and the one before the fifth attempt outlasts any of that work's.
+            pause = max(pause, 2 * retry_pause(4 * self.deaths - 6, rng))
+        return pause
 
     def resumed(self, attempts: int) -> Progress | None:
         """Return it for the next attempt; None if the hook has used up its attempts, too."""
-        if self.state != RUNNING:  # few attempts protect the method, not the hook
+        # Few attempts protect only a method that has begun. One that kills its host at once
+        # stays new, so there is a limit all the same.
+        if self.state != RUNNING or self.is_new:
             attempts = max(attempts, ATTEMPTS)
         if self.state == GAVE_UP:
             if self.unfinished >= attempts:
                 return None
         elif self.unfinished + self.crashes >= attempts:
-            return self._replace(state=GAVE_UP, unfinished=1)
-        attempt = self.attempt + (self.state == RUNNING)
-        return self._replace(attempt=attempt, unfinished=self.unfinished + 1)
+            return self._replace(state=GAVE_UP, unfinished=1, deaths=0, is_paused=False)
+        return self._replace(
+            attempt=self.attempt + (self.state == RUNNING),
+            unfinished=self.unfinished + 1,
+            is_paused=False,
+        )
 
     def cancelled(self) -> Progress:
         """Return it after a `cancel`; the attempts of its hook count from here."""
-        return Progress(CANCELLED, self.attempt)
+        return Progress(CANCELLED, max(self.attempt, 1), int(self.is_open))
 
-    def released(self, *, has_begun: bool = True) -> Progress:
+    def released(self, *, has_begun: bool) -> Progress:
         """Return it after an attempt that has ended while its host lives."""
         attempt = self.attempt - (self.state == RUNNING and not has_begun)
-        return self._replace(attempt=attempt, unfinished=max(self.unfinished - 1, 0))
+        return self._replace(attempt=attempt, unfinished=self.deaths)
 
     def crashed(self) -> Progress | None:
         """Return it after a crash of its own; None if its hook has had the last word."""
         if self.state == GAVE_UP:
             return None
-        return self._replace(crashes=self.crashes + 1)
+        return self.failed()._replace(crashes=self.crashes + 1, is_new=False)
+
+
+def progress_of(row: Row) -> Progress:
+    """Return the progress in a row of `MARKS`."""
+    _, _, _, *columns, data = row
+    extras = _EXTRAS.unpack(data[-_EXTRAS.size :]) if _has_extras(data) else ()
+    return Progress(*columns, *extras)
+
+
+def open_attempts(rows: Sequence[Row]) -> set[Row]:
+    """Return the `attempt_of` each row of `MARKS` that a host may be running."""
+    every = {row[0]: progress_of(row) for row in rows}
+    return {attempt_of(id_, one) for id_, one in every.items() if one.is_open}
+
+
+def attempt_of(mark: int, progress: Progress) -> Row:
+    """Return what tells an attempt from those of other hosts."""
+    return mark, *progress[:_COLUMNS]
+
+
+def _has_extras(data: bytes) -> bool:
+    return data.startswith(_TRIPLE) and data.endswith(_BYTES, 0, -_EXTRAS.size)
+
+
+def _with_extras(data: bytes, progress: Progress) -> bytes:
+    """Return the column `data` for a progress; the same object if it does not change."""
+    extras = _EXTRAS.pack(*progress[_COLUMNS:])
+    if _has_extras(data):
+        return data if data.endswith(extras) else data[: -_EXTRAS.size] + extras
+    if data.startswith(_PAIR) and any(extras):
+        return _TRIPLE + data[1:] + _BYTES + extras
+    return data
 
 
 class Mark:
@@ -91,6 +174,7 @@ class Mark:
         refunded: The `confirmed` whose attempt a shutdown has taken back in the store.
         is_removed: Whether its removal is committed.
         is_stored: Whether the store has its row, or a commit with it has begun.
+        is_attempted: Whether this host has opened an attempt, even if that is in doubt.
         context: The context variables for its run.
         run: Its run on this host, once that has begun.
     """
@@ -109,7 +193,7 @@ class Mark:
         self.progress: Progress | None = None
         self.confirmed: Progress | None = None
         self.refunded: Progress | None = None
-        self.is_removed = self.is_stored = False
+        self.is_removed = self.is_stored = self.is_attempted = False
         self.context = copy_context()
         self.run: Run | None = None
 
@@ -144,14 +228,18 @@ def rows_for(changes: Mapping[Mark, Progress | None]) -> dict[Part, list[Row]]:
     """Return the rows for all that one commit does to marks; call it once."""
     rows: dict[Part, list[Row]] = {MARKED: [], UPDATED: [], UNMARKED: []}
     for mark, progress in changes.items():
-        if not mark.spec.durable:
+        if not isinstance(before := mark.arguments, bytes):  # it is not durable
             continue
         if progress is None:
             rows[UNMARKED].append((mark.id,))
-        elif mark.is_stored:
-            rows[UPDATED].append((mark.id, *progress))
         else:
-            row = mark.id, mark.spec.name, mark.key, *progress, mark.arguments
-            rows[MARKED].append(row)
+            columns = progress[:_COLUMNS]
+            data = mark.arguments = _with_extras(before, progress)
+            if mark.is_stored:
+                rows[UPDATED].append(
+                    (mark.id, *columns, b"" if data is before else data)
+                )
+            else:
+                rows[MARKED].append((mark.id, mark.spec.name, mark.key, *columns, data))
         mark.is_stored = progress is not None
     return rows

@@ -55,6 +55,7 @@ async def refund_attempts(host: EntityHost) -> None:
         for mark in tasks.marks_of_runs.values()
         if mark.spec.durable
         and (progress := mark.confirmed) is not None
+        and progress.is_open
         and progress is not mark.refunded
     ]
     for start in range(0, len(owed), BATCH):

@@ -5,6 +5,7 @@ The entity takes its next message when the block ends. The task goes on after th
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 import trio
@@ -66,6 +67,8 @@ class DurableTaskTurn(TaskTurn):
             return
         turn = self._turn = tasks.begin_turn(run.name)
         turn.observe(self._settle)
+        if mark.spec.durable:
+            turn.message_id = partial(tasks.random_id, mark)
         await outcome.run_info(turn, self._lend_block)
         if turn.error is None:
             tasks.note_progress(turn, mark)
