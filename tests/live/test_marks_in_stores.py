@@ -101,22 +101,29 @@ async def test_a_refund_counts_once_and_spares_the_attempts_of_other_hosts(store
         assert found == [(KEY, KEY, "running", 0), (KEY, "taken", "running", 1)]
 
 
+@pytest.mark.long
 async def test_a_commit_finds_the_marks_that_a_refund_changes_meanwhile(postgres):
     url = f"{postgres.url()}&schema=refunded"
     postgres.execute("drop schema if exists refunded cascade")
     is_blocked = "select from pg_stat_activity where wait_event_type = 'Lock'"
 
     async def during_refund(node, handler, *args):
-        with psycopg.connect(postgres.url()) as refund, psycopg.connect(
-            postgres.url(), autocommit=True
-        ) as watch:
+        with (
+            psycopg.connect(postgres.url()) as refund,
+            psycopg.connect(postgres.url(), autocommit=True) as watch,
+        ):
             refund.execute("update refunded.ck_task set unfinished = 0")
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(node.entity(Oven, KEY).call, handler, *args)
                 await until(lambda: watch.execute(is_blocked).rowcount)
                 refund.commit()
 
+    hook_may_end = trio.Event()
+
     class Emptied(SlowOven, kind="oven"):
+        async def baked(self, run):
+            await hook_may_end.wait()
+
         @call
         def empty(self):
             self.delete()
@@ -128,6 +135,7 @@ async def test_a_commit_finds_the_marks_that_a_refund_changes_meanwhile(postgres
         await node.entity(Oven, KEY).call(Oven.order, "b")
         await during_refund(node, Oven.cancel, "b")
         assert await marks(node) == [(KEY, "b", "cancelled", 1)]
+        hook_may_end.set()
 
 
 async def test_a_mark_keeps_its_arguments_and_counts_its_deaths(store_url):

@@ -369,10 +369,9 @@ class DurableTasks(Tasks):
             await outcome.run_info(turn, partial(run_method, self.server, hook, run))
         if turn.error is not None:
             self.note_crash(turn, mark)
-        else:
-            if spec.durable and run.outcome == "failed" and progress.state != CANCELLED:
-                self._note_retry(turn, mark, progress)
-            self._open_next(turn, self._line(spec, mark.key))
+        elif spec.durable and run.outcome == "failed" and progress.state != CANCELLED:
+            self._note_retry(turn, mark, progress)
+        self._open_next(turn, self._line(spec, mark.key))
         self.activation.end(turn)
 
     def _note_retry(self, turn: Turn, failed: Mark, progress: Progress) -> None:
@@ -388,6 +387,16 @@ class DurableTasks(Tasks):
         super().finish(run)
         if (mark := self.marks_of_runs.pop(run, None)) is not None:
             self._advance(mark)
+            if mark.progress is not None:
+                self._queue(self._after_crash, mark)
+
+    def _after_crash(self, turn: Turn, mark: Mark) -> None:
+        """End the attempt of a task that has crashed, while the entity goes on for others."""
+        if (progress := mark.progress) is not None:
+            turn.after_commit(partial(setattr, mark, "run", None))
+            ended = progress.released(has_begun=True) if mark.spec.durable else None
+            self._change(turn, mark, ended)
+            self._open_next(turn, self._line(mark.spec, mark.key))
 
     def _report_lost(self, mark: Mark, what: str) -> None:
         self.activation.report_lost(

@@ -13,6 +13,7 @@ import trio
 from clusterkit.actors.turn import current_turn
 from clusterkit.entities.durable import outcome
 from clusterkit.errors import Rejected
+from clusterkit.runtime.faults import ungrouped
 from clusterkit.runtime.process.task_run import NoTurn
 from clusterkit.runtime.process.task_turn import TaskTurn
 
@@ -46,12 +47,15 @@ class DurableTaskTurn(TaskTurn):
         traceback: TracebackType | None,
     ) -> None:
         current_turn.set(None)
+        raised, error = error, None if error is None else ungrouped(error)
         await super().__aexit__(kind, error, traceback)
         if error is None or isinstance(error, Rejected):
             await self._tasks.wait(self._settled)
             if not self._counts:  # the entity starts anew
                 self.run.cut()
                 raise NoTurn
+        if error is not None and error is not raised:
+            raise error from error.__cause__  # so that `except Rejected` catches it
 
     def failed(self, error: BaseException) -> None:
         """Cut the task, unless the error only undoes the turn."""
