@@ -296,14 +296,9 @@ class DurableTasks(Tasks):
                 error = undecodable
             else:
                 if attempt > 1:
+                    level = logging.WARNING if progress.failures else logging.INFO
                     fields = {"entity": self.activation.name, "task": mark.label}
-                    log(
-                        logger,
-                        logging.WARNING,
-                        "task_restarted",
-                        **fields,
-                        attempt=attempt,
-                    )
+                    log(logger, level, "task_restarted", **fields, attempt=attempt)
                 if progress.is_new:
                     self._queue(self._note_begun, mark)
                 return self.launch(spec, mark.key, args, kwargs, attempt)
