@@ -41,7 +41,7 @@ class Head(NamedTuple):
         floor: The lowest number that the caller still awaits from this entity.
         end: Milliseconds since 1970, by the store's clock. The entity remembers the answer
             until then, and refuses the call afterwards.
-        is_repeat: Whether an earlier try may have run.
+        is_repeat: Whether an earlier try may have taken effect, or still may.
         key: The idempotency key; None without one.
         is_post: Whether the turn only stores the message as a post, and answers None.
     """

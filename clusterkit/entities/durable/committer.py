@@ -100,10 +100,7 @@ class Committer:
                 return
             results = [error.with_traceback(None)] * len(batch)
         for gate, result in zip(batch, results, strict=True):
-            if isinstance(result, StoreError):
-                gate.fail(result)
-            else:
-                gate.confirm(result)
+            gate.settle(result)
 
     async def _check(self, gates: list[Gate]) -> None:
         for gate in gates:

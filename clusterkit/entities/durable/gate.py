@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.config import MIB
-from clusterkit.errors import NotSaved, OutboxFull, Stale, StoreDown
+from clusterkit.errors import NotSaved, OutboxFull, Stale, StoreDown, StoreError
 from clusterkit.runtime.faults import describe
 
 if TYPE_CHECKING:
@@ -19,7 +19,6 @@ if TYPE_CHECKING:
 
     from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.entities.durable.turn import Source, Turn
-    from clusterkit.errors import StoreError
     from clusterkit.store.engine import Row
     from clusterkit.store.parts import Part
 
@@ -40,6 +39,7 @@ class Group:
         turns: The turns, in their order.
         needs_commit: Whether a check will not do for them.
         has_changes: Whether one has changed something that a later turn can see.
+        is_refused: Whether their commit has certainly not landed.
         changes_value: Whether one has changed the value.
         value: The value after the last of those.
         size: Bytes of their answers and rows.
@@ -50,6 +50,7 @@ class Group:
         "casts",
         "changes_value",
         "has_changes",
+        "is_refused",
         "needs_commit",
         "size",
         "turns",
@@ -59,6 +60,7 @@ class Group:
     def __init__(self) -> None:
         self.turns: list[Turn] = []
         self.needs_commit = self.has_changes = self.changes_value = False
+        self.is_refused = False
         self.value: bytes | None = None
         self.size = 0
         self.casts: list[Callable[[], None]] = []
@@ -215,20 +217,31 @@ class Gate:
             calls.batch.send_soon(turn.origin)
 
     def fail(self, error: StoreError) -> None:
-        """Fail the turns that were sent and all later ones, and end the entity."""
+        """Fail the turns that were sent and all later ones, and end the entity.
+
+        Anything may call it. A commit is in doubt until `settle` has its result.
+        """
         if self.failure is not None:
             return
         sent, waiting = self.sent, self.waiting
         self.failure, self.sent, self.waiting = error, None, None
         self.activation.durables.committer.withdraw(self)
         if sent is not None:
-            in_doubt = sent.needs_commit and _may_have_landed(error)
+            in_doubt = sent.needs_commit and not sent.is_refused
             self._refuse(sent, self.not_saved(in_doubt=in_doubt))
         if waiting is not None:
             self._refuse(waiting, self.not_saved())
         is_harmless = sent is None and waiting is None and isinstance(error, Stale)
         self.activation.end_unconfirmed(None if is_harmless else error)
         self._wake()
+
+    def settle(self, result: int | StoreError) -> None:
+        """Take the result of the commit that was sent: the new version, or an error."""
+        if not isinstance(result, StoreError):
+            self.confirm(result)
+        elif self.sent is not None:
+            self.sent.is_refused = not _may_have_landed(result)
+            self.fail(result)
 
     def fail_as_stale(self) -> None:
         """Fail, since the row no longer has this version."""

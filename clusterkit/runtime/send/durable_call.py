@@ -66,6 +66,7 @@ class DurableCall:
     """
 
     is_plain = in_doubt = False
+    _may_land = False  # whether the commit of an earlier try may count
     _lost_hosts: tuple[tuple[str, int], ...] = ()  # each with its incarnation
     _refuser = ""  # the last host that has refused `_turn`
     _failure: BaseException | None = None
@@ -125,7 +126,7 @@ class DurableCall:
             self._number,
             calls.floor(self._actor),
             self._end,
-            self.in_doubt,
+            self._may_land,
             terms.key,
             terms.is_post,
         ]
@@ -176,6 +177,10 @@ class DurableCall:
     def _note(self, node: str, error: ClusterError) -> None:
         if _may_have_run(error):
             self.in_doubt = True
+            # A repeat commits even a read, which fences the other side of a partition.
+            self._may_land |= not (
+                isinstance(error, NotSaved) and error.outcome == "stale"
+            )
             if isinstance(error, NodeDown):
                 self._note_lost(node)
 
