@@ -10,7 +10,7 @@ from clusterkit.actors.secrecy import as_logged
 from clusterkit.errors import Rejected
 from clusterkit.logs import log
 from clusterkit.runtime.crash_barrier import is_crash
-from clusterkit.runtime.faults import MiddlewareFailed as MiddlewareFailed, describe  # noqa: PLC0414
+from clusterkit.runtime.faults import MiddlewareFailed, describe
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterable
