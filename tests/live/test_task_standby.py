@@ -97,6 +97,18 @@ async def test_a_task_that_is_silent_for_minutes_ends(sim, hosts):
 
 
 @once
+async def test_reads_on_the_losing_side_leave_the_task_alone(sim):
+    world = await Sides(sim, 3).part()
+    _, loser = await world.winner_and_loser()
+    begun, first = len(world.begun), await world.call(loser, world.cls.show)
+    for _ in range(20):
+        await trio.sleep(1)
+        last = await world.call(loser, world.cls.show)
+    assert last >= first + 6
+    assert len(world.begun) == begun
+
+
+@once
 async def test_the_task_follows_the_side_that_writes(sim):
     world = await Sides(sim, 3).part()
     _, loser = await world.winner_and_loser()
@@ -118,3 +130,22 @@ async def test_the_loser_takes_over_from_a_winner_that_dies(sim, has_calls):
         await trio.sleep(4)
     await sim.crash(winner)
     await until(lambda: world.running == [loser], 23)
+
+
+@once
+async def test_the_heartbeats_end_with_the_partition(sim):
+    world = await Sides(sim, 1000).part()
+    await trio.sleep(10)
+    await world.call("a", world.cls.show)  # it finds that it is stale
+    await trio.sleep(50)
+    store, version = sim.store(STORE), "select version from ck_state where key = 'k'"
+    before = store.execute(version)
+    await trio.sleep(4)
+    assert store.execute(version) != before
+    sim.heal()
+    await sim.converged()
+    await trio.sleep(5)
+    before = store.execute(version)
+    await trio.sleep(12)
+    assert store.execute(version) == before
+    assert world.running == [sim.nodes["a"].owner("k", kind="walk").id]
