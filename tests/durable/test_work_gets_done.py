@@ -248,3 +248,29 @@ async def test_a_post_that_ends_during_a_shutdown_takes_effect_once(sim):
     await sim.stop("a")
     assert counts(sim, "post") == []
     assert await (await sim.restart("a")).call("job/k", "done") == ["slow 1"]
+
+
+@pytest.mark.parametrize("has_value", [False, True])
+@pytest.mark.parametrize("way", ["post", "reminder"])
+@once
+async def test_work_that_runs_during_a_deletion_revives_nothing(sim, way, has_value):
+    [a] = await start(sim, way)
+    if has_value:
+        await a.call("job/k", "touch")
+    await give(a, way, "slow 2")
+    await soon(lambda: World.begun, 5)
+    await a.store.delete("job", "k")
+    await trio.sleep(15)
+    assert (len(World.begun), await a.call("job/k", "done")) == (1, [])
+    await give(a, way, "next 0")
+    await soon(lambda: not counts(sim, way), 3)
+    assert await a.call("job/k", "done") == ["next 0"]
+
+
+@once
+async def test_a_post_outlives_the_deletion_of_its_sender(sim):
+    [a] = await start(sim, "post")
+    await give(a, "post", "slow 2")
+    await a.store.delete("job", "sender")
+    await soon(lambda: not counts(sim, "post"), 5)
+    assert (len(World.begun), await a.call("job/k", "done")) == (1, ["slow 2"])
