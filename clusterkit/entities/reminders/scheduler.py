@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 import trio
 
 from clusterkit.actors.entity import REMIND
-from clusterkit.entities.backoff import LOSSES, Backoff
+from clusterkit.entities.contention import LOSSES, Contention
 from clusterkit.entities.reminders.gate import Gate
 from clusterkit.entities.reminders.schedule import (
     LEASE,
@@ -109,7 +109,7 @@ class Scheduler:
         self._claimed: dict[Lane, dict[str, Schedule]] = {}  # each by name
         self._all = Gate(host.runtime.config.max_reminders)
         self._retries = Gate(MIN_RETRIES)
-        self._backoff = Backoff(host.runtime)
+        self._contention = Contention(host.runtime)
         self._refunds: dict[Change, Id] = {}  # of the counted tries that run
         self._count = 0
         self._progress = trio.lowlevel.ParkingLot()
@@ -226,7 +226,7 @@ class Scheduler:
     ) -> tuple[Schedule, Change | None]:
         """Count and deliver; return the schedule during the try, and what to record."""
         claimed, entity = names[name], f"{self._kind}/{key}"
-        if not self._is_host() or self._backoff.left(entity):
+        if not self._is_host() or self._contention.left(entity):
             return claimed, self._released(entity, claimed, claimed)
         if not claimed.is_suspect:
             return claimed, await self._deliver(entity, name, claimed, claimed)
@@ -267,13 +267,13 @@ class Scheduler:
                 return self._released(entity, claimed, tried)
             self._report("reminder_failed", error, entity=entity, reminder=name)
             if is_loss(error):
-                self._backoff.lose(entity)
+                self._contention.lose(entity)
                 return self._released(entity, claimed, tried)
             self._adapt(claimed, has_failed=True)
             failures = claimed.counted().failures
             return partial(postponed, tried, failures, retry_pause(failures, self._rng))
         self._adapt(claimed, has_failed=False)
-        self._backoff.win(entity)
+        self._contention.win(entity)
         if claimed.cron and not knows_cron:
             why = "its owner runs clusterkit 0.1.0, without cron reminders; upgrade that host"
             self._report("reminder_waits", why, entity=entity, reminder=name)
@@ -291,7 +291,7 @@ class Scheduler:
 
     def _released(self, entity: str, claimed: Schedule, tried: Schedule) -> Change:
         """Give up a claim without a failure. Other hosts may take it while this one rests."""
-        pause = min(self._backoff.left(entity), LEASE / 3)
+        pause = min(self._contention.left(entity), LEASE / 3)
         return partial(postponed, tried, claimed.failures, pause)
 
     def _adapt(self, claimed: Schedule, *, has_failed: bool) -> None:

@@ -15,7 +15,7 @@ from math import inf
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.actors.secrecy import is_secret
-from clusterkit.entities.backoff import LOSSES
+from clusterkit.entities.contention import LOSSES
 from clusterkit.entities.durable.outcome import run_turn
 from clusterkit.entities.durable.posts.parts import POSTPONED, TAKEN
 from clusterkit.entities.durable.posts.post import (
@@ -143,7 +143,7 @@ class Delivery:
         if isinstance(failure, Stale):
             # A rival may have begun this post just now, unless the partition has ended.
             has_rival = hosts is runtime.router.placement
-            office.backoff.lose(name, runtime.now() - began if has_rival else 0.0)
+            office.contention.lose(name, runtime.now() - began if has_rival else 0.0)
 
     def _record(self, content: Content) -> Record:
         """Return the post as the kind of message that its handler takes."""

@@ -65,7 +65,7 @@ class Inbox:
         """Queue the posts that a query has returned, unless they have to wait."""
         if self._activation.inbox is not self:
             return
-        if self._office.backoff.left(self._activation.name):
+        if self._office.contention.left(self._activation.name):
             self.end()
             return
         self._reads += 1

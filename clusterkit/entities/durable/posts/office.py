@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final, cast as typed
 import trio
 
 from clusterkit.cluster.reserved_names import ENTITIES
-from clusterkit.entities.backoff import Backoff
+from clusterkit.entities.contention import Contention
 from clusterkit.entities.durable.posts import reads
 from clusterkit.entities.durable.starter import Starter
 from clusterkit.entities.handover_protocol import MAX_KEYS
@@ -64,12 +64,12 @@ class PostOffice:
 
     Attributes:
         failures: Tries that have failed on this host, by the receiver's kind.
-        backoff: The receivers that take no post on this host for now.
+        contention: The receivers that take no post on this host for now.
     """
 
     def __init__(self, host: EntityHost, tables: Tables) -> None:
         self.failures: Counter[str] = Counter()
-        self.backoff = Backoff(host.runtime)
+        self.contention = Contention(host.runtime)
         self._lost: dict[str, dict[int, int]] = {}  # true tries, by receiver and post
         self._counted: dict[Delivery, None] = {}
         self._host = host
@@ -165,7 +165,7 @@ class PostOffice:
 
     def note_win(self, name: str, post: Post) -> None:
         """Forget the losses of a post whose try is committed."""
-        self.backoff.win(name)
+        self.contention.win(name)
         if name in self._lost:
             self._lost[name].pop(post.id, None)
 
@@ -212,7 +212,7 @@ class PostOffice:
     def wake_here(self, name: str) -> None:
         """Wake a receiver that this host owns; start it if it does not run."""
         self.look_soon()
-        if not self.backoff.left(name) and not self._wake_running(name):
+        if not self.contention.left(name) and not self._wake_running(name):
             self._starter.start(name)
 
     def _wake_running(self, name: str) -> bool:
@@ -240,7 +240,7 @@ class PostOffice:
     def until_due(self, transaction: Transaction) -> float:
         """Return the seconds until a receiver here can take a post; see `ClockUser`."""
         tries = reads.next_tries(transaction)
-        serves, rests = self._starter.serves, self.backoff.left
+        serves, rests = self._starter.serves, self.contention.left
         return min(
             (wait for n, wait in tries if serves(n) and not rests(n)), default=inf
         )
@@ -298,10 +298,10 @@ class PostOffice:
         """Go on backing off while another host takes the posts, until none is left."""
         for backlog in self._backlogs if earlier else ():
             if backlog.has_moved_since(earlier.get(backlog.name, backlog)):
-                self.backoff.extend(backlog.name)
+                self.contention.extend(backlog.name)
         for name in self._lost.keys() - self._counts.keys():
             del self._lost[name]
-            self.backoff.win(name)
+            self.contention.win(name)
 
     def wake_overdue(self) -> None:
         """Wake once the receivers of other hosts that lag, as their host may be idle."""

@@ -19,15 +19,17 @@ POSTED: Final = Part(
 )
 """Writes a post. An entity has one commit under way, so the ids of its posts rise."""
 
+_CTID: Final = """select ctid from ck_post kept where kept.kind = given.kind
+and kept.key = given.key and kept.due = given.due and kept.id = given.id"""
+
 TAKEN: Final = Part(
     "taken",
     {"due": int, "id": int},
-    # Only a match by the key finds a row that another transaction has just updated. The
-    # last line is always true. It makes PostgreSQL expect one row and use the index; for
-    # more it often reads the whole table, which is mostly dead rows.
-    """delete from ck_post kept using given where kept.kind = given.kind
-    and kept.key = given.key and kept.due = given.due and kept.id = given.id
-    and given.place + 0 = given.place and given.id + 0 = given.id""",
+    # With a join, PostgreSQL often reads the whole table, which is mostly dead rows. If
+    # another transaction updates a row meanwhile, the delete finds it by its old ctid and
+    # checks its new one. Only a query that locks returns the new one.
+    f"""delete from ck_post where ctid = any (array(
+      select unnest(array[({_CTID}), ({_CTID} for update)]) from given))""",  # noqa: S608
     sqlite="""delete from ck_post
     where (kind, key, due, id) in (select kind, key, due, id from given)""",
 )

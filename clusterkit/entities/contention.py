@@ -1,4 +1,4 @@
-"""`Backoff`: the entities whose stored work a host leaves to others for a while.
+"""`Contention`: the entities whose stored work a host leaves to others for a while.
 
 In a partition both sides may reach the store, and each commit fails the turn that runs on
 the other side. So the side that has lost a turn pauses, and the other one can finish.
@@ -25,7 +25,7 @@ class _Pause(NamedTuple):
     end: float
 
 
-class Backoff:
+class Contention:
     """Keeps a pause for each entity. All end when the hosts change, as after a partition.
 
     Args:
@@ -38,7 +38,7 @@ class Backoff:
         self._pauses: dict[str, _Pause] = {}  # the one that began first comes first
 
     def __repr__(self) -> str:
-        return f"<Backoff of {len(self._pauses)} entities>"
+        return f"<Contention of {len(self._pauses)} entities>"
 
     def lose(self, name: str, rival_needs: float = 0.0) -> None:
         """Begin a pause that grows with each loss, plus the seconds that a rival needs."""
