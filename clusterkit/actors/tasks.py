@@ -461,7 +461,8 @@ def task(
     Guarantees:
         A task keeps its entity from going idle. If it raises, the error is logged and goes
         to the hook, and the actor lives on. It is cancelled when its actor stops, moves or
-        crashes, before `terminate` runs.
+        crashes, before `terminate` runs. A `DurableEntity` that crashes waits for its other
+        tasks first; for their `grace` or ten minutes, whichever is longer.
     """
     seconds = _checked_options(durable, grace, attempts)
 

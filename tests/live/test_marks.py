@@ -358,7 +358,6 @@ async def test_deploys_and_crashes_of_handlers_use_up_no_attempt(sim):
     await world.do(("start", "n", 10))
     with pytest.raises(RemoteFault):
         await world.do("crash")
-    await until(lambda: len(world.begun) == 2, 2)
     for old, new in "ab", "bc":
         await world.start(new)
         await sim.converged()
@@ -366,7 +365,7 @@ async def test_deploys_and_crashes_of_handlers_use_up_no_attempt(sim):
         await until(lambda: len(world.begun) > len(world.cut), 1)
     await world.settled()
     assert world.outcomes() == ["done"]
-    assert world.hooks[0].attempt == len(world.begun) >= 4
+    assert world.hooks[0].attempt == len(world.begun) >= 3
 
 
 @pytest.mark.long

@@ -164,6 +164,18 @@ async def test_a_crash_of_a_handler_does_not_prolong_a_pause(sim):
             assert sim.now - since < 10
 
 
+@pytest.mark.parametrize("culprit", ["turn", "hook"])
+@once
+async def test_a_task_that_crashes_does_not_wait_for_the_others(sim, culprit):
+    world = await World(sim, hook=["crash"] * (culprit == "hook")).start()
+    steps = [("turn", "crash")] * (culprit == "turn")
+    await world.do(("start as", "other", LONG), ("start", "n", *steps))
+    await until(lambda: len(world.marks()) == 1, 10)
+    assert sorted(world.begun) == [(1, "n"), (1, "other"), (2, "n"), (3, "n")]
+    assert isinstance(world.hooks[-1].error, TaskGaveUp)
+    assert await world.do() == ["other"]
+
+
 @pytest.mark.parametrize("has_begun", [False, True])
 @once
 async def test_a_single_attempt_is_used_up_only_if_it_has_begun(sim, has_begun):

@@ -99,10 +99,11 @@ async def test_a_task_that_is_silent_for_minutes_ends(sim, hosts):
 @once
 async def test_reads_on_the_losing_side_leave_the_task_alone(sim):
     world = await Sides(sim, 3).part()
-    _, loser = await world.winner_and_loser()
+    winner, loser = await world.winner_and_loser()
     begun, first = len(world.begun), await world.call(loser, world.cls.show)
     for _ in range(20):
         await trio.sleep(1)
+        await world.call(winner, world.cls.show)
         last = await world.call(loser, world.cls.show)
     assert last >= first + 6
     assert len(world.begun) == begun
