@@ -103,6 +103,7 @@ async def test_pauses_grow_for_a_task_that_writes_before_each_death(sim, caplog)
     world = await World(sim, attempts=2).start()
     await world.do(("start", "n", ("turn", ("add", "x")), LONG))
     pauses = []
+    caplog.clear()
     for n in range(2, 8):
         await trio.sleep(0.1)
         await world.kill_and_restart()

@@ -26,29 +26,32 @@ MARKED: Final = Part(
 )
 """Writes a new mark."""
 
-# With plain equality PostgreSQL may join by reading the whole table, if that has grown since
-# its statistics. `= any` leaves it only a look-up for each row. A `ctid` would do that too,
-# but it misses a row that a refund has changed since the statement began.
-_BY_KEY: Final = """kept.kind = any (array[given.kind]) and kept.key = any (array[given.key])
-  and kept.id = any (array[given.id])"""
+_CTID: Final = """select ctid from ck_task found
+  where found.kind = given.kind and found.key = given.key and found.id = given.id"""
+
+# With a join, PostgreSQL reads the whole table if it has grown since its statistics. If a
+# refund updates a row meanwhile, the statement finds it by its old ctid and checks its new
+# one. Only a query that locks returns the new one.
+_GIVEN_ROWS: Final = f"""ctid = any (array(
+  select unnest(array[({_CTID}), ({_CTID} for update)]) from given))"""  # noqa: S608
 
 _UPDATE: Final = """update ck_task as kept set state = given.state, attempt = given.attempt,
   unfinished = given.unfinished, crashes = given.crashes,
-  data = case when length(given.data) > 0 then given.data else kept.data end from given"""
+  data = case when length(given.data) > 0 then given.data else kept.data end from given
+  where kept.kind = given.kind and kept.key = given.key and kept.id = given.id"""
 
 UPDATED: Final = Part(
     "updated",
     {"id": int, **_PROGRESS, "data": bytes},
-    f"{_UPDATE} where {_BY_KEY}",
-    sqlite=f"{_UPDATE} where kept.kind = given.kind and kept.key = given.key "
-    "and kept.id = given.id",
+    f"{_UPDATE} and kept.{_GIVEN_ROWS}",
+    sqlite=_UPDATE,
 )
 """Changes the state and the counts of a mark; and its `data`, unless that is empty."""
 
 UNMARKED: Final = Part(
     "unmarked",
     {"id": int},
-    f"delete from ck_task kept using given where {_BY_KEY}",  # noqa: S608
+    f"delete from ck_task where {_GIVEN_ROWS}",  # noqa: S608
     sqlite="delete from ck_task where (kind, key, id) in (select kind, key, id from given)",
 )
 """Removes a mark."""
