@@ -53,7 +53,7 @@ class Schedule:
     latency: float
     """Of the store, in seconds."""
     call_timeout: float
-    """Of the clients. A short one makes them repeat calls that still run."""
+    """Of the clients. It limits what they ask beside their calls to accounts."""
     store_timeout: float
     """A short one makes hosts give up commits that still land."""
     is_tight: bool

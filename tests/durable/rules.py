@@ -10,6 +10,8 @@ turn, have only their directed tests. To see which of 5 seeds fail without a rul
 from __future__ import annotations
 
 import sys
+import time
+from collections import Counter
 from collections.abc import Callable  # noqa: TC003 - a field
 from dataclasses import dataclass, field
 from functools import partialmethod
@@ -17,21 +19,39 @@ from math import inf
 
 import pytest
 
-from clusterkit.entities.durable import outcome, reminders, tables
+from clusterkit.client import contact
+from clusterkit.client.partition import Choice
+from clusterkit.entities.contention import Contention
+from clusterkit.entities.durable import (
+    activation,
+    host,
+    late_restart,
+    outcome,
+    reminders,
+    tables,
+)
+from clusterkit.entities.durable.activation import DurableActivation
 from clusterkit.entities.durable.answers import callers
 from clusterkit.entities.durable.answers.answers import Answers
 from clusterkit.entities.durable.answers.ticket import Ticket
 from clusterkit.entities.durable.encoded_answer import encode_value
 from clusterkit.entities.durable.gate import Gate
+from clusterkit.entities.durable.posts import delivery
 from clusterkit.entities.durable.posts.inbox import Inbox
 from clusterkit.entities.durable.posts.office import PostOffice
+from clusterkit.entities.durable.tasks import keeper
+from clusterkit.entities.durable.tasks.marks import Progress
+from clusterkit.entities.durable.tasks.standby import Standby
 from clusterkit.entities.durable.turn import Turn
+from clusterkit.entities.reminders import schedule as reminder_schedule, scheduler
 from clusterkit.runtime.send.durable_call import DurableCall
-from clusterkit.store import compare_and_set
+from clusterkit.runtime.send.durable_calls import DurableCalls
+from clusterkit.store import answer_rows, compare_and_set
 from clusterkit.wire.state.row import State, StateCodec
 
 from . import workshop_world
 from .bank_world import Schedule, play
+from .world import CLIENTS
 
 
 @dataclass(frozen=True)
@@ -74,8 +94,8 @@ class WorkRule(Rule):
     """A rule that the workshops notice. Its mix has their ways."""
 
     def play(self, seed):
-        usual = {"is_harsh": True, "keys": 2, "seconds": 8, "tempo": 6, "settled": 300}
-        mix = dict.fromkeys(self.mix.split(), 1)
+        usual = {"is_harsh": True, "keys": 2, "seconds": 8, "tempo": 6}
+        mix = dict(Counter(self.mix.split()))
         schedule = workshop_world.Schedule(
             seed, tuple(self.faults.split()), mix, **usual | self.options
         )
@@ -84,11 +104,11 @@ class WorkRule(Rule):
 
 
 def returns(owner, name, value=None):
-    return lambda patch: patch.setattr(owner, name, lambda *_: value)
+    return lambda patch: patch.setattr(owner, name, lambda *_, **__: value)
 
 
 def returns_later(owner, name, value=None):
-    async def instead(*_):
+    async def instead(*_, **__):
         return value
 
     return lambda patch: patch.setattr(owner, name, instead)
@@ -177,6 +197,11 @@ def run_duplicates(patch):
     patch.setattr(callers, "ROW_BYTES", inf)  # a number can be in only one page
 
 
+def forget_unchanged_repeats(patch):
+    returns(Answers, "_may_have_rival", False)(patch)
+    returns(Answers, "_is_awaited_by_repeat", False)(patch)
+
+
 def hold_nothing(patch):
     patch.setattr(Turn, "is_held", False)
 
@@ -185,6 +210,34 @@ def new_message_ids(patch):
     patch.setattr(Ticket, "message_id", lambda _, __: str(next(numbers)))
     numbers = iter(range(10**9))
 
+
+def repeat_slow_tries(patch):
+    timeout = DurableCall.timeout
+    patch.setattr(DurableCall, "timeout", lambda *args: min(timeout(*args), 5))
+    returns(Answers, "_is_awaited_by_repeat", False)(patch)
+
+
+async def wait_only_for_earlier_turns(activation, _):
+    await activation.committed()
+
+
+def replaces(owner, name, value):
+    return lambda patch: patch.setattr(owner, name, value)
+
+
+def new_hook_ids(patch):
+    patch.setattr(keeper, "message_id", lambda *_: str(next(numbers)))
+    numbers = iter(range(10**9))
+
+
+def count_no_reminder_first(patch):
+    patch.setattr(reminder_schedule.Schedule, "is_suspect", False)
+    returns(scheduler.Scheduler, "_is_move", True)(patch)
+
+
+QUICK = {"lengths": (0,), "tempo": 2}
+STEADY = {"seconds": 2, "keys": 1, "traffic": 3.0}
+ONE_KILLER = {"lengths": (0,), "fates": ("kills",), "seconds": 0}
 
 SAFETY = "total once posts answers linearizable"
 
@@ -221,13 +274,12 @@ RULES = {
         "once",
         "pause slow partition",
         "note",
-        {"call_timeout": 0.1},
     ),
     "a duplicate gets the first answer": Rule(
-        run_duplicates, "once", options={"call_timeout": 0.1}
+        run_duplicates, "once", "lost_answers cut"
     ),
     "a repeat always writes its answer": Rule(
-        returns(Answers, "_may_have_rival", False),
+        forget_unchanged_repeats,
         "once",
         "late_commits",
         "gamble",
@@ -275,13 +327,160 @@ RULES = {
         "deploy move",
         options={"accounts": 6},
     ),
+    "a try has the whole deadline": WorkRule(repeat_slow_tries, "waste", mix="call"),
+    "a repeat joins the running try": WorkRule(
+        returns(Answers, "_is_awaited_by_repeat", False),
+        "waste",
+        "reset",
+        "call",
+        {"lengths": (6,), "keys": 6, "tempo": 3},
+    ),
+    "committed() confirms the revision": WorkRule(
+        replaces(DurableActivation, "wait_committed", wait_only_for_earlier_turns),
+        "present",
+        "split",
+        "call",
+        QUICK | {"seconds": 12, "splits": (12,)},
+    ),
+    "a host learns that its tasks are stale": WorkRule(
+        returns_later(host, "end_stale"),
+        "doomed",
+        "pause",
+        "task",
+        {"lengths": (40,), "seconds": 3},
+    ),
+    "an erasure keeps the numbers of open calls": WorkRule(
+        returns(answer_rows, "_without_content", []),
+        "once",
+        "cut lost_answers",
+        "erased",
+        {"lengths": (0,), "tempo": 1, "seconds": 4, "latency": 0.1},
+    ),
+    "a hook has one message id": WorkRule(
+        new_hook_ids,
+        "ids",
+        "crash",
+        "task",
+        {"lengths": (3,), "tempo": 3},
+    ),
+    "a post through a client joins the turn": WorkRule(
+        returns(DurableCalls, "shares_cluster_with", False),
+        "once",
+        mix="relay",
+        options=QUICK | {"keys": 12},
+    ),
+    "a post from outside passes the handler": WorkRule(
+        returns(activation, "store_beside_turn"), "answers", mix="post"
+    ),
+    "the pauses of posts grow": WorkRule(
+        returns(delivery, "retry_pause", 1.0),
+        "pauses",
+        mix="post",
+        options=QUICK | {"fates": ("fails",), "seconds": 2},
+    ),
+    "the pauses of reminders grow": WorkRule(
+        returns(scheduler, "retry_pause", 1.0),
+        "pauses",
+        mix="reminder",
+        options=QUICK | {"fates": ("fails",), "seconds": 2},
+    ),
+    "a task that its hook restarts pauses": WorkRule(
+        returns(Progress, "pause", 0.0),
+        "pauses",
+        mix="task",
+        options=QUICK | {"fates": ("fails",), "seconds": 2},
+    ),
+    "a post that kills its host counts": WorkRule(
+        returns(Inbox, "is_suspect", False), "pauses", mix="post", options=ONE_KILLER
+    ),
+    "a reminder that kills its host counts": WorkRule(
+        count_no_reminder_first, "pauses", mix="reminder", options=ONE_KILLER
+    ),
+    "a task that kills its host pauses": WorkRule(
+        returns(Progress, "pause", 0.0), "pauses", mix="task", options=ONE_KILLER
+    ),
+    "a task outlasts a post that kills its host": WorkRule(
+        returns(Progress, "pause", 0.0),
+        "given-up",
+        mix="task post",
+        options={"lengths": (25,), "fates": ("kills",), "seconds": 2, "keys": 1},
+    ),
+    "a task is not given up before it has begun": WorkRule(
+        replaces(keeper, "ATTEMPTS", 0),
+        "given-up",
+        "crash",
+        "task",
+        {"lengths": (0,), "attempts": 1, "latency": 0.1, "tempo": 1, "seconds": 4},
+    ),
+    "the loser of a task stands by": WorkRule(
+        returns(Standby, "begin"),
+        "waste progress",
+        "split",
+        "task",
+        {"lengths": (25,), "seconds": 2},
+    ),
+    "a contested task has a heartbeat": WorkRule(
+        returns(keeper.DurableTasks, "heartbeat"),
+        "waste progress",
+        "split",
+        "task",
+        {"lengths": (25,), "seconds": 2},
+    ),
+    "the loser of a post or reminder backs off": WorkRule(
+        returns(Contention, "lose"),
+        "waste progress",
+        "split",
+        "post reminder",
+        {"lengths": (25,), "seconds": 2},
+    ),
+    "a lost race is no try of a post": WorkRule(
+        returns(PostOffice, "note_loss"),
+        "tries",
+        "split",
+        "post",
+        {"lengths": (6,), "callers": CLIENTS} | STEADY,
+    ),
+    "a shutdown is no try of a post": WorkRule(
+        returns(delivery.Delivery, "refund"),
+        "tries",
+        "restart",
+        "post",
+        {"lengths": (25,), "seconds": 40, "keys": 1, "works": 2},
+    ),
+    "a task follows the side that writes": WorkRule(
+        returns(keeper.DurableTasks, "has_fenced_rival", False),
+        "progress",
+        "split",
+        "task",
+        {"lengths": (25,), "callers": CLIENTS[:1]} | STEADY,
+    ),
+    "a crash waits for the tasks": WorkRule(
+        returns(late_restart, "_is_working", False),
+        "waste",
+        mix="task call",
+        options={"lengths": (0, 3), "tempo": 2},
+    ),
+    "a rejection from a task group is no crash": WorkRule(
+        replaces(outcome, "ungrouped", lambda error: error),
+        "answers",
+        mix="call",
+        options=QUICK,
+    ),
+    "a client leaves a host that is cut off": WorkRule(
+        returns_later(contact, "choose_side", Choice()),
+        "contact",
+        "isolate",
+        "call",
+        {"lengths": (0,), "seconds": 1},
+    ),
 }
 
 
 def main(seeds, *names):
     for name in names or RULES:
+        began = time.process_time()
         missed = [seed for seed in range(int(seeds)) if RULES[name].is_missed(seed)]
-        print(f"{name}: {missed}", flush=True)  # noqa: T201
+        print(f"{name}: {missed} in {time.process_time() - began:.1f} s", flush=True)  # noqa: T201
 
 
 if __name__ == "__main__":

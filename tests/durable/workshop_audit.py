@@ -10,7 +10,7 @@
 | `doomed` | a step that can no longer count is cut soon after the fault |
 | `ids` | all runs of a handler or a hook have one `message_id`, which no other has |
 | `answers` | without a fault a call is answered when its handler ends, and a post at once |
-| `given-up` | only deaths make a task give up, and only after it has begun |
+| `given-up` | only deaths make a task give up: not before it has begun, and not those that a post or reminder causes |
 
 This module does no I/O.
 """
@@ -37,15 +37,22 @@ PROMPT = 2.0
 LEARNING = 10.0
 """Seconds after a fault in which a host must learn that its task is stale."""
 
+UNCOUNTED = 2.0
+"""Seconds in which deaths need not count: to count a fresh message would cost a commit."""
+
 REPEATS = {
-    "crash": 1, "kill": 1, "restart": 2, "move": 2, "join": 2, "deploy": 6, "pause": 2,
-    "cut": 2, "partition": 6, "split": 8, "isolate": 2,
+    "crash": 2, "kill": 2, "restart": 2, "move": 2, "join": 2, "deploy": 6, "pause": 2,
+    "cut": 2, "reset": 1, "partition": 6, "split": 8, "isolate": 2,
     "outage": 2, "slow_store": 4, "lost_answers": 6, "late_commits": 6,
 }  # fmt: skip
 """How often one fault may make one handler or step run again, however long it lasts."""
 
 ORDERLY = {"deploy", "join", "move", "restart"}
 """Faults in which hosts hand their keys over."""
+
+
+DEADLY = {"crash", "kill", "pause", "partition", "split", "isolate", "cut"}
+"""Faults in which a host dies, or may seem to."""
 
 
 class Work(NamedTuple):
@@ -201,30 +208,49 @@ class Audit:
                 continue
             self.counts["repeats"] += len(runs) - 1
             for run, repeat in pairwise(runs):
-                if not self._excuses(part, run.began, repeat.began):
+                if not self._excuses(run, repeat):
                     yield "waste", f"no fault explains {repeat}"
                     break
-            faults = self._excuses(part, runs[0].began, runs[-1].began)
-            if len(runs) - 1 > sum(REPEATS[fault.name] for fault in faults) > 0:
+            faults = self._near(runs[0].began, runs[-1].began)
+            if len(runs) - 1 > sum(self._repeats(f, work.key) for f in faults) > 0:
                 names = [fault.name for fault in faults]
                 yield "waste", f"its {part} has run {len(runs)} times for {names}"
 
-    def _excuses(self, part, began, ended):
-        faults = self._near(began, ended)
-        is_kept = self.has_grace and part.startswith("step")
-        return [] if is_kept and {f.name for f in self.faults} <= ORDERLY else faults
+    def _repeats(self, fault, key):
+        """If both sides of a split write, neither may win, and both pause ever longer."""
+        callers = self._callers(key, fault.began, fault.ended)
+        return REPEATS[fault.name] * (
+            2 if fault.name == "split" and len(callers) > 1 else 1
+        )
+
+    def _callers(self, key, began, ended):
+        """Return the clients that had a request open at a workshop between two times."""
+        works, requests = self.customers.works, self.customers.requests
+        asked = [requests[w.number] for w in works if key in {w.key, w.first_key}]
+        return {r.caller for r in asked if r.ended > began and r.began < ended}
+
+    def _excuses(self, run, repeat):
+        """Return the faults that explain a repeat. A reset can only lose an answer."""
+        is_orderly = {fault.name for fault in self.faults} <= ORDERLY
+        if is_orderly and self.has_grace and run.part.startswith("step"):
+            return []
+        return [
+            fault
+            for fault in self._near(run.began, repeat.began)
+            if fault.name != "reset" or abs(fault.began - run.ended) < PROMPT / 2
+        ]
 
     def _pauses(self, work):
-        """Another fault can lose the count of a try, and so can the first death."""
-        runs = [r for r in self.runs[work.number] if r.part in work.parts[:1]]
-        failures = 0
+        """Another fault can lose the count of a try. A task's first failure is free."""
+        runs = self._of(work, work.parts[0])
+        failures = -(work.way == "task" and work.fate == "fails")
         for run, repeat in pairwise(runs):
-            failures += run.how == work.fate
+            is_free = run.how == "kills" and run.began < runs[0].began + UNCOUNTED
+            failures += run.how == work.fate and not is_free
             faults = self._near(runs[0].began, repeat.began)
             lost = sum(REPEATS[f.name] for f in faults if f.number != work.number)
-            doublings = failures - 1 - lost - (work.fate == "kills")
-            is_short = repeat.began - run.began < 2**doublings / 2
-            if run.how == work.fate and doublings >= 0 and is_short:
+            is_short = repeat.began - run.began < 2 ** (failures - lost - 1) / 2
+            if run.how == work.fate and failures > lost and is_short:
                 yield "pauses", f"{repeat} follows failure {failures} too soon"
                 break
 
@@ -232,29 +258,30 @@ class Audit:
         """A workshop may rest for the pause that its failures and deaths have earned."""
         by_key = defaultdict(list)
         for work in self.customers.works:
-            by_key[work.key] += self.runs[work.number]
+            for run in self.runs[work.number]:
+                by_key[work.first_key if run.part == "order" else work.key].append(run)
         for key, runs in by_key.items():
             for run in runs:
                 if (rest := self._rest_before(run, runs)) > RECOVERY:
-                    failed = [
-                        r for r in runs if r.began < run.began and self._failed(r)
-                    ]
-                    failures = max(
-                        Counter(r.number for r in failed).values(), default=0
-                    )
-                    if rest > RECOVERY + 2**failures:
+                    is_open = {r.number for r in runs if r.began >= run.began}
+                    works = [self.customers.works[number] for number in is_open]
+                    if rest > RECOVERY + max(self._pause(w, run.began) for w in works):
                         text = f"{key} has rested for {rest:.1f} s before {run}"
                         yield Violation("progress", key, text)
         for fault in self.faults:
             if fault.name == "split":
                 yield from self._progress_in_split(fault, by_key)
 
-    def _failed(self, run):
-        deaths = [
-            f for f in self._near(run.ended, run.ended, 0) if f.name not in ORDERLY
-        ]
-        is_dead = any(f.name in {"crash", "kill"} for f in deaths)
-        return run.how in {"fails", "kills"} or is_dead
+    def _pause(self, work, now):
+        """Return the longest pause that the manual allows a work by now."""
+        runs = [run for run in self.runs[work.number] if run.began < now]
+        faults = self._near(self.customers.requests[work.number].began, now, 0)
+        deaths = sum(fault.name in DEADLY for fault in faults)
+        fails = sum(run.how == "fails" for run in runs)
+        if work.way != "task":
+            return min(2 ** (fails + deaths), 300)
+        deaths = min(deaths, sum(run.part == "begin" for run in runs) - fails)
+        return min(max(2 ** (fails + deaths), 2 ** (4 * deaths - 6)), 600)
 
     def _rest_before(self, run, runs):
         """Return for how long nothing has run in a workshop, though nothing hindered it."""
@@ -264,17 +291,33 @@ class Audit:
         return run.began - max([ordered, *ends])
 
     def _progress_in_split(self, split, by_key):
-        """While healthy work runs and runs, some of it counts."""
-        began = split.ended - 90
-        if began < split.began or self._near(began, split.ended) != [split]:
+        """Stored work goes on in a split, unless requests come from both sides."""
+        began, ended = split.ended - 80, split.ended
+        if began < split.began or self._near(began, ended) != [split]:
             return
+        works, requests = self.customers.works, self.customers.requests
         for key, runs in by_key.items():
-            within = [r for r in runs if began < r.began < split.ended]
-            healthy = [r for r in within if r.how != "fails" and r.part != "begin"]
-            is_done = any(self.lines[r.id] for r in runs if r.ended > began
-                          and r.began < split.ended and r.part != "begin")  # fmt: skip
-            if len(healthy) > 3 and not is_done:
-                text = f"none of {len(healthy)} runs at {key} has counted in the split"
+            stored = [
+                run
+                for run in runs
+                if works[run.number].way != "call"
+                and run.part not in {"order", "begin"}
+            ]
+            left = {works[run.number] for run in stored if run.began > ended}
+            is_due = any(
+                requests[work.number].ended < began
+                and self._pause(work, ended) < RECOVERY
+                for work in left
+            )
+            is_moving = any(
+                self.lines[run.id]
+                or works[run.number].ending != "writes"
+                or run.how == "fails"
+                for run in stored
+                if began < run.ended < ended
+            )
+            if is_due and len(self._callers(key, began, ended)) < 2 and not is_moving:
+                text = f"no stored work at {key} has counted from {began:.2f} to {ended:.2f}"
                 yield Violation("progress", key, text)
 
     def _present(self, work):
@@ -332,5 +375,12 @@ class Audit:
                 yield "given-up", "it was given up before it had begun"
             names = [fault.name for fault in self.faults]
             deaths = sum(REPEATS[name] for name in names)
-            if deaths < self.attempts or set(names) <= ORDERLY:
+            killers = {
+                self.customers.works[f.number] for f in self.faults if f.name == "kill"
+            }
+            is_bystander = set(names) == {"kill"} and all(
+                w.way != "task" for w in killers
+            )
+            is_bystander &= self.attempts > 1
+            if deaths < self.attempts or set(names) <= ORDERLY or is_bystander:
                 yield "given-up", f"it was given up after {names}"

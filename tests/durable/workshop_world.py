@@ -32,6 +32,9 @@ SHORT, MIXED, LONG = (0, 0.05, 0.3, 1), (0, 0, 0.5, 0.5, 3, 6, 12, 25), (0, 6, 2
 AMPLE = 3000.0
 """A grace that outlasts all tasks of a schedule."""
 
+_MANY_TRIES = (
+    "select key, tries from ck_post where tries > :most and error not like '%Refused%'"
+)
 _HAS_VALUE = "select 1 from ck_state where key = :key and value is not null"
 
 
@@ -55,12 +58,19 @@ class Schedule:
     store_timeout: float = 4.5
     is_harsh: bool = False
     seconds: float = 20.0
+    traffic: float = inf
+    """Seconds between the quick calls that two workshops get during a split."""
+    callers: tuple[str, ...] = CLIENTS
+    works: float = inf
+    """How many are ordered at most."""
+    splits: tuple[float, ...] = (30, 150)
+    """Seconds that a split lasts."""
     settled: float = 1200.0
     """Seconds after the last fault after which the audit names the work that is left."""
 
     @classmethod
     def draw(cls, seed):
-        """Of each five seeds, one has no fault, and one has shutdowns amid short tasks."""
+        """Of each five seeds, one has no fault, one only shutdowns, and one a long split."""
         rng = Random(f"{seed}/workshops")
         left_out = rng.sample(list(MIX), rng.choice([0, 0, 2, 4]))
         options = {
@@ -80,12 +90,17 @@ class Schedule:
             "call_timeout": rng.choice([1, 5]),
             "is_harsh": rng.random() < 0.5,
         }
+        options["traffic"] = rng.choice([inf, 3, 3, 20])
+        options["callers"] = rng.choice([CLIENTS, CLIENTS, CLIENTS[:1], CLIENTS[1:]])
         if seed % 5 == 0:
             options |= {"faults": (), "fates": ("", "", "fails"), "lengths": MIXED}
         elif seed % 5 == 1:
             options["faults"] = tuple(rng.sample(sorted(ORDERLY), 2))
             options |= {"mix": {"task": 4, "call": 1}, "lengths": SHORT, "fates": ("",)}
             options |= {"tempo": 2, "seconds": 6}
+        elif seed % 5 == 2:
+            options |= {"faults": ("split",), "fates": ("",), "is_harsh": True}
+            options |= {"keys": 2, "tempo": 6, "seconds": 4}
         return cls(seed, on_asyncio=seed % 2 == 1, **options)
 
 
@@ -119,13 +134,14 @@ class WorkshopWorld(World):
         return "workshop", self.rng.choice(works).first_key if works else "w0"
 
     async def operate(self, node, caller, rng):
-        if self.sim.now > self.last_request:
+        is_enough = len(self.customers.works) >= self.schedule.works
+        if is_enough or self.sim.now > self.last_request:
             return
-        work = self.customers.draw(rng)
+        work, caller = self.customers.draw(rng), rng.choice(self.schedule.callers)
         async with trio.open_nursery() as nursery:
             if work.way == "erased":
                 nursery.start_soon(self.erase, work.first_key)
-            await self.customers.order(node, caller, work)
+            await self.order(caller, work)
             nursery.cancel_scope.cancel()
 
     async def erase(self, key):
@@ -141,6 +157,19 @@ class WorkshopWorld(World):
             self.faults.append(fault := Fault(name, self.sim.now))
             await super().fault(name)
             fault.ended = self.sim.now
+            self.check_tries()
+
+    def check_tries(self):
+        """Only a try that runs, or has just lost its race, stays counted."""
+        names = {fault.name for fault in self.faults}
+        if names <= {"split", *ORDERLY} and not any(self.schedule.fates):
+            for key, tries in self.store.execute(
+                _MANY_TRIES, most=1 + ("split" in names)
+            ):
+                text = (
+                    f"at {self.sim.now:.2f} a post that never fails has {tries} tries"
+                )
+                self.violations.append(Violation("tries", key, text))
 
     def kill(self, host):
         """Crash a host for the work that runs on it, unless another fault has the host."""
@@ -158,9 +187,31 @@ class WorkshopWorld(World):
         await self.start(host)
         fault.ended = self.sim.now
 
+    async def reset(self):
+        """The clients lose their connections to a host, which stays healthy."""
+        host = self.victim()
+        self.tell(f"the clients' links to {host} are cut")
+        for client in CLIENTS:
+            self.sim.cut(client, host)
+
     async def split(self):
         """A long partition, with a client on each side."""
-        await self.divide([self.victim(), CLIENTS[1]], seconds=(30, 150))
+        side = [self.victim(), CLIENTS[1]]
+        async with trio.open_nursery() as nursery:
+            for key in self.customers.keys[:2]:
+                nursery.start_soon(self.keep_calling, key)
+            await self.divide(side, seconds=self.schedule.splits)
+            nursery.cancel_scope.cancel()
+
+    async def keep_calling(self, key):
+        while True:
+            await trio.sleep(self.schedule.traffic * self.rng.uniform(0.5, 1.5))
+            work = self.customers.add(way="call", key=key, confirms=True)
+            caller = self.rng.choice(self.schedule.callers)
+            self.requests.start_soon(self.order, caller, work)
+
+    async def order(self, caller, work):
+        return await self.customers.order(self.clients[caller], caller, work)
 
     async def isolate(self):
         """Once the clients have had time to leave their contact, their calls succeed."""
@@ -174,7 +225,7 @@ class WorkshopWorld(World):
             return
         work = self.customers.add(way="call", key=f"beside{next(self.numbers)}")
         self.customers.keys.append(work.key)
-        request = await self.customers.order(self.clients["c0"], "c0", work)
+        request = await self.order("c0", work)
         is_alone = all(f.ended + RECOVERY < request.began for f in self.faults if f is not fault)  # fmt: skip
         is_quick = request.outcome == DONE and request.ended < request.began + 10
         if is_alone and not is_quick:

@@ -262,7 +262,8 @@ def _check_job(lines, attempts, schedule, deaths):
         yield "attempts", "has had one attempt twice"
     if any(a.ended == inf for a in attempts):
         yield "lost", "still runs"
-    if len({a.run for a in attempts}) < len(attempts):
+    # After a crash of its own turn the room goes on while its other jobs work.
+    if any(a.run == b.run and not a.has_crashed for a, b in pairwise(attempts)):
         yield "starts", "has started twice in one run"
     if not deaths and any(a.ended > b.began for a, b in pairwise(attempts)):
         yield "starts", "has run twice at a time"
