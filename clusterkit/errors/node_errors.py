@@ -14,7 +14,11 @@ class EncodeError(ClusterError):
 
 
 class DecodeError(ClusterError):
-    """A received value cannot be decoded; register its class as on the sending node."""
+    """A received value cannot be decoded; register its class as on the sending node.
+
+    A durable call also raises it if its entity was erased before the answer arrived. That
+    call has ended; do not repeat it.
+    """
 
     code = "decode"
 
