@@ -78,7 +78,7 @@ class Answers:
         self._changed: dict[bytes, CallerRow] | None = None
         self._last_page: tuple[Page, dict[int, bytes]] | None = None
         self._is_recalling = False
-        self._next_recall: trio.Event | None = None
+        self._next_recall: trio.lowlevel.ParkingLot | None = None
         self._pruned_at = loaded.now  # what had expired by then may be gone
         keys = [row_id for (row_id,) in loaded.rows[KEYS]]
         self._keys = Keys(activation, keys) if keys else None
@@ -121,19 +121,14 @@ class Answers:
         Raises:
             Refusal: The try may not run, or the stored answer is an error.
         """
-        while (
-            self._is_recalling
-        ):  # a post is stored beside a turn; they take turns here
-            self._next_recall = self._next_recall or trio.Event()
-            await self._next_recall.wait()
+        if self._is_recalling:  # a post is stored beside a turn
+            self._next_recall = self._next_recall or trio.lowlevel.ParkingLot()
+            await self._next_recall.park()
         self._is_recalling = True
         try:
             return await self._recall(turn, ticket, handler)
-        finally:
-            self._is_recalling = False
-            if self._next_recall is not None:
-                self._next_recall.set()
-                self._next_recall = None
+        finally:  # hand over directly, or the next message of this task would overtake
+            self._is_recalling = bool(self._next_recall and self._next_recall.unpark())
 
     async def _recall(
         self, turn: Turn, ticket: Ticket, handler: Handler | None

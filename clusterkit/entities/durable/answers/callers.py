@@ -121,9 +121,8 @@ class CallerRow:
         if self.pages is None:
             self.pages = Pages()
         self.pages.add(page, numbers)
-        self.expires = max(
-            self.expires, page.expires
-        )  # an erasure may leave only pages
+        # An erasure may leave only pages.
+        self.expires = max(self.expires, page.expires)
 
     def rows(self, caller: bytes) -> tuple[list[Row], list[Row]]:
         """Return what a commit writes for it, and the ids of the pages that it removes."""
