@@ -7,6 +7,7 @@ that may be open, and replaces what they were answered. These rows expire as usu
 
 from __future__ import annotations
 
+from functools import partial
 from struct import Struct
 from typing import TYPE_CHECKING, Final
 
@@ -44,9 +45,10 @@ delete from ck_answer where kind = :kind and key = :key returning id, expires, c
   when expires > {{wall}} + {KEY_LIFE - MARGIN}
   then substr(data, 1, {FIRST_CALL.size}) end"""  # noqa: S608
 
-_INSERT: Final = """
-insert into ck_answer (kind, key, id, expires, data)
-values (:kind, :key, :id, :expires, :data)"""
+_INTO: Final = "insert into ck_answer (kind, key, id, expires, data) "
+_INSERT: Final = _INTO + "values (:kind, :key, :id, :expires, :data)"
+_INSERT_ALL: Final = f"""{_INTO}
+select :kind, :key, * from unnest(:ids::text[], :ends::bigint[], :data::bytea[])"""  # noqa: S608
 
 
 def page_id(caller: bytes, numbers: Iterable[int]) -> str:
@@ -59,9 +61,13 @@ def erase_answers(kind: str, key: str, transaction: Transaction) -> int:
     """Remove the content of an entity's answers; return how many rows had some."""
     removed = transaction.execute(_REMOVE, kind=kind, key=key)
     kept = _without_content([row for row in removed if row[2] is not None])
-    for id_, expires, data in kept:
-        columns = {"id": id_, "expires": expires, "data": data}
-        transaction.execute(_INSERT, kind=kind, key=key, **columns)
+    execute = partial(transaction.execute, kind=kind, key=key)
+    if transaction.dialect.engine == "sqlite":
+        for id_, expires, data in kept:
+            execute(_INSERT, id=id_, expires=expires, data=data)
+    elif kept:  # a round trip for each caller could outlast `store_timeout`
+        ids, ends, contents = zip(*kept, strict=True)
+        execute(_INSERT_ALL, ids=ids, ends=ends, data=contents)
     return len(set(removed).difference(kept))
 
 
