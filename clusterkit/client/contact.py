@@ -91,7 +91,7 @@ class Contact:
         self._source: tuple[str, Seen] | None = None  # that node, or the stand-in
         self._better: NodeInfo | None = None  # a node on a better side than that one
         self._is_believed = False  # whether a source that is alone knows most
-        self._has_store_failed = False  # a call, since the last comparison of sides
+        self._storeless = ""  # the last host that has failed a try for its store
         self._doubts = trio.lowlevel.ParkingLot()
         self._checking = trio.CancelScope()
         self._following = trio.CancelScope()
@@ -111,9 +111,10 @@ class Contact:
             self._hurried_at = trio.current_time()
             self._pauses.unpark_all()
 
-    def doubt(self, failure: BaseException | None) -> None:
+    def doubt(self, host: str, failure: BaseException | None) -> None:
         """Compare the sides of a possible partition soon, since a try has failed."""
-        self._has_store_failed |= is_store_failure(failure)
+        if is_store_failure(failure):
+            self._storeless = host
         self._doubts.unpark_all()
 
     async def run(self) -> None:
@@ -337,9 +338,13 @@ class Contact:
         """Leave a source that is cut off or outside the ring, if another node is not."""
         while True:
             with trio.CancelScope() as self._checking:
-                self._runtime.router.cut_off, self._has_store_failed = None, False
+                self._runtime.router.cut_off = None
                 if self._source is not None:
                     name, seen = self._source
+                    if (
+                        self._storeless not in seen.dead
+                    ):  # else it speaks against a return
+                        self._storeless = ""
                     while seen.dead or (seen.is_alone and not self._is_only(name)):
                         self._move_to(await self._find_better(name, seen))
                         await trio.sleep(RETRY)  # that node may fail before it tells
@@ -356,22 +361,22 @@ class Contact:
         await trio.sleep(0.0 if seen.is_alone else SETTLE)
         while True:
             others = [*self._nodes, *self._stand_ins(seen.dead)]
-            has_failed, self._has_store_failed = self._has_store_failed, False
-            choice = await choose_side(
-                runtime, name, seen, others, self._ask, has_store_failed=has_failed
-            )
+            failed = self._storeless
+            choice = await choose_side(runtime, name, seen, others, self._ask, failed)
             await trio.lowlevel.checkpoint()  # the source may have changed meanwhile
             if choice.better is not None:
                 fields = {"peer": name, "better": choice.better.id}
                 log(logger, logging.INFO, "contact_left", **fields)
                 return choice.better
+            if failed in seen.present:  # its store may be back by the next comparison
+                self._storeless = ""
             runtime.router.cut_off = cut_off if choice.is_cut_off else None
             self._is_believed = seen.is_alone
             self._view.update(seen)
             pause = min(2 * pause, LOOK_AGAIN if choice.is_cut_off else LONGEST_PAUSE)
             with trio.move_on_after(pause):
                 await trio.sleep(RETRY)
-                if not self._has_store_failed:
+                if self._storeless not in seen.present:
                     await self._doubts.park()
 
     def _move_to(self, node: NodeInfo) -> None:

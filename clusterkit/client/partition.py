@@ -49,8 +49,7 @@ async def choose_side(
     seen: Seen,
     others: Sequence[NodeInfo],
     ask: Callable[[NodeInfo], Awaitable[Seen | None]],
-    *,
-    has_store_failed: bool,
+    storeless: str,
 ) -> Choice:
     """Compare the side of a node with those of others.
 
@@ -60,12 +59,12 @@ async def choose_side(
         seen: The members as it sees them.
         others: The nodes to ask. Of equals the first is chosen.
         ask: Returns the members as a node sees them; None without an answer.
-        has_store_failed: Whether a call has just failed for lack of the store.
+        storeless: A host that has failed a call for lack of the store, or "".
     """
     ranks: dict[str, tuple[bool, int]] = {}
 
     async def rank(node: str, side: Seen) -> bool:
-        guess = has_store_failed and node == name
+        guess = storeless in side.present
         can_work = bool(side.hosts) and not await _lacks_store(
             runtime, node, guess=guess
         )

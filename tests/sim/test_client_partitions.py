@@ -252,3 +252,25 @@ async def test_it_looks_again_if_the_better_node_fails_at_once(sim, monkeypatch)
         monkeypatch.setattr(Contact, "_move_to", move_and_lose)
         cut(sim, "a")
         await until(lambda: owners(client) == set("bc"), 40)
+
+
+@LONG
+@pytest.mark.parametrize(("names", "side"), [("abc", "a"), ("abcde", "abc")])
+@few_seeds
+async def test_late_failures_of_the_side_that_it_has_left_do_not_bring_it_back(
+    sim, earlier_release, names, side
+):
+    async def keep_calling(tally):
+        while True:
+            await tally.within(60).call(Tally.add)
+            await trio.sleep(0.2)
+
+    async with cluster(sim, names, names) as (client, _), trio.open_nursery() as calls:
+        for name in names:
+            calls.start_soon(keep_calling, client.entity(Tally, key_at(client, name)))
+        cut(sim, side)
+        await until(lambda: owners(client) == {*names} - {*side}, 40)
+        for _ in range(40):
+            await trio.sleep(0.5)
+            assert client.connected_to in {*names} - {*side}
+        calls.cancel_scope.cancel()

@@ -78,6 +78,7 @@ class Envelope:
         is_admitted: Whether a cast may be queued although its actor has no room.
         pending: The entry of a call that is queued.
         failure: Why the last try to call an entity has not run.
+        failed_at: The host of that try.
         redirects: Such tries since the last pause.
         pause: Seconds of that pause.
     """
@@ -94,6 +95,7 @@ class Envelope:
     data = b""
     pending: Pending | None = None
     failure: BaseException | None = None
+    failed_at = ""
     redirects = 0
     pause = 0.0
     asked: float | None = None
