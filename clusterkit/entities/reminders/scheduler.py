@@ -341,5 +341,5 @@ def is_loss(error: ClusterError) -> bool:
 
     The error of a load or a save reaches the caller only as its class and text.
     """
-    text = describe(error)
-    return any(f"{cls.__name__}: " in text for cls in (*LOSSES, NewerState))
+    words = describe(error).split()
+    return any(f"{cls.__name__}:" in words for cls in (*LOSSES, NewerState))
