@@ -47,6 +47,8 @@ class Contention:
         last = self._pauses.get(name)
         losses = 1 if last is None else last.losses + 1
         pause = retry_pause(losses, self._runtime.kernel.rng)
+        # Its random part has to be as long as the work, or both sides stay in step.
+        pause = min(pause * max(rival_needs, 1.0), LONGEST_PAUSE)
         self._begin(name, losses, pause + rival_needs)
 
     def extend(self, name: str) -> None:

@@ -16,6 +16,10 @@ FOR_EVER = 10**6
 WAYS = ["post", "reminder", "plain"]
 
 
+class QuoteIsStale(Exception):
+    """Its name ends like that of a lost race, but it counts as a try."""
+
+
 class World:
     begun: list  # the work, its host and the time
     killed: list
@@ -32,7 +36,7 @@ async def work(entity, name):
     World.begun.append((name, entity.node.name, trio.current_time()))
     if name in World.fails_once:
         World.fails_once.remove(name)
-        raise OSError
+        raise QuoteIsStale(name)
     if name.startswith("killer"):
         World.killed.append(entity.node.name)
     await trio.sleep(float(name.split()[1]))
@@ -197,6 +201,28 @@ async def test_one_side_of_a_partition_finishes_slow_work(sim, way):
     await soon(lambda: not counts(sim, way), 7.5 * 25)
     assert sorted(await a.call("job/k", "done")) == names
     assert len(World.begun) <= (7 if way == "post" else 10)
+
+
+@pytest.mark.long
+@once
+async def test_a_slow_post_gets_through_on_the_only_side_that_writes(sim):
+    a, b = await start(sim, "post", "ab")
+    await split(sim)
+    await b.call("job/k", "done")
+    World.fails_once.add("slow 25")  # so each side commits its count before a try
+    await give(a, "post", "slow 25")
+
+    async def write():
+        while True:
+            await a.entity(Job, "k").within(200).call(Job.touch)
+            await trio.sleep(3)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(write)
+        await soon(lambda: not counts(sim, "post"), 400)
+        nursery.cancel_scope.cancel()
+    assert len(World.begun) <= 8
+    assert await a.call("job/k", "done") == ["slow 25"]
 
 
 @pytest.mark.long
