@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, TaskGaveUp, call, task
+from clusterkit.errors import RemoteFault
 from clusterkit.testing import simulated
 from tests.live.test_marks import LONG, STORE, World
 from tests.waiting import until
@@ -192,6 +193,35 @@ async def test_a_single_attempt_is_used_up_only_if_it_has_begun(sim, has_begun):
     await world.settled()
     assert len(world.begun) == 1
     assert isinstance(world.hooks[0].error, TaskGaveUp) == has_begun
+
+
+@once
+async def test_a_slow_handler_gives_a_single_attempt_no_second(sim):
+    world = await World(sim, attempts=1).start()
+    world.store.latency(0.05)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(world.do, ("start", "n", LONG))
+        await trio.sleep(0.01)
+        nursery.start_soon(world.do, 20)
+        await trio.sleep(2)
+        nursery.cancel_scope.cancel()
+    await world.kill_and_restart()
+    await until(lambda: world.hooks)
+    assert world.begun == [(1, "n")]
+    assert isinstance(world.hooks[0].error, TaskGaveUp)
+
+
+@once
+async def test_a_crash_loses_no_task_that_waits_for_its_commit(sim):
+    world = await World(sim).start()
+    await world.do()
+    world.store.latency(0.05)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(world.do, "light")
+        await trio.sleep(0.01)
+        with pytest.raises(RemoteFault):
+            await world.do("crash")
+    await until(lambda: world.outcomes() == ["done"], 5)
 
 
 @once

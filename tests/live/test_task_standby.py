@@ -150,3 +150,21 @@ async def test_the_heartbeats_end_with_the_partition(sim):
     await trio.sleep(12)
     assert store.execute(version) == before
     assert world.running == [sim.nodes["a"].owner("k", kind="walk").id]
+
+
+@pytest.mark.parametrize(("gap", "steps"), [(1, 0), (5, 11)])
+@once
+async def test_writes_on_both_sides_slow_a_task_down_unless_it_progresses(
+    sim, gap, steps
+):
+    world = await Sides(sim, 3).part()
+    await world.winner_and_loser()
+    begun, done = len(world.begun), len(world.done)
+    for n in range(60 // gap):
+        await world.call("ab"[n % 2], world.cls.note)
+        await trio.sleep(gap)
+    assert len(world.begun) - begun <= 14
+    assert len(world.done) - done >= steps
+    sim.heal()
+    done = len(world.done)
+    await until(lambda: len(world.done) > done + 1, 20)

@@ -65,14 +65,9 @@ class LateRestart:
 def restart_after_crash(activation: DurableActivation, reason: str) -> None:
     """End the run of an entity whose turn has crashed: now, or after its tasks."""
     tasks = activation.tasks
-    if tasks is None or activation.exit_reason is not None or not _is_working(tasks):
+    if tasks is None or activation.exit_reason is not None or not tasks.is_working():
         activation.exit(reason)
         return
     activation.state, activation.crash = "running", None
     if activation.late_restart is None:
         activation.late_restart = LateRestart(tasks, reason)
-
-
-def _is_working(tasks: DurableTasks) -> bool:
-    """Return whether a task runs or awaits its hook, apart from one that has crashed."""
-    return any(not run.is_cut and not run.is_reported for run in tasks.runs)

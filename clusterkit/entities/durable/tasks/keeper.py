@@ -81,6 +81,12 @@ class DurableTasks(Tasks):
         """Return whether a task was started, and its end is not committed."""
         return any(self._lines.values())
 
+    def is_working(self) -> bool:
+        """Return whether a task that has not crashed runs, or awaits its commit or hook."""
+        return any(not run.is_cut and not run.is_reported for run in self.runs) or any(
+            not m.spec.durable and m.run is None and m.is_running for m in self._marks()
+        )
+
     def _marks(self) -> Iterator[Mark]:
         for lines in self._lines.values():
             for line in lines.values():
@@ -217,9 +223,7 @@ class DurableTasks(Tasks):
             return
 
     def _pause(self, mark: Mark, progress: Progress, pause: float) -> None:
-        if (
-            not progress.attempt
-        ):  # it has waited since its start, perhaps on another host
+        if not progress.attempt:  # it has waited since its start, on any host
             pause -= max(self.activation.durables.tables.now() - mark.id, 0) / 1e6
         key = self.activation.name, attempt_of(mark.id, progress)
         self._finder.pauses.start(key, pause, partial(self._queue, self._wake, mark))
@@ -300,7 +304,7 @@ class DurableTasks(Tasks):
                     fields = {"entity": self.activation.name, "task": mark.label}
                     log(logger, level, "task_restarted", **fields, attempt=attempt)
                 if progress.is_new:
-                    self._queue(self._note_begun, mark)
+                    self.activation.runtime.spawn(self._note_begun, mark)
                 return self.launch(spec, mark.key, args, kwargs, attempt)
         else:
             error = _gave_up(mark, progress)
@@ -316,13 +320,13 @@ class DurableTasks(Tasks):
         self._finder.report_random_id(self.activation.name, mark.spec.name)
         return Turn(self.activation).message_id
 
-    def _note_begun(self, turn: Turn, mark: Mark) -> None:
-        if (
-            mark.progress
-            and mark.progress.is_new
-            and mark.progress is not mark.refunded
-        ):
-            self._change(turn, mark, mark.progress._replace(is_new=False))
+    async def _note_begun(self, mark: Mark) -> None:
+        """Commit that a method has begun, also while a slow handler runs."""
+        progress = None if self._is_closing else mark.progress
+        if progress and progress.is_new and progress is not mark.refunded:
+            turn = Turn(self.activation)
+            self._change(turn, mark, progress._replace(is_new=False))
+            self.activation.gate.add(turn)
 
     def note_progress(self, turn: Turn, mark: Mark) -> None:
         """Forget the deaths of earlier hosts, if a turn of the task changes something."""
@@ -331,11 +335,16 @@ class DurableTasks(Tasks):
             progress = before._replace(unfinished=1, deaths=0, failures=failures)
             if progress != before:
                 self._change(turn, mark, progress)
+            if mark.spec.durable:
+                note, name = self._finder.standby.note_progress, self.activation.name
+                turn.after_commit(partial(note, name, self._age(mark)))
+
+    def _age(self, mark: Mark) -> float:
+        return self.activation.runtime.now() - mark.run.began if mark.run else 0.0
 
     def _failures(self, mark: Mark, progress: Progress) -> int:
         """Return the failures in a row; a run that outlasts any pause ends the row."""
-        age = self.activation.runtime.now() - mark.run.began if mark.run else 0.0
-        return progress.failures if age < LONGEST_PAUSE else 0
+        return progress.failures if self._age(mark) < LONGEST_PAUSE else 0
 
     def note_crash(self, turn: Turn, mark: Mark) -> None:
         """Count a crash against the attempts of a task, with its turn that is undone."""

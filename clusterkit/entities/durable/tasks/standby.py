@@ -6,6 +6,8 @@ that has lost a race writes nothing for the tasks while the revision keeps risin
 A task may commit nothing for long. A host that takes over from such a silent rival knows
 that the rival may be alive, and raises the revision regularly: a heartbeat. So each side
 takes a task at most twice, and without a rival a task costs the store nothing.
+
+Handlers that write on both sides cut every attempt. Then growing pauses limit the waste.
 """
 
 from __future__ import annotations
@@ -16,6 +18,7 @@ import trio
 
 from clusterkit.entities.durable.tasks.marks import open_attempts
 from clusterkit.entities.durable.tasks.parts import MARKS
+from clusterkit.entities.retry_pause import LONGEST_PAUSE, retry_pause
 from clusterkit.errors import StoreError
 
 if TYPE_CHECKING:
@@ -35,6 +38,9 @@ FIRST_LOOK: Final = 0.8
 """Seconds between two looks at an entity on this host, and until the first into the store.
 A rival whose handler has caused the loss takes over before that first look."""
 
+FREE_LOSSES: Final = 2
+"""Losses in a row that cause no pause."""
+
 
 class _Contest:
     """What a host knows of an entity for which it has lost a race.
@@ -45,13 +51,16 @@ class _Contest:
         has_rival: Whether it has seen an attempt of another host.
         version: The revision at its last look.
         due: The time of its next look or heartbeat.
+        losses: How often it has lost the tasks since they have made progress here.
+        pause_end: The time before which it does not go on after the last loss.
     """
 
     def __init__(self) -> None:
         self.abandoned: set[Row] = set()
         self.is_waiting = self.has_rival = False
         self.version: int | None = None
-        self.due = 0.0
+        self.due = self.pause_end = 0.0
+        self.losses = 0
 
 
 class Standby:
@@ -86,7 +95,16 @@ class Standby:
         if not contest.is_waiting:
             contest.is_waiting, contest.version = True, None
             contest.abandoned = own or contest.abandoned
-            contest.due = trio.current_time() + FIRST_LOOK
+            now, rng = trio.current_time(), self._durables.host.runtime.kernel.rng
+            contest.due, contest.pause_end = now + FIRST_LOOK, now
+            contest.losses += 1
+            if contest.losses > FREE_LOSSES:
+                contest.pause_end += retry_pause(contest.losses, rng)
+
+    def note_progress(self, name: str, age: float) -> None:
+        """Forget the losses of an entity, unless its task has only written as it began."""
+        if age > FIRST_LOOK and name in self._contests:
+            self._contests[name].losses = 0
 
     def end_all(self) -> None:
         """Go on with all tasks, since a partition may have healed."""
@@ -106,14 +124,18 @@ class Standby:
         while self._contests.get(name) is contest:
             tasks, now = self._tasks(name), trio.current_time()
             has_work = self._is_wanted(name) or (tasks and tasks.has_marks())
-            if not (has_work and (contest.is_waiting or contest.has_rival)):
+            is_recent = now < contest.pause_end + LONGEST_PAUSE
+            if not (
+                has_work and (contest.is_waiting or contest.has_rival or is_recent)
+            ):
                 del self._contests[name]
             elif not contest.is_waiting:
-                if tasks is not None and now >= contest.due:
+                if tasks is not None and contest.has_rival and now >= contest.due:
                     contest.due = now + HEARTBEAT
                     tasks.heartbeat()
-            elif (tasks is not None and tasks.has_fenced_rival()) or (
-                now >= contest.due and await self._is_free(name, contest)
+            elif now >= contest.pause_end and (
+                (tasks is not None and tasks.has_fenced_rival())
+                or (now >= contest.due and await self._is_free(name, contest))
             ):
                 self._go_on(name, contest)
             await trio.sleep(TICK)
