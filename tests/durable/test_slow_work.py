@@ -246,6 +246,19 @@ async def test_a_stale_entity_ends_without_a_turn_and_without_an_error(sim, capl
 
 
 @once
+async def test_a_slow_handler_does_not_keep_stale_tasks_running(sim):
+    cls = desk_with(seen := Seen())
+    desk = (await sim.start("a", entities=[cls], store=STORE)).entity(cls, "k")
+    await desk.call(cls.begin, 1000)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(desk.within(1000).call, cls.work, 2 * INTERVAL)
+        await change_row(sim, "k")
+        await trio.sleep(INTERVAL + 1)
+        assert (seen.runs, seen.tasks) == (["reads"], ["begun", "cut"])
+    await until(lambda: seen.tasks == ["begun", "cut", "begun"], 120)
+
+
+@once
 async def test_a_host_that_was_frozen_cuts_its_stale_tasks_soon(sim):
     cls = desk_with(seen := Seen())
     web, *_ = await cluster(sim, "ab", cls)

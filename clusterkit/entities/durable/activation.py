@@ -362,6 +362,9 @@ class DurableActivation(Activation):
         if error is not None:
             self.host.report_failure(self.kind, self.name, error)
         self.close("stale")
+        for run in list(self.tasks.runs) if self.tasks is not None else ():
+            if not run.stopped.is_set():  # `_drain` comes only after the running turn
+                run.cut()
 
     async def _drain(self, reason: str) -> str:
         """End the tasks, and wait for the turns at the gate, whatever has ended the run."""
@@ -392,7 +395,7 @@ class DurableActivation(Activation):
             self.durables.posts.wake(self.name)
         if hasattr(self, "kept"):
             del self.kept
-        if hasattr(self, "answers"):
+        if self.is_loaded:
             del self.answers
 
 
