@@ -92,7 +92,7 @@ class Contact:
         self._better: NodeInfo | None = None  # a node on a better side than that one
         self._is_believed = False  # whether a source that is alone knows most
         self._storeless = ""  # the last host that has failed a try for its store
-        self._doubts = trio.lowlevel.ParkingLot()
+        self._failed_tries = trio.lowlevel.ParkingLot()
         self._checking = trio.CancelScope()
         self._following = trio.CancelScope()
         self._standing_in = trio.CancelScope()
@@ -111,11 +111,11 @@ class Contact:
             self._hurried_at = trio.current_time()
             self._pauses.unpark_all()
 
-    def doubt(self, host: str, failure: BaseException | None) -> None:
+    def note_failed_try(self, host: str, failure: BaseException | None) -> None:
         """Compare the sides of a possible partition soon, since a try has failed."""
         if is_store_failure(failure):
             self._storeless = host
-        self._doubts.unpark_all()
+        self._failed_tries.unpark_all()
 
     async def run(self) -> None:
         """Keep a connection to one of the nodes, until cancelled."""
@@ -377,7 +377,7 @@ class Contact:
             with trio.move_on_after(pause):
                 await trio.sleep(RETRY)
                 if self._storeless not in seen.present:
-                    await self._doubts.park()
+                    await self._failed_tries.park()
 
     def _move_to(self, node: NodeInfo) -> None:
         """Make a node the source: as the connected node if it is given, else as stand-in."""

@@ -100,7 +100,7 @@ class Database:
         self._throttle = LogThrottle(trio.current_time)
         self._outage_logged = False
         self._is_probing = False
-        self._cleared_doubt: object = None
+        self._replicated_epoch: object = None
 
     def __repr__(self) -> str:
         state = "closed" if self.is_closed else "down" if self.is_down else "open"
@@ -148,8 +148,8 @@ class Database:
         write, which waits for the standby. Other reads cost nothing more.
         """
         result, _ = await self.request(work, "read")
-        doubt = getattr(self._engine, "doubt", None)
-        if doubt is not self._cleared_doubt:
+        epoch = getattr(self._engine, "epoch", None)
+        if epoch is not self._replicated_epoch:
             try:
                 await self.request(lambda _: None, "transaction", follows_doubt=True)
             except StoreDown as error:
@@ -158,7 +158,7 @@ class Database:
                     "see whether its synchronous standby is connected"
                 )
                 raise StoreDown(text, "not done") from error
-            self._cleared_doubt = doubt
+            self._replicated_epoch = epoch
         return result
 
     async def request(

@@ -43,7 +43,7 @@ async def test_a_commit_that_only_the_primary_has_is_not_shown(
             await till.call(Till.add, 1)
             assert await node.find(Till, {"cents": 1})
             if end == "unnoticed":  # as if the commit were another host's
-                monkeypatch.setattr(Primary, "raise_doubt", lambda _: None)
+                monkeypatch.setattr(Primary, "next_epoch", lambda _: None)
             await run_sync(standby.stop)
             deposit = till.idempotent("x")
             async with trio.open_nursery() as nursery:

@@ -176,7 +176,7 @@ async def _ask(turn: Turn, request: Callable[[], Awaitable[T]]) -> T:
         answer = await request()
     except StoreError as error:
         turn.require_open("a reminder")
-        await activation.committed()  # `fail` is only for a gate without a commit
+        await activation.committed()  # or `fail` would leave earlier turns in doubt
         activation.gate.fail(error)
         raise activation.gate.not_saved() from error
     turn.require_open("a reminder")

@@ -68,9 +68,9 @@ class PostgresEngine(Pool):
         return self._primary.is_pooled
 
     @property
-    def doubt(self) -> object:
-        """See `Primary.doubt` and `Database.read_replicated`."""
-        return self._primary.doubt
+    def epoch(self) -> object:
+        """See `Primary.epoch` and `Database.read_replicated`."""
+        return self._primary.epoch
 
     async def listen(self, deliver: Callable[[str], None]) -> None:
         """Pass on the notices of all nodes, without a thread; see `Engine.listen`."""
@@ -136,7 +136,7 @@ class _Connection:
         else:
             return result
         if isinstance(failure, Unavailable):
-            self._primary.raise_doubt()
+            self._primary.next_epoch()
         if session.closed or isinstance(failure, ReadOnly):
             self.close()  # the address may lead to a new primary
         raise failure
@@ -170,7 +170,7 @@ class _Connection:
 
     def _connected(self) -> Session:
         if self._open is not None and not self._open.is_idle:
-            self._primary.raise_doubt()  # a crash of any backend ends all sessions
+            self._primary.next_epoch()  # a crash of any backend ends all sessions
             self.close()
         if self._open is None:
             self._open = self._primary.connect()

@@ -43,13 +43,13 @@ class Primary:
 
     Attributes:
         is_pooled: Whether the latest session goes through a pooler.
-        doubt: A new object after each sign that the server may show a commit which its
+        epoch: A new object after each sign that the server may show a commit which its
             standby lacks: another start of the server, or a session that has failed.
     """
 
     def __init__(self, location: StoreLocation, timeout: float) -> None:
         self.is_pooled = False
-        self.doubt = object()
+        self.epoch = object()
         self._server = ""
         self._parameters = _parameters(location, timeout)
         self._timeout = timeout
@@ -78,9 +78,9 @@ class Primary:
                 self._sessions.discard(session)
         return session
 
-    def raise_doubt(self) -> None:
-        """Replace `doubt`."""
-        self.doubt = object()
+    def next_epoch(self) -> None:
+        """Replace `epoch`."""
+        self.epoch = object()
 
     def close(self) -> None:
         """Sever all sessions, also those that are still connecting."""
@@ -102,7 +102,7 @@ class Primary:
             self._sessions.add(found)
             if found.server != self._server:
                 self._server = found.server
-                self.raise_doubt()
+                self.next_epoch()
         for session in self._all():
             if session.server != found.server or self._closed.is_set():
                 session.sever()
