@@ -433,11 +433,13 @@ def task(
     during the grace. The exception is a store that is down then; the host logs
     `attempts_not_refunded`.
 
-    The host logs `task_restarted` for each attempt after the first; as a warning if the task
-    has failed. After two failures in a row, an attempt waits for a random pause that doubles
-    from a second to five minutes. A failure is a death, a crash, or a `failed` task that its
-    hook starts again under the same key. A run of five minutes that commits or fails ends the
-    row. Deaths without progress cause longer pauses: up to 4 s after the second, 64 s after
+    The host logs `task_restarted` for each attempt after the first, with a `reason`; as a
+    warning after a death or a crash. After two consecutive failures, an attempt waits for a
+    random pause that doubles from a second to five minutes. A failure is a death, a crash, or
+    a `failed` task that its hook starts again under the same key. A run of five minutes that
+    commits or fails resets their count.
+
+    Deaths without progress cause longer pauses: up to 4 s after the second, 64 s after
     the third, and then ten minutes. A task that waits is `running`, and can be cancelled.
 
     Until the store knows that the method has begun, a task has at least five attempts.

@@ -12,7 +12,7 @@ LONGEST_PAUSE: Final = 300
 
 
 def retry_pause(failures: int, rng: Random) -> float:
-    """Return the seconds to wait after a number of failures in a row.
+    """Return the seconds to wait after a number of consecutive failures.
 
     The full pause doubles from a second, and the result is a random 50 to 100 % of it.
     Work that fails together often needs one service, or has shared a host that died.

@@ -138,6 +138,19 @@ class Branch:
         return list(map(tuple, found))
 
 
+def given_ctids(table: str, *columns: str) -> str:
+    """Return PostgreSQL's condition for the entity's rows that match `given` in columns.
+
+    With a join, PostgreSQL often reads the whole table. If another transaction updates a row
+    meanwhile, a statement finds it by its old ctid and checks its new one. Only a query that
+    locks returns the new one.
+    """
+    match = " and ".join(f"found.{c} = given.{c}" for c in ("kind", "key", *columns))
+    ctid = f"select ctid from {table} found where {match}"  # noqa: S608
+    both = f"array[({ctid}), ({ctid} for update)]"
+    return f"ctid = any (array(select unnest({both}) from given))"  # noqa: S608
+
+
 def _sqlite_field(n: int, cls: type) -> str:
     if cls is bytes:
         start, size = (f"json_extract(value, '$[{n}][{i}]')" for i in (0, 1))

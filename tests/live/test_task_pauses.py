@@ -113,10 +113,11 @@ async def test_pauses_grow_for_a_task_that_writes_before_each_death(sim, caplog)
     assert all(pause >= 2**n / 2 for n, pause in enumerate(pauses[1:]))
     assert world.hooks == []
     assert caplog.text.count("task_restarted entity=job/k task=work attempt=") == 6
+    assert caplog.text.count("or its host has died") == 6
 
 
 @once
-async def test_a_deploy_after_deaths_causes_no_pause(sim):
+async def test_a_deploy_after_deaths_causes_no_pause(sim, caplog):
     world = await World(sim, attempts=5).start()
     await world.do(("start", "n", LONG))
     for n in 2, 3:
@@ -125,6 +126,7 @@ async def test_a_deploy_after_deaths_causes_no_pause(sim):
     await sim.stop("a")
     await sim.restart("a")
     assert await attempt(world, 4) < 0.2
+    assert caplog.text.count("or its host has died") == 2
 
 
 @pytest.mark.long

@@ -44,7 +44,7 @@ MAX_ERROR: Final = 1000
 """Characters of an error that are stored."""
 
 DEPLOY_FAILURES: Final = 4
-"""A failure that does not count as a try is followed by the pause of so many."""
+"""A failure that counts as no try pauses as long as the fourth try does."""
 
 _AS_IT_IS: Final = nullcontext()
 

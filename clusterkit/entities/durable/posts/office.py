@@ -170,7 +170,7 @@ class PostOffice:
             self._lost[name].pop(post.id, None)
 
     def refunded(self, name: str, post: Post) -> Post:
-        """Return a post without the tries since this host has lost one of them."""
+        """Return a post with the tries that it had before this host lost a race or the store."""
         tries = self._lost[name].get(post.id) if name in self._lost else None
         return post if tries is None else post._replace(tries=min(tries, post.tries))
 

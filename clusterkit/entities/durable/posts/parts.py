@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from clusterkit.entities.durable.posts.post import HURRIED
-from clusterkit.store.parts import Part
+from clusterkit.store.parts import Part, given_ctids
 
 POSTED: Final = Part(
     "posted",
@@ -19,17 +19,10 @@ POSTED: Final = Part(
 )
 """Writes a post. An entity has one commit under way, so the ids of its posts rise."""
 
-_CTID: Final = """select ctid from ck_post kept where kept.kind = given.kind
-and kept.key = given.key and kept.due = given.due and kept.id = given.id"""
-
 TAKEN: Final = Part(
     "taken",
     {"due": int, "id": int},
-    # With a join, PostgreSQL often reads the whole table, which is mostly dead rows. If
-    # another transaction updates a row meanwhile, the delete finds it by its old ctid and
-    # checks its new one. Only a query that locks returns the new one.
-    f"""delete from ck_post where ctid = any (array(
-      select unnest(array[({_CTID}), ({_CTID} for update)]) from given))""",  # noqa: S608
+    f"delete from ck_post where {given_ctids('ck_post', 'due', 'id')}",  # noqa: S608
     sqlite="""delete from ck_post
     where (kind, key, due, id) in (select kind, key, due, id from given)""",
 )

@@ -2,5 +2,5 @@
 
 A turn changes only the `marks` of tasks, and `keeper` begins and ends the tasks after
 the commit. A load resumes the marks with the turn of `init`. `finder` starts the
-entities that have marks. An attempt may wait in `pauses`, or for another host in `standby`.
+entities that have marks. An attempt may wait in `pauses`, or for another host in `takeover`.
 """

@@ -15,7 +15,7 @@ import trio
 
 from clusterkit.entities.durable.starter import Starter
 from clusterkit.entities.durable.tasks.pauses import Pauses
-from clusterkit.entities.durable.tasks.standby import Standby
+from clusterkit.entities.durable.tasks.takeover import Takeover
 from clusterkit.errors import StoreError
 from clusterkit.logs import LogThrottle, log
 from clusterkit.runtime.faults import describe
@@ -55,8 +55,8 @@ class Finder:
 
     Attributes:
         pauses: Those of its tasks.
-        standby: Holds them back after a lost race.
-        cut_off: By entity, the marks whose attempts have ended here, unrecorded.
+        takeover: Holds them back after a lost race.
+        unrecorded: By entity, the marks whose attempts have ended here, unrecorded.
     """
 
     def __init__(self, durables: DurableHost, kind: Kind) -> None:
@@ -67,9 +67,9 @@ class Finder:
         self._held: dict[tuple[str, int], int] = {}  # with the last sweep that saw each
         self._sweeps = 0
         self._wanted: dict[str, None] = {}
-        self.cut_off: dict[str, set[int]] = {}
+        self.unrecorded: dict[str, set[int]] = {}
         self.pauses = Pauses(durables.host)
-        self.standby = Standby(durables, kind, self._wanted.__contains__)
+        self.takeover = Takeover(durables, kind, self._wanted.__contains__)
         self._is_trying = False
         self._hosts_changed = trio.Event()
         self._throttle = LogThrottle(runtime.now, silence=10.0)
@@ -98,7 +98,7 @@ class Finder:
 
     def resumed(self, name: str) -> None:
         """Note that an entity has no marks, or that they are another host's."""
-        self.cut_off.pop(name, None)
+        self.unrecorded.pop(name, None)
         self.started(name)
 
     def report_unknown(self, name: str, task: str) -> None:
@@ -152,11 +152,10 @@ class Finder:
             activation.queue_step(partial(self._check, durable))
             self.started(name)
         elif owner not in {None, self._runtime.name}:
-            self._durables.posts.wake(
-                name
-            )  # if it is lost, the owner's sweep finds them
+            # If the wake-up is lost, the owner's sweep finds the marks.
+            self._durables.posts.wake(name)
             self.resumed(name)
-        elif not self.standby.is_waiting(name):
+        elif not self.takeover.is_waiting(name):
             self._starter.start(name)
 
     async def _check(self, activation: DurableActivation) -> None:
@@ -192,7 +191,7 @@ class Finder:
             before = {host.node.id for host in router.placement.hosts}
             await router.changed()
             if any(host.node.id not in before for host in router.placement.hosts):
-                self.standby.end_all()
+                self.takeover.end_all()
             self._hosts_changed.set()
 
     async def _sweep(self, *, hurries: bool) -> bool:

@@ -71,7 +71,7 @@ class DurableTasks(Tasks):
         self._strays: list[int] = []  # the ids of rows that this class has no task for
         self._last_id = 0
         self._is_closing = False
-        self._standby_version: int | None = None  # of the load, while it stands by
+        self._waiting_version: int | None = None  # of the load, while it stands by
 
     @property
     def _finder(self) -> Finder:
@@ -191,7 +191,7 @@ class DurableTasks(Tasks):
             mark.confirmed, mark.is_removed = progress, progress is None
             if mark.spec.durable:
                 self._finder.note(self.activation.name, mark.id, held=bool(progress))
-                self._finder.cut_off.pop(self.activation.name, None)
+                self._finder.unrecorded.pop(self.activation.name, None)
             if mark.run is not None and progress is None:
                 mark.run.cut()
             elif mark.run is not None and progress and progress.state == CANCELLED:
@@ -206,7 +206,7 @@ class DurableTasks(Tasks):
         for mark in line:
             if (progress := mark.progress) is None:
                 continue
-            stands_by = mark.spec.durable and self._standby_version is not None
+            stands_by = mark.spec.durable and self._waiting_version is not None
             if progress.is_open or stands_by:
                 return
             opened = progress.resumed(mark.spec.attempts)
@@ -214,6 +214,7 @@ class DurableTasks(Tasks):
                 self._change(turn, mark, None)
                 turn.after_commit(partial(self._report_lost, mark, "has not ended"))
                 continue
+            mark.has_failed |= progress.is_paused
             pause = progress.pause(self.activation.runtime.kernel.rng)
             if pause and opened.state == progress.state:
                 turn.after_commit(partial(self._pause, mark, progress, pause))
@@ -249,16 +250,16 @@ class DurableTasks(Tasks):
             for line in lines.values():
                 self._open_next(turn, line)
 
-    # What `Standby` uses.
+    # What `Takeover` uses.
 
     def has_fenced_rival(self) -> bool:
         """Return whether it stands by, though its commit has made other hosts stale."""
-        return self._standby_version not in {None, self.activation.gate.version}
+        return self._waiting_version not in {None, self.activation.gate.version}
 
     def go_on(self) -> None:
         """Take the tasks over, if it stands by."""
-        if self._standby_version is not None:
-            self._standby_version = None
+        if self._waiting_version is not None:
+            self._waiting_version = None
             self._queue(self._open_all)
 
     def heartbeat(self) -> None:
@@ -300,9 +301,7 @@ class DurableTasks(Tasks):
                 error = undecodable
             else:
                 if attempt > 1:
-                    level = logging.WARNING if progress.failures else logging.INFO
-                    fields = {"entity": self.activation.name, "task": mark.label}
-                    log(logger, level, "task_restarted", **fields, attempt=attempt)
+                    self._report_restart(mark, attempt)
                 if progress.is_new:
                     self.activation.runtime.spawn(self._note_begun, mark)
                 return self.launch(spec, mark.key, args, kwargs, attempt)
@@ -310,6 +309,13 @@ class DurableTasks(Tasks):
             error = _gave_up(mark, progress)
         failing = spec._replace(function=_raise)
         return self.launch(failing, mark.key, (error,), {}, attempt)
+
+    def _report_restart(self, mark: Mark, attempt: int) -> None:
+        level, reason = logging.INFO, "its entity has moved or started anew"
+        if mark.has_failed:
+            level, reason = logging.WARNING, "it has crashed, or its host has died"
+        fields = {"entity": self.activation.name, "task": mark.label}
+        log(logger, level, "task_restarted", **fields, attempt=attempt, reason=reason)
 
     def begin_turn(self, event: str) -> Turn:
         """Begin a turn for a task or its hook; the log of a crash names the `event`."""
@@ -336,14 +342,14 @@ class DurableTasks(Tasks):
             if progress != before:
                 self._change(turn, mark, progress)
             if mark.spec.durable:
-                note, name = self._finder.standby.note_progress, self.activation.name
+                note, name = self._finder.takeover.note_progress, self.activation.name
                 turn.after_commit(partial(note, name, self._age(mark)))
 
     def _age(self, mark: Mark) -> float:
         return self.activation.runtime.now() - mark.run.began if mark.run else 0.0
 
     def _failures(self, mark: Mark, progress: Progress) -> int:
-        """Return the failures in a row; a run that outlasts any pause ends the row."""
+        """Return the consecutive failures; a run that outlasts any pause resets them."""
         return progress.failures if self._age(mark) < LONGEST_PAUSE else 0
 
     def note_crash(self, turn: Turn, mark: Mark) -> None:
@@ -412,9 +418,9 @@ class DurableTasks(Tasks):
     def resume(self, turn: Turn, rows: Sequence[Row]) -> None:
         """Take in the marks of a load, and let their next attempts join the first turn."""
         name, finder = self.activation.name, self._finder
-        cut_off = finder.cut_off.get(name, ())
-        if finder.standby.is_waiting(name):
-            self._standby_version = self.activation.gate.version
+        unrecorded = finder.unrecorded.get(name, ())
+        if finder.takeover.is_waiting(name):
+            self._waiting_version = self.activation.gate.version
         turn.after_commit(partial(finder.started, name))
         for row in sorted(rows):
             id_, task, key, *_, data = row
@@ -426,7 +432,7 @@ class DurableTasks(Tasks):
                 continue
             mark = Mark(spec, key, id_, data)
             mark.is_stored = True
-            mark.progress = progress_of(row).loaded(was_cut_off=id_ in cut_off)
+            mark.progress = progress_of(row).loaded(was_unrecorded=id_ in unrecorded)
             self._add(mark)
             finder.note(name, id_, held=True)
         self._open_all(turn)
@@ -468,10 +474,10 @@ class DurableTasks(Tasks):
         failure = self.activation.gate.failure
         if failure is not None:
             ended = [mark.id for mark in marks if mark.is_attempted]
-            finder.cut_off.setdefault(name, set()).update(ended)
+            finder.unrecorded.setdefault(name, set()).update(ended)
         if isinstance(failure, Stale):
             own = {attempt_of(m.id, m.confirmed) for m in marks if m.confirmed}
-            finder.standby.begin(name, own)
+            finder.takeover.begin(name, own)
         finder.restart(name)
 
 

@@ -54,9 +54,9 @@ class Progress(NamedTuple):
         crashes: How often its own turns or its hook have crashed the entity. Nothing resets
             this, or a task that commits a turn and then crashes would go on for ever.
         deaths: Those of `unfinished` that are known to be over.
-        failures: Deaths, crashes and failed starts in a row. Only a long run resets this.
+        failures: Consecutive deaths, crashes and failed starts. Only a long run resets this.
         is_paused: Whether the next attempt follows a failure.
-        is_new: Whether it has few attempts, and no commit says that its method has begun.
+        is_new: Whether its method may not have begun. It then has at least `ATTEMPTS` attempts.
     """
 
     state: str = RUNNING
@@ -73,10 +73,10 @@ class Progress(NamedTuple):
         """Whether an attempt is counted, and no host has noted its end."""
         return self.unfinished > self.deaths
 
-    def loaded(self, *, was_cut_off: bool) -> Progress:
-        """Return it with no open attempt; `was_cut_off` if this host has outlived one."""
-        deaths = max(self.unfinished - was_cut_off, 0)
-        progress = self.failed() if self.is_open and not was_cut_off else self
+    def loaded(self, *, was_unrecorded: bool) -> Progress:
+        """Return it with no open attempt; `was_unrecorded` if this host has outlived one."""
+        deaths = max(self.unfinished - was_unrecorded, 0)
+        progress = self.failed() if self.is_open and not was_unrecorded else self
         return progress._replace(unfinished=deaths, deaths=deaths)
 
     def failed(self) -> Progress:
@@ -135,7 +135,7 @@ def progress_of(row: Row) -> Progress:
 
 
 def open_attempts(rows: Sequence[Row]) -> set[Row]:
-    """Return the `attempt_of` each row of `MARKS` that a host may be running."""
+    """Return the ids of the open attempts in rows of `MARKS`."""
     every = {row[0]: progress_of(row) for row in rows}
     return {attempt_of(id_, one) for id_, one in every.items() if one.is_open}
 
@@ -175,6 +175,7 @@ class Mark:
         is_removed: Whether its removal is committed.
         is_stored: Whether the store has its row, or a commit with it has begun.
         is_attempted: Whether this host has opened an attempt, even if that is in doubt.
+        has_failed: Whether its attempt on this host follows a failure.
         context: The context variables for its run.
         run: Its run on this host, once that has begun.
     """
@@ -193,7 +194,7 @@ class Mark:
         self.progress: Progress | None = None
         self.confirmed: Progress | None = None
         self.refunded: Progress | None = None
-        self.is_removed = self.is_stored = self.is_attempted = False
+        self.is_removed = self.is_stored = self.is_attempted = self.has_failed = False
         self.context = copy_context()
         self.run: Run | None = None
 

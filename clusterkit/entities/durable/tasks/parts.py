@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from clusterkit.store.parts import Branch, Part
+from clusterkit.store.parts import Branch, Part, given_ctids
 
 _PROGRESS: Final = {"state": str, "attempt": int, "unfinished": int, "crashes": int}
 _COLUMNS: Final = {"id": int, "name": str, "task_key": str, **_PROGRESS, "data": bytes}
@@ -26,14 +26,7 @@ MARKED: Final = Part(
 )
 """Writes a new mark."""
 
-_CTID: Final = """select ctid from ck_task found
-  where found.kind = given.kind and found.key = given.key and found.id = given.id"""
-
-# With a join, PostgreSQL reads the whole table if it has grown since its statistics. If a
-# refund updates a row meanwhile, the statement finds it by its old ctid and checks its new
-# one. Only a query that locks returns the new one.
-_GIVEN_ROWS: Final = f"""ctid = any (array(
-  select unnest(array[({_CTID}), ({_CTID} for update)]) from given))"""  # noqa: S608
+_GIVEN_ROWS: Final = given_ctids("ck_task", "id")
 
 _UPDATE: Final = """update ck_task as kept set state = given.state, attempt = given.attempt,
   unfinished = given.unfinished, crashes = given.crashes,

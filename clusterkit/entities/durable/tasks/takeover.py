@@ -1,4 +1,4 @@
-"""`Standby`: leaves the tasks of an entity to a host that has taken them over.
+"""`Takeover`: leaves the tasks of an entity to a host that has taken them over.
 
 In a partition each side owns the key, and each commit makes the other side stale. So a host
 that has lost a race writes nothing for the tasks while the revision keeps rising.
@@ -39,7 +39,7 @@ FIRST_LOOK: Final = 0.8
 A rival whose handler has caused the loss takes over before that first look."""
 
 FREE_LOSSES: Final = 2
-"""Losses in a row that cause no pause."""
+"""Consecutive losses that cause no pause."""
 
 
 class _Contest:
@@ -63,7 +63,7 @@ class _Contest:
         self.losses = 0
 
 
-class Standby:
+class Takeover:
     """Decides when a host goes on with the tasks of one kind after a lost race.
 
     Args:
@@ -81,7 +81,7 @@ class Standby:
         self._contests: dict[str, _Contest] = {}
 
     def __repr__(self) -> str:
-        return f"<Standby for {len(self._contests)} of {self._kind.name}>"
+        return f"<Takeover for {len(self._contests)} of {self._kind.name}>"
 
     def is_waiting(self, name: str) -> bool:
         """Return whether this host must begin no attempt for an entity."""
