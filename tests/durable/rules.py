@@ -440,6 +440,13 @@ RULES = {
         "post",
         {"lengths": (6,), "callers": CLIENTS} | STEADY,
     ),
+    "a lost race is no try of a reminder": WorkRule(
+        returns(scheduler, "is_loss", False),
+        "progress",
+        "split",
+        "reminder",
+        {"lengths": (20,), "works": 1} | STEADY,
+    ),
     "a shutdown is no try of a post": WorkRule(
         returns(delivery.Delivery, "refund"),
         "tries",
@@ -459,6 +466,12 @@ RULES = {
         "waste",
         mix="task call",
         options={"lengths": (0, 3), "tempo": 2},
+    ),
+    "a task that has crashed waits for no other": WorkRule(
+        returns(keeper.DurableTasks, "_after_crash"),
+        "progress",
+        mix="task",
+        options={"lengths": (0, 0, 99), "fates": ("crashes",), "seconds": 3, "keys": 2},
     ),
     "a rejection from a task group is no crash": WorkRule(
         replaces(outcome, "ungrouped", lambda error: error),

@@ -33,6 +33,9 @@ ENDINGS = {
     "reminder": ("writes", "writes", "reads"),
 }
 
+FAILURES = {"": [0], "fails": [1, 3, 5], "crashes": [1, 2], "kills": [7]}
+"""How often a work can meet its fate."""
+
 
 class Log:
     """The runs of all hosts, and what they reach outside of their workshop.
@@ -139,17 +142,21 @@ def workshop_class(log, *, on_asyncio=False, grace=0, attempts=5):
             if work.ending in {"rejects", "crashes"}:
                 raise Refused if work.ending == "rejects" else Broken
 
+        def meets_fate(self, work):
+            met = sum(
+                r.number == work.number and r.how == work.fate for r in log.runs()
+            )
+            return met < work.failures
+
         async def toil(self, work, run):
-            if work.fate and run.part != "hook":
+            if work.fate in {"fails", "kills"} and run.part != "hook":
                 await either.sleep(0.1)
-                earlier = [r for r in log.runs() if r.number == work.number]
-                if sum(r.how == work.fate for r in earlier) < work.failures:
-                    if work.fate == "fails":
-                        run.how = "fails"
-                        raise Broken
-                    if log.kill(run.host):
-                        run.how = "kills"
-                        await either.sleep_forever()
+                if work.fate == "fails" and self.meets_fate(work):
+                    run.how = "fails"
+                    raise Broken
+                if self.meets_fate(work) and log.kill(run.host):
+                    run.how = "kills"
+                    await either.sleep_forever()
             if seconds := work.hook_seconds if run.part == "hook" else work.seconds:
                 await either.sleep(seconds)
 
@@ -170,6 +177,10 @@ def workshop_class(log, *, on_asyncio=False, grace=0, attempts=5):
                     await self.toil(work, step)
                 async with run.turn():
                     self.state.journal.append(step.id)
+                    if work.fate == "crashes" and self.meets_fate(work):
+                        step.how = "crashes"
+                        log.save(step)
+                        raise Broken
 
         @job.ended
         async def job_ended(self, run):
@@ -206,7 +217,8 @@ class Customers:
         [way] = rng.choices(list(self._mix), list(self._mix.values()))
         ending = rng.choice(ENDINGS.get(way, ["writes"]))
         fate = rng.choice(self._fates) if way != "call" and ending == "writes" else ""
-        if fate == "kills" and any(work.fate == fate for work in self.works):
+        is_second = fate == "kills" and any(work.fate == fate for work in self.works)
+        if is_second or (fate == "crashes" and way != "task"):
             fate = ""
         return self.add(
             way=way,
@@ -215,7 +227,7 @@ class Customers:
             ending=ending,
             confirms=rng.random() < 0.5,
             fate=fate,
-            failures={"": 0, "fails": rng.choice([1, 3, 5]), "kills": 7}[fate],
+            failures=rng.choice(FAILURES[fate]),
             steps=rng.choice([1, 1, 2, 4]) * (way == "task"),
             hook_seconds=rng.choice([0, 0, rng.choice(self._lengths)]),
             notes_begin=rng.random() < 0.5,

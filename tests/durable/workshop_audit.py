@@ -4,7 +4,7 @@
 |---|---|
 | `once` | each part of a work has counted once, or never if its order did not count |
 | `waste` | only a fault makes a part run again, and each fault only a few times |
-| `progress` | no workshop with open work rests for long, unless a fault lasts |
+| `progress` | work waits for long only behind a turn, during a fault, or for the pause after its failures |
 | `pauses` | the pauses of failing work double |
 | `present` | a handler that has passed `committed()` sees all that was answered |
 | `doomed` | a step that can no longer count is cut soon after the fault |
@@ -71,7 +71,7 @@ class Work(NamedTuple):
     confirms: bool = False
     """Whether its handler or hook begins with `committed()`."""
     fate: str = ""
-    """Whether its first runs fail (`fails`) or kill their host (`kills`)."""
+    """What its first runs do: `fails`, `kills` its host, or `crashes` in a turn of its task."""
     failures: int = 0
     steps: int = 0
     hook_seconds: float = 0
@@ -243,7 +243,7 @@ class Audit:
     def _pauses(self, work):
         """Another fault can lose the count of a try. A task's first failure is free."""
         runs = self._of(work, work.parts[0])
-        failures = -(work.way == "task" and work.fate == "fails")
+        failures = -(work.way == "task" and work.fate != "kills")
         for run, repeat in pairwise(runs):
             is_free = run.how == "kills" and run.began < runs[0].began + UNCOUNTED
             failures += run.how == work.fate and not is_free
@@ -277,16 +277,21 @@ class Audit:
         runs = [run for run in self.runs[work.number] if run.began < now]
         faults = self._near(self.customers.requests[work.number].began, now, 0)
         deaths = sum(fault.name in DEADLY for fault in faults)
-        fails = sum(run.how == "fails" for run in runs)
+        fails = sum(run.how in {"fails", "crashes"} for run in runs)
         if work.way != "task":
             return min(2 ** (fails + deaths), 300)
         deaths = min(deaths, sum(run.part == "begin" for run in runs) - fails)
         return min(max(2 ** (fails + deaths), 2 ** (4 * deaths - 6)), 600)
 
     def _rest_before(self, run, runs):
-        """Return for how long nothing has run in a workshop, though nothing hindered it."""
+        """Return for how long a run has waited, though no fault and no turn hindered it."""
         ordered = self.customers.requests[run.number].began
-        ends = [r.ended for r in runs if r.began < run.began]
+        ends = [
+            other.ended
+            for other in runs
+            if other.began < run.began
+            and (other.number == run.number or not other.part.startswith("step"))
+        ]
         ends += [f.ended for f in self.faults if f.began < run.began]
         return run.began - max([ordered, *ends])
 
@@ -369,7 +374,7 @@ class Audit:
         for run in self._of(work, "hook"):
             if run.error not in {"", "gave up"} and self.lines[run.id]:
                 yield "given-up", f"its hook got {run.error}"
-        if self._has_given_up(work):
+        if self._has_given_up(work) and work.fate != "crashes":
             self.counts["given up"] += 1
             if not self._of(work, "begin"):
                 yield "given-up", "it was given up before it had begun"

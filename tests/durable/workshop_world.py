@@ -81,7 +81,7 @@ class Schedule:
                 "",
                 "",
                 "",
-                *rng.choice([(), ("fails",), ("fails",), ("kills",)]),
+                *rng.choice([(), ("fails",), ("fails", "crashes"), ("kills",)]),
             ),
             "keys": rng.choice([2, 4, 12]),
             "grace": rng.choice([0, 0, 4, AMPLE]),
@@ -93,7 +93,11 @@ class Schedule:
         options["traffic"] = rng.choice([inf, 3, 3, 20])
         options["callers"] = rng.choice([CLIENTS, CLIENTS, CLIENTS[:1], CLIENTS[1:]])
         if seed % 5 == 0:
-            options |= {"faults": (), "fates": ("", "", "fails"), "lengths": MIXED}
+            options |= {
+                "faults": (),
+                "fates": ("", "", "fails", "crashes"),
+                "lengths": MIXED,
+            }
         elif seed % 5 == 1:
             options["faults"] = tuple(rng.sample(sorted(ORDERLY), 2))
             options |= {"mix": {"task": 4, "call": 1}, "lengths": SHORT, "fates": ("",)}
