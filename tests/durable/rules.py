@@ -25,7 +25,6 @@ from clusterkit.entities.contention import Contention
 from clusterkit.entities.durable import (
     activation,
     host,
-    late_restart,
     outcome,
     reminders,
     tables,
@@ -41,7 +40,7 @@ from clusterkit.entities.durable.posts.inbox import Inbox
 from clusterkit.entities.durable.posts.office import PostOffice
 from clusterkit.entities.durable.tasks import keeper
 from clusterkit.entities.durable.tasks.marks import Progress
-from clusterkit.entities.durable.tasks.standby import Standby
+from clusterkit.entities.durable.tasks.takeover import Takeover
 from clusterkit.entities.durable.turn import Turn
 from clusterkit.entities.reminders import schedule as reminder_schedule, scheduler
 from clusterkit.runtime.send.durable_call import DurableCall
@@ -413,7 +412,7 @@ RULES = {
         {"lengths": (0,), "attempts": 1, "latency": 0.1, "tempo": 1, "seconds": 4},
     ),
     "the loser of a task stands by": WorkRule(
-        returns(Standby, "begin"),
+        returns(Takeover, "begin"),
         "waste progress",
         "split",
         "task",
@@ -442,10 +441,10 @@ RULES = {
     ),
     "a lost race is no try of a reminder": WorkRule(
         returns(scheduler, "is_loss", False),
-        "progress",
+        "tries",
         "split",
         "reminder",
-        {"lengths": (20,), "works": 1} | STEADY,
+        {"lengths": (12,), "works": 1} | STEADY,
     ),
     "a shutdown is no try of a post": WorkRule(
         returns(delivery.Delivery, "refund"),
@@ -462,7 +461,7 @@ RULES = {
         {"lengths": (25,), "callers": CLIENTS[:1]} | STEADY,
     ),
     "a crash waits for the tasks": WorkRule(
-        returns(late_restart, "_is_working", False),
+        returns(keeper.DurableTasks, "is_working", False),
         "waste",
         mix="task call",
         options={"lengths": (0, 3), "tempo": 2},
@@ -471,7 +470,7 @@ RULES = {
         returns(keeper.DurableTasks, "_after_crash"),
         "progress",
         mix="task",
-        options={"lengths": (0, 0, 99), "fates": ("crashes",), "seconds": 3, "keys": 2},
+        options={"lengths": (0, 50), "fates": ("crashes",), "seconds": 3, "works": 6},
     ),
     "a rejection from a task group is no crash": WorkRule(
         replaces(outcome, "ungrouped", lambda error: error),

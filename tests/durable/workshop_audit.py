@@ -12,7 +12,8 @@
 | `answers` | without a fault a call is answered when its handler ends, and a post at once |
 | `given-up` | only deaths make a task give up: not before it has begun, and not those that a post or reminder causes |
 
-This module does no I/O.
+The world adds `contact`: a client leaves a host that is cut off; and `tries`: a lost race or
+a shutdown uses up no try. This module does no I/O.
 """
 
 from __future__ import annotations

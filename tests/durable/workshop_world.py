@@ -32,9 +32,8 @@ SHORT, MIXED, LONG = (0, 0.05, 0.3, 1), (0, 0, 0.5, 0.5, 3, 6, 12, 25), (0, 6, 2
 AMPLE = 3000.0
 """A grace that outlasts all tasks of a schedule."""
 
-_MANY_TRIES = (
-    "select key, tries from ck_post where tries > :most and error not like '%Refused%'"
-)
+_TRIES = """select 'post', key, tries from ck_post where error not like '%Refused%'
+union all select 'reminder', key, stamp & 15 from ck_reminder"""
 _HAS_VALUE = "select 1 from ck_state where key = :key and value is not null"
 
 
@@ -166,12 +165,16 @@ class WorkshopWorld(World):
     def check_tries(self):
         """Only a try that runs, or has just lost its race, stays counted."""
         names = {fault.name for fault in self.faults}
-        if names <= {"split", *ORDERLY} and not any(self.schedule.fates):
-            for key, tries in self.store.execute(
-                _MANY_TRIES, most=1 + ("split" in names)
-            ):
+        if not names <= {"split", *ORDERLY} or any(self.schedule.fates):
+            return
+        for way, key, tries in self.store.execute(_TRIES):
+            # A reminder that waits for long behind other work fails with a timeout.
+            busy = sum(
+                w.seconds + w.hook_seconds for w in self.customers.works if w.key == key
+            )
+            if tries > 1 + ("split" in names) and (way == "post" or busy < 30):
                 text = (
-                    f"at {self.sim.now:.2f} a post that never fails has {tries} tries"
+                    f"at {self.sim.now:.2f} a {way} that never fails has {tries} tries"
                 )
                 self.violations.append(Violation("tries", key, text))
 
