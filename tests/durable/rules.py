@@ -38,9 +38,8 @@ from clusterkit.entities.durable.gate import Gate
 from clusterkit.entities.durable.posts import delivery
 from clusterkit.entities.durable.posts.inbox import Inbox
 from clusterkit.entities.durable.posts.office import PostOffice
-from clusterkit.entities.durable.tasks import keeper
+from clusterkit.entities.durable.tasks import keeper, takeover
 from clusterkit.entities.durable.tasks.marks import Progress
-from clusterkit.entities.durable.tasks.takeover import Takeover
 from clusterkit.entities.durable.turn import Turn
 from clusterkit.entities.reminders import schedule as reminder_schedule, scheduler
 from clusterkit.runtime.send.durable_call import DurableCall
@@ -224,6 +223,10 @@ def replaces(owner, name, value):
     return lambda patch: patch.setattr(owner, name, value)
 
 
+def cut_tasks_after_the_turn(patch):
+    patch.setattr(DurableActivation, "end_unconfirmed", lambda a, _: a.close("stale"))
+
+
 def new_hook_ids(patch):
     patch.setattr(keeper, "message_id", lambda *_: str(next(numbers)))
     numbers = iter(range(10**9))
@@ -348,6 +351,13 @@ RULES = {
         "task",
         {"lengths": (40,), "seconds": 3},
     ),
+    "a stale entity cuts its tasks at once": WorkRule(
+        cut_tasks_after_the_turn,
+        "doomed",
+        "partition",
+        "task post",
+        {"lengths": (40,), "seconds": 3, "keys": 1, "works": 4},
+    ),
     "an erasure keeps the numbers of open calls": WorkRule(
         returns(answer_rows, "_without_content", []),
         "once",
@@ -412,7 +422,7 @@ RULES = {
         {"lengths": (0,), "attempts": 1, "latency": 0.1, "tempo": 1, "seconds": 4},
     ),
     "the loser of a task stands by": WorkRule(
-        returns(Takeover, "begin"),
+        returns(takeover.Takeover, "begin"),
         "waste progress",
         "split",
         "task",
@@ -424,6 +434,13 @@ RULES = {
         "split",
         "task",
         {"lengths": (25,), "seconds": 2},
+    ),
+    "a task that keeps losing pauses": WorkRule(
+        replaces(takeover, "FREE_LOSSES", inf),
+        "waste",
+        "split",
+        "task",
+        {"lengths": (25,), "works": 1} | STEADY,
     ),
     "the loser of a post or reminder backs off": WorkRule(
         returns(Contention, "lose"),
@@ -458,7 +475,7 @@ RULES = {
         "progress",
         "split",
         "task",
-        {"lengths": (25,), "callers": CLIENTS[:1]} | STEADY,
+        {"lengths": (25,), "callers": CLIENTS[1:], "works": 9} | STEADY,
     ),
     "a crash waits for the tasks": WorkRule(
         returns(keeper.DurableTasks, "is_working", False),
