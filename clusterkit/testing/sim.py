@@ -19,6 +19,7 @@ from __future__ import annotations
 from collections import Counter
 from contextlib import ExitStack, asynccontextmanager
 from dataclasses import dataclass, field, replace
+from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
@@ -115,6 +116,7 @@ class ClusterSimulation(Simulation):
         self._lives: Counter[str] = Counter()
         self._agreement = Agreement()
         self._clocks: dict[str, float] = {}
+        self._readings: dict[str, float] = {}
         self._stores: dict[str, MemoryStore] = {}
         self._engines: list[MemoryEngine] = []
         self._closing = ExitStack()
@@ -457,6 +459,18 @@ class ClusterSimulation(Simulation):
             if host not in paused:
                 yield from clock_skip.young_tasks(node._runtime)  # noqa: SLF001
 
+    def _read_clock(self, host: str) -> float:
+        """Return the time for `clusterkit.now` on a node; never the same twice in a row.
+
+        Virtual time stands still while code runs, and a real clock does not. So a repeated
+        reading moves all wall clocks by a microsecond, the resolution of a `datetime`.
+        """
+        ahead, last = self._clocks.get(host, 0.0), self._readings.get(host)
+        while (reading := round(self.wall() + ahead, 6)) == last:
+            self._skipped += 1e-6
+        self._readings[host] = reading
+        return reading
+
     def _jump(self, seconds: float) -> None:
         self._skipped += seconds
         for engine in self._engines:
@@ -506,7 +520,7 @@ class ClusterSimulation(Simulation):
         platform = replace(self.platform(host), ending=process.ending)
         process.task = trio.lowlevel.current_task()
         self._loops.add_process(host)
-        simulated_clock.set(platform.wall_clock)
+        simulated_clock.set(partial(self._read_clock, host))
         started = False
         try:
             with process.scope:

@@ -117,6 +117,27 @@ async def test_now_is_the_clock_of_the_node(sim, base):
     assert now().timestamp() == pytest.approx(sim.wall(), abs=1e-5)
 
 
+@pytest.mark.parametrize("base", [DurableEntity, aio.DurableEntity])
+def test_now_moves_within_a_turn_and_a_seed_repeats_it(base):
+    class Watch(base[int], kind="watch"):
+        @call
+        def read(self):
+            return [now() for _ in range(1000)]
+
+    async def main(sim):
+        watch = await sim.entity(Watch)
+        for ahead in 0, -DAY, 36500 * DAY:
+            sim.set_clock("watch", ahead)
+            before = now()
+            times = await watch.call(Watch.read)
+            assert times == sorted(set(times))
+            assert times[-1] - times[0] < timedelta(milliseconds=2)
+            assert ahead or before <= times[0] < times[-1] <= now()
+            sim.trace(str(times))
+
+    assert simulate(main, seed=3) == simulate(main, seed=3)
+
+
 @simulated
 async def test_now_is_simulated_on_asyncio_and_in_its_threads(sim):
     async def look():
