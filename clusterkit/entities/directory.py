@@ -30,7 +30,7 @@ from clusterkit.names import NodeInfo
 from clusterkit.runtime.send.durable_calls import DurableKinds
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Mapping
 
     from clusterkit.cluster.ring.gossip_ring import GossipRing
     from clusterkit.cluster.services.announcements import Announcements
@@ -56,6 +56,14 @@ CUT_OFF: Final = "_cut_off"
 
 DURABLE: Final = "_durable"
 """Announces the id of a host's store, followed by its durable kinds, if it has any."""
+
+VERSIONS: Final = "_versions"
+"""Announces the versions of the classes of those kinds, in the same order. A host of an
+earlier clusterkit lacks it, so it may have any version."""
+
+RESTART: Final = 20.0
+"""Seconds for which a host that has gone may be restarting. It is less than the default
+`durable_timeout`, so that calls do not wait for it until their deadline."""
 
 UNSETTLED: Final = bytes(DIGEST_BYTES)
 """As long as a digest, so that there is room for that in a full `node.state`."""
@@ -101,22 +109,26 @@ class Directory:
             key: {} for key in (STATUS, LEAVING, SETTLED, SAVES, CUT_OFF)
         }
         self._former: dict[str, None] = {}
+        self._versions: dict[str, list[int]] = {}
+        self._gone_at: dict[str, dict[float, float]] = {}  # by kind and version
         self._last_of: set[str] | None = None
         self._digest = UNSETTLED
         self._fresh_until = -inf
         self._unsettled: dict[tuple[str, bool], tuple[str, ...]] = {}
         announcements.follow(HOSTS, self._on_hosts)
         announcements.follow(DURABLE, self._on_durable)
+        announcements.follow(VERSIONS, self._on_versions)
         for key in self._said:
             announcements.follow(key, partial(self._on_said, key))
 
     def __repr__(self) -> str:
         return f"<Directory of {len(self.holders)} holders>"
 
-    def announce_durable(self, kinds: Iterable[str], store: str) -> None:
-        """Name the durable kinds of this node and its store, before `announce_kinds`."""
+    def announce_durable(self, kinds: Mapping[str, int], store: str) -> None:
+        """Name the durable kinds, their versions and the store, before `announce_kinds`."""
         self._runtime.durable.store = store
         self._announcements.announce(DURABLE, [store, *sorted(kinds)])
+        self._announcements.announce(VERSIONS, [kinds[k] for k in sorted(kinds)])
 
     def announce_kinds(self, kinds: Iterable[str], *, has_store: bool) -> None:
         """Make this node a host."""
@@ -177,6 +189,23 @@ class Directory:
     def can_stand_in(self, node: str | None) -> bool:
         """Return whether a host can probe the store for another, and take its saves."""
         return node in self._said[CUT_OFF]
+
+    def may_read(self, kind: str, version: int) -> bool:
+        """Return whether a host, perhaps one that restarts, may read rows of a version."""
+        since = self._runtime.now() - RESTART
+        gone = self._gone_at.get(kind, {})
+        return any(v >= version and at > since for v, at in gone.items()) or any(
+            self._versions_at(node).get(kind, 0) >= version
+            for node in self._runtime.durable.hosts or ()
+        )
+
+    def _versions_at(self, node: str) -> Mapping[str, float]:
+        host = (self._runtime.durable.hosts or {}).get(node)
+        kinds = sorted(host.kinds) if host else []
+        versions = self._versions.get(node, ())
+        if len(versions) != len(kinds):
+            return dict.fromkeys(kinds, inf)
+        return dict(zip(kinds, versions, strict=True))
 
     def is_gone(self, node: str) -> bool:
         """Return whether a node is dead or has left; False if it is not known yet."""
@@ -256,12 +285,27 @@ class Directory:
     def _on_durable(self, node: str, rest: str, value: Any) -> None:
         if rest:
             return
+        self._note_gone(node)
         hosts = dict(self._runtime.durable.hosts or {})
         if type(value) is list and {*map(type, value)} == {str}:
             hosts[node] = DurableKinds(frozenset(value[1 : MAX_KINDS + 1]), value[0])
         else:
             hosts.pop(node, None)
         self._runtime.durable.learn(hosts)
+
+    def _on_versions(self, node: str, rest: str, value: Any) -> None:
+        if rest:
+            return
+        if node in self._versions:
+            self._note_gone(node)
+            del self._versions[node]
+        if type(value) is list and {*map(type, value)} == {int}:
+            self._versions[node] = value
+
+    def _note_gone(self, node: str) -> None:
+        """Remember the versions of a host, whose announcement is about to change."""
+        for kind, version in self._versions_at(node).items():
+            self._gone_at.setdefault(kind, {})[version] = self._runtime.now()
 
     def _on_said(self, key: str, node: str, rest: str, value: Any) -> None:
         if rest:

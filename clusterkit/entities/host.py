@@ -138,8 +138,9 @@ class EntityHost:
             await self.durables.start()
         self.reminders.start()
         await runtime.start(ENTITIES, partial(Exchange, self), reserved=True)
-        if durable := [name for name, kind in self.kinds.items() if kind.is_durable]:
-            self.directory.announce_durable(durable, self.store.database().id)
+        if self.durables is not None:
+            versions = self.durables.versions.own
+            self.directory.announce_durable(versions, self.store.database().id)
         self.directory.announce_kinds(self.kinds, has_store=self.store.is_configured)
         runtime.spawn(rebalance, self)
         runtime.spawn(self._expire_leads)

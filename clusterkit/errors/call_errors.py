@@ -135,9 +135,14 @@ class NewerState(CallError):
     """The stored state has a higher `version` than the host's class; deploy that version.
 
     The handler has not run, and the row is unchanged.
+
+    Attributes:
+        is_final: Whether no host of the cluster can read the row, and none that could has
+            gone in the last 20 seconds. The call is then not repeated.
     """
 
     code = "newer_state"
+    is_final: bool = False
 
 
 class KeyReused(CallError):

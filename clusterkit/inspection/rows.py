@@ -126,6 +126,8 @@ async def _apply(
                 continue
             if new == revision:
                 return "unchanged", revision
+            if request.host and (durables := request.host.durables) is not None:
+                durables.versions.note_stored(*names, row)
             return "replaced" if revision else "created", new
 
 

@@ -112,6 +112,8 @@ class NodeMeter:
             yield "entity_crashes_total", (row.kind,), row.crashed
             yield "entity_values_lost_total", (row.kind,), row.lost
             if host.durables is not None and host.kinds[row.kind].is_durable:
+                is_behind = host.durables.versions.has_unreadable_rows(row.kind)
+                yield "entity_newer_rows", (row.kind,), is_behind
                 for name, value in host.durables.posts.samples(row.kind):
                     yield name, (row.kind,), value
 

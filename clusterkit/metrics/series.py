@@ -61,6 +61,7 @@ GAUGES: Final = {
     "entity_mailbox_messages": ("kind", "Messages that wait for entities."),
     "entity_keys_given_up": ("kind", "1 while the host is cut off from the store."),
     "entity_keys_held": ("kind", "Keys whose move from this host waits for tasks."),
+    "entity_newer_rows": ("kind", "1 while the store has rows too new for all hosts."),
     "posts_waiting": ("kind", "Posts that wait for the keys of this host."),
     "posts_set_aside": ("kind", "Posts for its keys that wait for an operator."),
     "post_oldest_seconds": ("kind", "Age of the oldest post that waits for its keys."),

@@ -11,6 +11,7 @@ from clusterkit.errors import (
     ClusterError,
     EncodeError,
     MessageTooLarge,
+    NewerState,
     NoSuchHandler,
     NotSaved,
     Rejected,
@@ -139,6 +140,8 @@ def to_fault(error: BaseException, *, most: int | None = None) -> tuple[str, lis
         return error.code, [error.now]
     if isinstance(error, CallError):
         text = text_of(error.args[0], cut) if error.args else ""
+        if isinstance(error, NewerState) and error.is_final:
+            return error.code, [text, True]
         return error.code, [text, error.outcome] if type(error) is NotSaved else [text]
     return RemoteFault.code, [type(error).__name__, text_of(error, cut)]
 
@@ -214,6 +217,8 @@ def from_fault(
     if cls is NotSaved:
         outcome = "stale" if details[1:2] == ["stale"] else "unknown"
         return NotSaved(text, outcome=outcome, **where)
+    if cls is NewerState and details[1:2] == [True]:
+        where = {**where, "is_final": True}
     return rebuilt(cls, [text], where)
 
 

@@ -185,3 +185,14 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, node: a}
             exp_annotations: {summary: "The run of a job hangs on a; see job_stuck in the log."}
+  - interval: 1m
+    input_series:
+      - series: clusterkit_entity_newer_rows{job="clusterkit", node="a", kind="cart"}
+        values: 0x15 1 1 0 0 0 1x20
+    alert_rule_test:
+      - {alertname: ClusterkitNewerRows, eval_time: 17m}
+      - alertname: ClusterkitNewerRows
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: clusterkit, kind: cart}
+            exp_annotations: {summary: "No host can read some rows of cart; deploy the newer release."}

@@ -18,6 +18,7 @@ from clusterkit.entities.durable.revalidation import end_stale
 from clusterkit.entities.durable.tables import Tables
 from clusterkit.entities.durable.tasks.finder import Finder
 from clusterkit.entities.durable.tasks.refund import refund_attempts
+from clusterkit.entities.durable.versions import Versions
 from clusterkit.entities.revalidation import revalidate
 from clusterkit.errors import StoreDown
 
@@ -35,6 +36,7 @@ class DurableHost:
 
     Attributes:
         tables: Its use of the store.
+        versions: Notices the rows of a newer release.
         committer: Confirms the turns of its entities.
         indexes: Builds their indexes, and reads by them.
         posts: Finds their posts.
@@ -50,6 +52,7 @@ class DurableHost:
             and any(spec.durable for spec in kind.cls._clusterkit_tasks.values())  # noqa: SLF001
         }
         self.tables = Tables(host.store, has_tasks=bool(self.finders))
+        self.versions = Versions(host)
         self.committer = Committer(self.tables)
         self.indexes = Indexes(host.store.database(), host.kinds)
         self.posts = PostOffice(host, self.tables)
@@ -67,11 +70,13 @@ class DurableHost:
         runtime = self.host.runtime
         with suppress(StoreDown):  # the first load tries again
             await self.tables.prepare()
+            await self.versions.look()
         self.indexes.start()
         runtime.hold_turns()
         runtime.spawn(self.committer.run_commits)
         runtime.spawn(self.committer.run_checks)
         runtime.spawn(self.posts.run)
+        runtime.spawn(self.versions.run)
         for finder in self.finders.values():
             runtime.spawn(finder.run)
         for kind in self.host.kinds.values():
@@ -89,6 +94,12 @@ class DurableHost:
         return DurableActivation(self, kind, name)
 
     async def load(self, kind: str, key: str) -> Loaded:
-        """Return what the store has of an entity."""
+        """Return what the store has of an entity.
+
+        Raises:
+            NewerState: No host can read its row.
+        """
         await self.tables.prepare()
-        return await self.tables.load(kind, key)
+        loaded = await self.tables.load(kind, key)
+        self.versions.check_loaded(kind, key, loaded.data)
+        return loaded

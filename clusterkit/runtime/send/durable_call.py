@@ -2,7 +2,7 @@
 
 The call is repeated until a turn answers it, or its deadline passes. It is *in doubt*
 from the first try that may have run. A refusal of a later try says nothing about that
-one, so it cannot end the call any more.
+one, so it cannot end the call any more. Only a row that no host can read ends it early.
 
 A try has all the time that is left, as a slow handler is no fault. The link ends the try
 if its host is lost.
@@ -192,6 +192,8 @@ class DurableCall:
 
     def _is_worth_repeating(self, error: ClusterError) -> bool:
         if self._has_lost_too_many() or self._runtime.kernel.ended:
+            return False
+        if isinstance(error, NewerState) and error.is_final:
             return False
         if isinstance(error, WrongTime):
             return self._correct_end(error.now)

@@ -93,6 +93,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.node }} has lost a value of {{ $labels.kind }}."
+      - alert: ClusterkitNewerRows
+        expr: max by (job, kind) (clusterkit_entity_newer_rows) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "No host can read some rows of {{ $labels.kind }}; deploy the newer release."
       - alert: ClusterkitPostSetAside
         expr: clusterkit_posts_set_aside > 0
         labels: {severity: critical}
