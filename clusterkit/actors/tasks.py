@@ -419,7 +419,8 @@ def task(
     A durable task starts again about a second after its entity has crashed, and as soon as
     its key has a new owner. A new host with seeds or discovery first looks for the other
     hosts, for up to 24 seconds. If the entity cannot start, the host logs `tasks_wait` and
-    keeps trying. If the host cannot decode or bind the stored arguments, the task fails. A
+    keeps trying. A task whose stored arguments have a renamed field waits, too, and uses no
+    attempt. If the host otherwise cannot decode or bind the arguments, the task fails. A
     task that the class lacks waits in the store; the host logs `task_unknown` if the class
     has other durable tasks. `delete` and `store.delete` remove the tasks of a key.
 

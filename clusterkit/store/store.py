@@ -291,10 +291,13 @@ class Store:
         findings = Findings(takes_subclasses=True)
         return self._encode(value, findings), sorted(findings.made_plain)
 
-    def decode(self, kind: str, key: str, data: bytes) -> Any:
+    def decode(
+        self, kind: str, key: str, data: bytes, findings: Findings | None = None
+    ) -> Any:
         """Return the value that `encode` encoded; see `load`."""
-        findings = Findings()
+        findings = findings or Findings()
         value = decode_stored(self._codec, data, findings)
+        findings.refuse()
         if isinstance(value, Undecodable):
             raise DecodeError(
                 f"the stored value of {kind} {key!r:.100} cannot be decoded: "

@@ -70,6 +70,13 @@ class Findings:
         self.left_out: set[str] = set()
         self.unchecked: dict[str, str] = {}
 
+    def build(self, cls: type, how: Conversion, content: Any, reader: Reader) -> Any:
+        """Return an instance of a registered class in the value."""
+        return how.build(content, reader)
+
+    def refuse(self) -> None:
+        """Raise a `DecodeError` if what was noticed forbids the use of the value."""
+
 
 class Reader:
     """What a conversion gets from its codec.

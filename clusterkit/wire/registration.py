@@ -82,7 +82,8 @@ def register(
 
     The fields of dataclasses and models are sent by name. So a later version of the
     class may add a field with a default: it takes the default if an older node sends
-    the value. The receiver drops fields that it does not know.
+    the value. The receiver drops fields that it does not know. A stored post or durable
+    task that has such a field and also lacks one, as after a rename, is refused and waits.
 
     **Dataclasses and models.** An instance arrives with the values that its fields had.
     Its constructor runs on the receiver, and so sets the attributes that are not fields.
@@ -302,4 +303,6 @@ def record_whole(reader: Reader, parts: Any) -> object:
     entry = _registered.get(name)
     if entry is None:
         raise ValueError(f"class {name!r} is not registered on this node")
+    if reader.findings is not None:
+        return reader.findings.build(entry.cls, entry.conversion, content, reader)
     return entry.conversion.build(content, reader)

@@ -64,8 +64,8 @@ class NextRelease:
         cls = self.cls
         if not issubclass(cls, DurableEntity):
             raise NoSuchHandler(f"{cls.__name__} is not durable, so it takes no posts")
-        post = Content.decode(self._store, data)
         handlers = cls._clusterkit_handlers
+        post = Content.decode(self._store, data, handlers)
         if (handler := handlers.get(post.event)) is not None:
             (checked(handler) if checks_types else handler).check(
                 post.args, post.kwargs
@@ -85,7 +85,7 @@ class NextRelease:
                 "its runs have ended"
             )
         if state == RUNNING:  # otherwise only its hook runs, without the arguments
-            spec.check(*Mark(spec, "", 0, data).decode(self._store))
+            spec.check(*Mark(spec, "", 0, data).decode(self._store, is_loaded=True))
 
 
 class _Named(NoProcess):

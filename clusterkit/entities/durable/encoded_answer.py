@@ -14,6 +14,8 @@ from clusterkit.errors import EncodeError, MessageTooLarge, RemoteFault
 from clusterkit.runtime.faults import fault_forms, from_fault
 from clusterkit.runtime.local_peer import LocalPeer
 from clusterkit.wire import messages as m
+from clusterkit.wire.renames import Renames
+from clusterkit.wire.stored_values import decode_stored
 from clusterkit.wire.stream_values import decode_value
 from clusterkit.wire.turn import Answered
 from clusterkit.wire.undecodable import UNDECODABLE
@@ -55,6 +57,15 @@ def error_in(runtime: Runtime, answer: bytes) -> BaseException | None:
     _, _, code, details, *beside = fault
     error = from_fault(code, details, {}, beside)
     return error.error if isinstance(error, Answered) else error
+
+
+def unless_renamed(runtime: Runtime, origin: Any, answer: bytes) -> bytes:
+    """Return a stored answer, or an error if a renamed field would lose its value."""
+    renames = Renames()
+    decode_stored(runtime.kernel.codec, answer, renames)
+    if not renames.found:
+        return answer
+    return encode_error(runtime, origin, RemoteFault(UNDECODABLE, renames.found))
 
 
 def _encode(runtime: Runtime, origin: Any, record: list[Any]) -> bytes:

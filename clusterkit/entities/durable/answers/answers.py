@@ -23,7 +23,7 @@ from clusterkit.entities.durable.answers.callers import (
 )
 from clusterkit.entities.durable.answers.digest import digest_of
 from clusterkit.entities.durable.answers.keys import Keys
-from clusterkit.entities.durable.encoded_answer import error_in
+from clusterkit.entities.durable.encoded_answer import error_in, unless_renamed
 from clusterkit.entities.durable.outcome import Refusal
 from clusterkit.entities.durable.parts import ANSWERED, CALLERS, FORGOTTEN, KEYS, PAGES
 from clusterkit.errors import ActorDown, KeyReused, NotSaved, Rejected, StoreError
@@ -236,7 +236,7 @@ class Answers:
         # Another release may read the same arguments differently.
         if (caller, number) != (head.caller, head.number):
             self._refuse_other_call(ticket, digest, digest_as)
-        return data[FIRST_CALL.size :]
+        return unless_renamed(activation.runtime, turn.origin, data[FIRST_CALL.size :])
 
     def _refuse_other_call(
         self, ticket: Ticket, digest: bytes, digest_as: Callable[[Head], bytes]

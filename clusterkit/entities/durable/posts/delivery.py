@@ -32,6 +32,7 @@ from clusterkit.events import PostSetAside
 from clusterkit.runtime.faults import describe, text_of
 from clusterkit.runtime.local_peer import LocalPeer
 from clusterkit.wire import messages as m
+from clusterkit.wire.renames import RenamedField
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -97,8 +98,9 @@ class Delivery:
             turn = activation.begin()
             self._set_aside(turn, post.tries, NO_END)
             return turn
+        handlers = activation.server._clusterkit_handlers  # noqa: SLF001
         try:
-            content = Content.decode(activation.host.store, post.data)
+            content = Content.decode(activation.host.store, post.data, handlers)
         except DecodeError as error:
             turn = activation.begin()
             self._fail(turn, error)
@@ -190,7 +192,8 @@ class Delivery:
         return max(1, self._now() + round(pause * SECOND))
 
     def _text_of(self, error: BaseException) -> str:
-        if is_secret(self._activation.kind.cls, event_of(self._post.data)):
+        hides = is_secret(self._activation.kind.cls, event_of(self._post.data))
+        if hides and not isinstance(error, RenamedField):  # which has only names
             return type(error).__name__
         return text_of(describe(error), MAX_ERROR).replace("\0", "\\x00")
 
@@ -227,4 +230,4 @@ class Delivery:
 
 def counts_as_try(error: BaseException) -> bool:
     """Return whether a post is at fault, and not a deploy that is under way."""
-    return not isinstance(error, NewerState)
+    return not isinstance(error, (NewerState, RenamedField))

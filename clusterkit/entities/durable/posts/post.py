@@ -10,9 +10,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from clusterkit.errors import DecodeError
+from clusterkit.wire.renames import Renames, refuse_renamed_keys
 from clusterkit.wire.stored_values import first_item
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from clusterkit.actors.handlers import Handler
     from clusterkit.store.store import Store
 
 SECOND: Final = 1_000_000
@@ -69,17 +73,24 @@ class Content(NamedTuple):
         return store.encode(list(self))
 
     @classmethod
-    def decode(cls, store: Store, data: bytes) -> Content:
-        """Return the message in the column `data`.
+    def decode(
+        cls, store: Store, data: bytes, handlers: Mapping[str, Handler]
+    ) -> Content:
+        """Return the message in the column `data`, for a receiver with these handlers.
 
         Raises:
+            RenamedField: The class of an argument has changed, so a value would be lost.
             DecodeError: This node lacks the class of an argument, or the row is damaged.
         """
-        items = store.decode("post", event_of(data), data)
+        items = store.decode("post", event_of(data), data, Renames())
         types = [str, str, str, dict, list, dict]
         if type(items) is not list or [*map(type, items[: len(types)])] != types:
             raise DecodeError("the row does not hold a post")
-        return cls(*items[: len(types)])
+        post = cls(*items[: len(types)])
+        if (handler := handlers.get(post.event)) is not None:
+            skip = int(not handler.bound)
+            refuse_renamed_keys(handler.function, skip, post.args, post.kwargs)
+        return post
 
 
 def event_of(data: bytes) -> str:

@@ -23,6 +23,7 @@ from clusterkit.runtime.faults import describe
 if TYPE_CHECKING:
     from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.entities.durable.host import DurableHost
+    from clusterkit.entities.durable.tasks.marks import Mark
     from clusterkit.entities.kind import Kind
     from clusterkit.errors import NotSaved
     from clusterkit.store.engine import Row, Transaction
@@ -105,6 +106,11 @@ class Finder:
         """Log that an entity has a mark for which its class has no durable task."""
         remedy = "it waits for a host whose class has it; self.delete() removes it"
         self._report("task_unknown", entity=name, task=task, remedy=remedy)
+
+    def report_refused(self, name: str, mark: Mark, error: Exception) -> None:
+        """Log that a task waits for a class that can read its arguments."""
+        fields = {"entity": name, "task": mark.label, "error": describe(error)}
+        self._report("tasks_wait", mark.spec.name, **fields)
 
     def report_random_id(self, name: str, task: str) -> None:
         """Log that a durable task has used the `message_id` of a `run.turn()`."""

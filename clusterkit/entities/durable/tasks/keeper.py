@@ -36,6 +36,7 @@ from clusterkit.runtime.process.loop import STEP
 from clusterkit.runtime.process.task_run import Run
 from clusterkit.runtime.process.tasks import Tasks
 from clusterkit.store.rows import check_text
+from clusterkit.wire.renames import RenamedField
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -207,7 +208,7 @@ class DurableTasks(Tasks):
             if (progress := mark.progress) is None:
                 continue
             stands_by = mark.spec.durable and self._waiting_version is not None
-            if progress.is_open or stands_by:
+            if progress.is_open or stands_by or (mark.is_refused and mark.is_running):
                 return
             opened = progress.resumed(mark.spec.attempts)
             if opened is None:
@@ -435,7 +436,19 @@ class DurableTasks(Tasks):
             mark.progress = progress_of(row).loaded(was_unrecorded=id_ in unrecorded)
             self._add(mark)
             finder.note(name, id_, held=True)
+            if mark.is_running:
+                self._check_arguments(mark)
         self._open_all(turn)
+
+    def _check_arguments(self, mark: Mark) -> None:
+        try:
+            mark.decode(self.activation.host.store, is_loaded=True)
+        except (
+            DecodeError
+        ) as error:  # any other fails the attempt, and the hook sees it
+            mark.is_refused = isinstance(error, RenamedField)
+            if mark.is_refused:
+                self._finder.report_refused(self.activation.name, mark, error)
 
     async def close(self, reason: str) -> str:
         """Cut the tasks and wait for them; see `Tasks.close`."""

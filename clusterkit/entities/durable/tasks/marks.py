@@ -16,6 +16,7 @@ from clusterkit.actors.tasks import ATTEMPTS, label
 from clusterkit.entities.durable.tasks.parts import MARKED, UNMARKED, UPDATED
 from clusterkit.entities.retry_pause import retry_pause
 from clusterkit.errors import DecodeError
+from clusterkit.wire.renames import Renames, refuse_renamed_keys
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -176,6 +177,7 @@ class Mark:
         is_stored: Whether the store has its row, or a commit with it has begun.
         is_attempted: Whether this host has opened an attempt, even if that is in doubt.
         has_failed: Whether its attempt on this host follows a failure.
+        is_refused: Whether its arguments have a renamed field, so its method must wait.
         context: The context variables for its run.
         run: Its run on this host, once that has begun.
     """
@@ -195,6 +197,7 @@ class Mark:
         self.confirmed: Progress | None = None
         self.refunded: Progress | None = None
         self.is_removed = self.is_stored = self.is_attempted = self.has_failed = False
+        self.is_refused = False
         self.context = copy_context()
         self.run: Run | None = None
 
@@ -211,17 +214,25 @@ class Mark:
         """Whether no turn has cancelled or removed it so far."""
         return self.progress is not None and self.progress.state == RUNNING
 
-    def decode(self, store: Store) -> Arguments:
+    def decode(self, store: Store, *, is_loaded: bool = False) -> Arguments:
         """Return the arguments of the task.
 
+        Args:
+            store: Decodes them.
+            is_loaded: Whether another release may have written them.
+
         Raises:
+            RenamedField: They are loaded, and a value would be lost.
             DecodeError: This node lacks the class of one, or the row is damaged.
         """
         if not isinstance(self.arguments, bytes):
             return self.arguments
-        items = store.decode("task", self.spec.name, self.arguments)
+        findings = Renames() if is_loaded else None
+        items = store.decode("task", self.spec.name, self.arguments, findings)
         if type(items) is not list or [*map(type, items[:2])] != [list, dict]:
             raise DecodeError(f"the mark of the task {self.label} holds no arguments")
+        if is_loaded:
+            refuse_renamed_keys(self.spec.function, 2, items[0], items[1])
         return items[0], items[1]
 
 

@@ -1,0 +1,203 @@
+"""`Renames`: notices a renamed field in stored arguments and answers.
+
+The rule is that of a state: an object that has an unknown field and also lacks a declared
+one is refused, because the default would replace its value. Nobody can send it again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import lru_cache
+from inspect import Parameter, unwrap
+from itertools import repeat
+from types import UnionType
+from typing import TYPE_CHECKING, Any, Union, get_args, get_origin
+
+from clusterkit.errors import DecodeError
+from clusterkit.introspection import signature_of
+from clusterkit.wire.class_codecs import BESIDE, FINGERPRINT, Findings
+from clusterkit.wire.class_fields import fields_of, is_model
+from clusterkit.wire.declared_types import (
+    aliased,
+    evaluated,
+    fits,
+    is_typed_dict,
+    qualifiers_of,
+)
+from clusterkit.wire.fingerprint import SIZE
+from clusterkit.wire.messages import LEAVES
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Sequence
+
+    from clusterkit.wire.class_codecs import Conversion, Reader
+    from clusterkit.wire.class_fields import Field
+
+
+class RenamedField(DecodeError):
+    """Stored arguments have a field under a name that their class no longer declares."""
+
+    code = "renamed_field"
+
+
+class Renames(Findings):
+    """The findings of one stored value, with the first renamed field in it.
+
+    Attributes:
+        found: Describes that field; empty if there is none.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.found = ""
+
+    def build(self, cls: type, how: Conversion, content: Any, reader: Reader) -> Any:
+        """Return an instance, and note a rename that its own code has not made up for."""
+        fields = _fields(cls)
+        if not fields or type(content) is not dict:
+            return how.build(content, reader)
+        stored = _stored_fields(cls, content)  # a copy: `decode` may change the content
+        for name in fields.keys() & stored.keys():
+            self.found = self.found or _in_value(stored[name], fields[name].annotation)
+        unknown = [name for name in stored if name not in fields]
+        lacking = [name for name in fields if name not in stored]
+        try:
+            instance = how.build(content, reader)
+            if unknown and lacking and is_model(cls):  # a validator may read old names
+                lacking = [n for n in lacking if n not in instance.model_fields_set]
+            elif unknown and lacking and how.plain_fields is None:
+                written = how.take(instance)
+                if unknown := [n for n in unknown if _is_lost(n, stored[n], written)]:
+                    lacking = [
+                        n for n in lacking if _is_default(fields[n], instance, n)
+                    ]
+            return instance
+        finally:  # also if the constructor misses the field
+            self.found = self.found or _rename(cls, unknown, lacking)
+
+    def refuse(self) -> None:
+        """Raise `RenamedField` if there is one."""
+        _refuse(self.found)
+
+
+def refuse_renamed_keys(
+    function: Callable[..., Any],
+    skip: int,
+    args: Sequence[Any],
+    kwargs: Mapping[str, Any],
+) -> None:
+    """Raise `RenamedField` for a `TypedDict` in arguments; only annotations tell one.
+
+    Args:
+        function: The handler or task.
+        skip: How many of its parameters come before the arguments.
+        args: The positional arguments.
+        kwargs: The keyword arguments.
+    """
+    if LEAVES.issuperset(map(type, [*args, *kwargs.values()])):
+        return
+    signature = signature_of(function)
+    try:
+        bound = signature.bind(*[None] * skip, *args, **kwargs)
+    except TypeError:  # the call reports that
+        return
+    for name, value in bound.arguments.items():
+        parameter = signature.parameters[name]
+        hint = _evaluated(function, name)
+        if parameter.kind is Parameter.VAR_POSITIONAL:
+            _refuse(_first(map(_in_value, value, repeat(hint))))
+        elif parameter.kind is Parameter.VAR_KEYWORD:
+            _refuse(_first(map(_in_value, value.values(), repeat(hint))))
+        else:
+            _refuse(_in_value(value, hint))
+
+
+@lru_cache(maxsize=1024)
+def _evaluated(function: Callable[..., Any], parameter: str) -> Any:
+    annotation = signature_of(function).parameters[parameter].annotation
+    try:
+        return evaluated(annotation, getattr(unwrap(function), "__globals__", {}))
+    except Exception:  # noqa: BLE001 - it may name what only type checkers import
+        return Any
+
+
+@lru_cache(maxsize=1024)
+def _fields(cls: type) -> dict[str, Field]:
+    return fields_of(cls) or {}
+
+
+def _stored_fields(cls: type, content: dict[Any, Any]) -> dict[Any, Any]:
+    """Return the entries that were fields of the class that has written them."""
+    if not is_model(cls):  # those with `init=False` have a prefix
+        return {
+            str(name).removeprefix(BESIDE): value
+            for name, value in content.items()
+            if name != FINGERPRINT
+        }
+    items = [item for item in content.items() if not str(item[0]).startswith(BESIDE)]
+    count = len(content.get(FINGERPRINT, b"")) // SIZE - 1  # extra values follow them
+    extras = [item for item in items[count:] if item[0] in _fields(cls)]
+    return dict(items[:count] + extras if count > 0 else items)
+
+
+def _is_default(field: Field, instance: Any, name: str) -> bool:
+    if field.factory is None:
+        return not field.is_required and bool(getattr(instance, name) == field.default)
+    default = field.factory(instance) if field.takes else field.factory()
+    return bool(getattr(instance, name) == default)
+
+
+def _is_lost(name: str, value: Any, written: Any) -> bool:
+    """Return whether `encode` no longer writes an entry, under any name."""
+    return type(written) is dict and not (name in written or value in written.values())
+
+
+def _in_value(value: Any, annotation: Any) -> str:
+    """Describe a renamed key of a `TypedDict` in a value; instances have had their check."""
+    if type(value) not in (dict, list, tuple):
+        return ""
+    annotation, _ = qualifiers_of(annotation)
+    if (named := aliased(annotation)) is not None:
+        return _in_value(value, named)
+    cls, inner = get_origin(annotation) or annotation, get_args(annotation)
+    if cls in (Union, UnionType):
+        found = [_in_value(value, each) for each in inner if fits(value, each)]
+        return _first(found) if all(found) else ""
+    if type(value) is dict and is_typed_dict(cls):
+        fields = _fields(cls)
+        unknown = [name for name in value if name not in fields]
+        lacking = [n for n in fields if n not in value and _is_required(cls, n)]
+        return _rename(cls, unknown, lacking) or _first(
+            _in_value(value[n], f.annotation) for n, f in fields.items() if n in value
+        )
+    if type(value) is dict:
+        is_map = isinstance(cls, type) and issubclass(cls, Mapping)
+        value, inner = value.values(), inner[1:] if is_map else ()
+    is_row = cls is tuple and ... not in inner
+    return _first(map(_in_value, value, inner if is_row else inner[:1] * len(value)))
+
+
+def _is_required(cls: Any, name: str) -> bool:
+    _, marks = qualifiers_of(_fields(cls)[name].annotation)  # it may have been text
+    is_listed = name in cls.__required_keys__
+    return "Required" in marks or (is_listed and "NotRequired" not in marks)
+
+
+def _first(texts: Iterable[str]) -> str:
+    return next(filter(None, texts), "")
+
+
+def _rename(cls: type, unknown: Sequence[Any], lacking: Sequence[str]) -> str:
+    if not (unknown and lacking):
+        return ""
+    return (
+        f"the stored {cls.__name__} lacks {lacking[0]!r}, and has {unknown[0]!r:.60}, "
+        "which its class does not declare, as after a rename"
+    )
+
+
+def _refuse(found: str) -> None:
+    if found:
+        raise RenamedField(
+            f"{found}; roll back, or declare the old field again while stored values have it"
+        )

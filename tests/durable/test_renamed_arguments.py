@@ -1,0 +1,274 @@
+"""Stored arguments and answers whose class had a field renamed never get the default."""
+
+from dataclasses import dataclass, field, make_dataclass
+from typing import Any, NamedTuple, NotRequired, TypedDict
+
+import attrs
+import pydantic
+import pytest
+import trio
+
+from clusterkit import DurableEntity, call, register, task
+from clusterkit.cli.entity.next_release import NextRelease
+from clusterkit.errors import DecodeError
+from clusterkit.store.store import Store
+from clusterkit.testing import simulated
+from clusterkit.wire.codec import Codec
+from clusterkit.wire.renames import RenamedField, Renames, refuse_renamed_keys
+from tests.waiting import until
+
+pytestmark = pytest.mark.usefixtures("own_names")
+once = simulated(seeds=[0])
+RENAME = "Refund lacks 'cents', and has 'amount'.*roll back"
+
+
+def plain(*names, **options):
+    fields = [(name, int, field(default=0, **options)) for name in names]
+    return register(make_dataclass("Refund", fields))
+
+
+def required(*names):
+    return register(make_dataclass("Refund", names))
+
+
+def validated(*names):
+    cls = make_dataclass("Refund", [(name, int, 0) for name in names])
+    return register(pydantic.dataclasses.dataclass(cls))
+
+
+def model(*names, **options):
+    fields = dict.fromkeys(names, (int, 0))
+    return register(pydantic.create_model("Refund", **fields, **options))
+
+
+def aliased(*names):
+    return model(
+        *names, __config__={"alias_generator": str.upper, "populate_by_name": True}
+    )
+
+
+def open_model(*names):
+    return model(*names, __config__={"extra": "allow"})
+
+
+def by_name(cls, names, encode):
+    def decode(data):
+        return cls(**{name: data[name] for name in names if name in data})
+
+    return register(cls, encode=encode, decode=decode)
+
+
+def with_attrs(*names):
+    cls = attrs.make_class("Refund", {name: attrs.field(default=0) for name in names})
+    return by_name(cls, names, attrs.asdict)
+
+
+def named_tuple(*names):
+    cls = NamedTuple("Refund", [(name, int) for name in names])
+    cls._field_defaults = dict.fromkeys(names, 0)
+    cls.__new__.__defaults__ = (0,) * len(names)
+    return by_name(cls, names, cls._asdict)
+
+
+def stored(value):
+    store = Store(None, Codec(2**20), lambda: None)
+    data = store.encode(value)
+    return lambda findings=Renames: store.decode("post", "pay", data, findings())
+
+
+MAKERS = [plain, validated, model, aliased, open_model, with_attrs, named_tuple]
+
+
+@pytest.mark.parametrize("make", [*MAKERS, required])
+def test_a_rename_is_refused_at_any_depth(make):
+    @register
+    class Box(pydantic.BaseModel):
+        item: Any
+
+    refund = make("amount")(amount=500)
+    reads = [stored(v) for v in (refund, [{"a": (refund,)}], Box(item=[refund]))]
+    assert reads[0]() == refund
+    make("cents")
+    for read in reads:
+        with pytest.raises(RenamedField, match=RENAME):
+            read()
+
+
+@pytest.mark.parametrize("make", MAKERS)
+def test_a_field_may_be_added_or_removed(make):
+    read = stored(make("amount", "fee")(amount=500, fee=1))
+    make("amount", "fee", "tax")
+    assert (read().amount, read().tax) == (500, 0)
+    make("amount")
+    assert read().amount == 500
+
+
+def test_other_stored_values_take_the_default():
+    read = stored(plain("amount")(500))
+    plain("cents")
+    assert read(lambda: None).cents == 0
+
+
+def test_a_field_outside_the_constructor_counts():
+    refund = plain("amount", init=False)()
+    refund.amount = 500
+    read = stored(refund)
+    plain("cents", init=False)
+    with pytest.raises(RenamedField, match=RENAME):
+        read()
+
+
+def test_an_extra_value_is_no_old_field():
+    read = stored(open_model("amount")(amount=500, note="late"))
+    open_model("amount", "tax")
+    assert read().note == "late"
+
+
+@pytest.mark.parametrize("amount", [0, 500])
+def test_code_that_reads_the_old_name_is_a_fix(amount):
+    class Base(pydantic.BaseModel):
+        @pydantic.model_validator(mode="before")
+        @classmethod
+        def old_name(cls, data):
+            return {"cents": data["amount"]}
+
+    read = stored(model("amount")(amount=amount))
+    model("cents", __base__=Base)
+    assert read().cents == amount
+    read = stored(with_attrs("amount")(amount))
+    cls = with_attrs("cents")
+    register(cls, encode=attrs.asdict, decode=lambda data: cls(data["amount"]))
+    assert read().cents == amount
+
+
+class Refund(TypedDict):
+    cents: int
+    note: NotRequired[str]
+
+
+def test_annotations_tell_a_typed_dict():
+    def pay(one: "list[Refund] | None", *rest: dict[str, Refund], raw: dict = ()): ...
+
+    old = {"amount": 500}
+    for args in ([[old]], [None, {"a": old}]):
+        with pytest.raises(RenamedField, match=RENAME):
+            refuse_renamed_keys(pay, 0, args, {})
+    refuse_renamed_keys(pay, 0, [[{"cents": 1, "gone": 2}]], {"raw": old})
+
+    @register
+    @dataclass
+    class Order:
+        refunds: tuple[Refund, ...]
+
+    with pytest.raises(RenamedField, match=RENAME):
+        stored(Order((old,)))()
+
+
+class Bank:
+    """Releases of an account. Its work succeeds only while the bank is up."""
+
+    def __init__(self, sim):
+        self.sim, self.store, self.node = sim, sim.store("app.db"), None
+        self.is_up, self.paid, self.ends = False, [], []
+        bank = self
+
+        class Account(DurableEntity[int], kind="account"):
+            @call
+            def pay(self, refund):
+                if not bank.is_up:
+                    raise ConnectionError
+                bank.paid.append(refund)
+
+            @call
+            def receipt(self):
+                return bank.refund(500)
+
+            @call
+            async def begin(self, refund):
+                await self.work.start(refund)
+
+            @call
+            async def cancel(self):
+                await self.work.cancel()
+
+            @task(durable=True, attempts=1)
+            async def work(self, run, refund):
+                if not bank.is_up:
+                    await trio.sleep_forever()
+                bank.paid.append(refund)
+
+            @work.ended
+            def ended(self, run):
+                bank.ends.append(run.outcome)
+
+        self.cls = Account
+
+    async def deploy(self, name):
+        if self.node:
+            await self.sim.stop("a")
+            self.is_up = True
+        self.refund = plain(name)
+        self.node = await self.sim.start("a", entities=[self.cls], store="app.db")
+        return self.node.entity(self.cls, "ann")
+
+
+@once
+async def test_a_post_waits_with_those_behind_it_until_a_rollback(sim, caplog):
+    bank = Bank(sim)
+    account = await bank.deploy("amount")
+    await account.post(bank.cls.pay, bank.refund(500))
+    await account.post(bank.cls.pay, "later")
+    await until(lambda: bank.store.execute("select 1 from ck_post where tries = 1"))
+    await bank.deploy("cents")
+    for _ in range(15):
+        await sim.skip(20)
+    (tries, error, data), _ = bank.store.execute(
+        "select tries, error, data from ck_post order by id"
+    )
+    assert (tries, bank.paid) == (1, [])
+    assert error.startswith("RenamedField")
+    assert "as after a rename" in caplog.text
+    with pytest.raises(DecodeError, match=RENAME):
+        NextRelease("account", bank.cls).bind_post(data, checks_types=False)
+    await bank.deploy("amount")
+    await sim.skip(20)
+    await until(lambda: len(bank.paid) == 2)
+    assert bank.paid == [bank.refund(500), "later"]
+
+
+@pytest.mark.parametrize("end", ["done", "cancelled"])
+@once
+async def test_a_task_waits_until_a_rollback_or_a_cancel(sim, caplog, end):
+    bank = Bank(sim)
+    await (await bank.deploy("amount")).call(bank.cls.begin, bank.refund(500))
+    await bank.deploy("cents")
+    await until(lambda: "as after a rename" in caplog.text)
+    [row] = bank.store.execute("select name, state, data, attempt from ck_task")
+    await sim.crash("a")
+    bank.node = None
+    account = await bank.deploy("cents")
+    await trio.sleep(10)
+    assert bank.store.execute("select name, state, data, attempt from ck_task") == [row]
+    assert bank.paid == bank.ends == []
+    with pytest.raises(DecodeError, match=RENAME):
+        NextRelease("account", bank.cls).bind_task(*row[:3])
+    if end == "done":
+        await bank.deploy("amount")
+    else:
+        await account.call(bank.cls.cancel)
+    assert await until(lambda: bank.ends) == [end]
+    assert bank.paid == ([bank.refund(500)] if end == "done" else [])
+
+
+@once
+async def test_the_stored_answer_of_a_key_is_refused_until_a_rollback(sim):
+    bank = Bank(sim)
+
+    async def receipt(name):
+        account = await bank.deploy(name)
+        return await account.idempotent("r1").call(bank.cls.receipt)
+
+    assert (await receipt("amount")).amount == 500
+    with pytest.raises(DecodeError, match="as after a rename"):
+        await receipt("cents")
+    assert (await receipt("amount")).amount == 500
