@@ -187,6 +187,13 @@ class AioMessaging(MessagingFacade[Bridge, M]):
         page: Page[str] = await self._bridge.run(keys, timeout=timeout)
         return page
 
+    async def erase(
+        self, kind: type[Entity] | str, key: str, /, *, timeout: Duration | None = None
+    ) -> bool:
+        """Erase an entity; return whether it had a state. See `ClusterNode.erase`."""
+        erase = partial(self._itself.erase, kind, key)
+        return bool(await self._bridge.run(erase, timeout=timeout))
+
     @overload
     def events(self) -> AioEvents[Event]: ...
     @overload

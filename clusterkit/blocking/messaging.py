@@ -199,6 +199,13 @@ class BlockingMessaging(MessagingFacade[Bridge, M]):
         page: Page[str] = bridge.run(keys, timeout=left)
         return page
 
+    def erase(
+        self, kind: type[Entity] | str, key: str, /, *, timeout: Duration | None = None
+    ) -> bool:
+        """Erase an entity; return whether it had a state. See `ClusterNode.erase`."""
+        bridge, left = self._bridge.within(timeout, "durable_timeout")
+        return bool(bridge.run(partial(bridge.node.erase, kind, key), timeout=left))
+
     @overload
     def events(self) -> BlockingEvents[Event]: ...
     @overload

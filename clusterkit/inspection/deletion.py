@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from clusterkit.actors.turn import WAKE
+from clusterkit.actors.turn import WAKE, current_turn
+from clusterkit.errors import ConfigError, NoSuchHandler, Rejected
 from clusterkit.inspection.ending import stop
 from clusterkit.inspection.exclusion import (
     busy,
@@ -14,11 +15,40 @@ from clusterkit.inspection.exclusion import (
     patience,
     renew_feeds,
 )
+from clusterkit.inspection.search import name_of
+from clusterkit.inspection.sender import EarlierRelease, ask
+from clusterkit.names import check_timeout, entity_name
 from clusterkit.store.erasure import Erasure
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
     from clusterkit.inspection.request import Request
+    from clusterkit.names import Duration
+    from clusterkit.runtime.runtime import Runtime
+
+
+async def erase(
+    runtime: Runtime, kind: object, key: object, timeout: Duration | None
+) -> bool:
+    """Ask for `delete` on behalf of a program; see `ClusterNode.erase`."""
+    name = entity_name(name_of(kind, "erase"), key)
+    default = runtime.durable.longest_call(name)
+    seconds = default if timeout is None else check_timeout(timeout)
+    turn = current_turn.get()
+    if turn is not None and not turn.has_ended and turn.activation.name == name:
+        host = turn.activation.runtime
+        if host is runtime or host.durable.shares_cluster_with(runtime):
+            raise ConfigError(
+                f"erase would interrupt this turn of {name}; use self.delete()"
+            )
+    try:
+        return bool((await ask(runtime, "delete", name, timeout=seconds))["existed"])
+    except Rejected as error:
+        if not (isinstance(error, EarlierRelease) or "only a tool may" in str(error)):
+            raise
+        # As a `Rejected` it would reach browsers.
+        text = "its host has a release that does not let this caller erase; upgrade it"
+        raise NoSuchHandler(text, to=name, event="erase") from error
 
 
 async def delete(request: Request) -> dict[str, Any]:
@@ -29,7 +59,9 @@ async def delete(request: Request) -> dict[str, Any]:
         `tasks`, `posts` and `answers`.
     """
     store, erasure = request.store, Erasure(request.kind_name, request.key)
-    if not store.is_configured:
+    if request.requester.role != "tool":
+        request.awaited_kind()
+    elif not store.is_configured:
         request.hosted_kind()
     async with excluded(request):
         existed = ran = False

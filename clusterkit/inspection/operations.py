@@ -57,6 +57,8 @@ OPERATIONS: Final = {
     "rewrite": Operation("inspection.rows:rewrite", "entity", changes=True),
     "page": Operation("inspection.pages:page", "kind"),
     "outdated": Operation("inspection.pages:outdated", "kind"),
-    "delete": Operation("inspection.deletion:delete", "entity", changes=True),
+    "delete": Operation(
+        "inspection.deletion:delete", "entity", is_for_clients=True, changes=True
+    ),
     "end": Operation("inspection.ending:end", "entity", changes=True),
 }

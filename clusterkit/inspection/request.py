@@ -12,7 +12,7 @@ from clusterkit.actors.entity import Entity
 from clusterkit.actors.metadata import received
 from clusterkit.actors.middleware import Message
 from clusterkit.actors.server import GenServer
-from clusterkit.errors import BadArguments, NoSuchActor, Rejected, StoreDown
+from clusterkit.errors import BadArguments, NodeDown, NoSuchActor, Rejected, StoreDown
 from clusterkit.logs import log
 
 if TYPE_CHECKING:
@@ -86,6 +86,13 @@ class Request:
         """
         if self.kind is None:
             raise NoSuchActor(self.runtime.router.placement.no_host(self.kind_name))
+        return self.kind
+
+    def awaited_kind(self) -> Kind:
+        """Return the kind. Without a host the caller waits for one, and for its guards."""
+        if self.kind is None:
+            why = self.runtime.router.placement.no_host(self.kind_name)
+            raise NodeDown(f"{self.kind_name} cannot be reached: {why}", "not sent")
         return self.kind
 
     def around(self) -> Around:

@@ -77,7 +77,7 @@ async def keys(
     timeout: Duration | None,
 ) -> Page[str]:
     """Return a page of the stored keys of a kind; see `ClusterNode.keys`."""
-    kind, prefix = _name_of(kind), check_text(prefix, "prefix")
+    kind, prefix = name_of(kind, "keys"), check_text(prefix, "prefix")
     identity = f"{kind}/{prefix}".encode()
     place = place_of(identity, after)
     try:
@@ -138,13 +138,14 @@ class _Hosts:
         return page["rows"], page["next"]
 
 
-def _name_of(kind: object) -> str:
+def name_of(kind: object, method: str) -> str:
+    """Return the name of a kind that a method was given as a class or as text."""
     if isinstance(kind, type) and issubclass(kind, Entity):
         return kind_of(kind)
     if isinstance(kind, str):
         return check_name(kind, "kind")
     raise ConfigError(
-        f"keys takes a subclass of Entity or the name of a kind, not {kind!r:.100}"
+        f"{method} takes a subclass of Entity or the name of a kind, not {kind!r:.100}"
     )
 
 

@@ -16,7 +16,6 @@ from clusterkit.errors import (
     BadArguments,
     ConfigError,
     MessageTooLarge,
-    NodeDown,
     Rejected,
     StoreDown,
     StoreError,
@@ -31,7 +30,6 @@ from clusterkit.wire.state.json_text import plain_of
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from clusterkit.entities.kind import Kind
     from clusterkit.inspection.request import Request
     from clusterkit.wire.state.index import Index
 
@@ -119,7 +117,7 @@ async def keys(
     Raises:
         ConfigError: The kind is not stored.
     """
-    kind = _hosted_kind(request)
+    kind = request.awaited_kind()
     if not (kind.is_stored or kind.is_durable):
         why = "its host has no store" if kind.has_value else "its class has no dump"
         raise ConfigError(
@@ -147,7 +145,7 @@ def _index_for(
     request: Request, where: dict[str, bytes], order: str | None, after: bytes | None
 ) -> Index:
     """Return the first index that fits; for a later page, that of the page before."""
-    for index in fitting(_hosted_kind(request).cls, where, order):
+    for index in fitting(request.awaited_kind().cls, where, order):
         if after is None or after.startswith(_tag(index)):
             return index
     raise _other_class(request, f"has no index {declaration(where, order)}")
@@ -185,14 +183,6 @@ def _count_within(
             break
         count += 1
     return count
-
-
-def _hosted_kind(request: Request) -> Kind:
-    """Return the kind. Without a host the caller waits for one, and for its guards."""
-    if request.kind is None:
-        why = request.runtime.router.placement.no_host(request.kind_name)
-        raise NodeDown(f"{request.kind_name} cannot be reached: {why}", "not sent")
-    return request.kind
 
 
 def _other_class(request: Request, problem: str) -> EarlierRelease:

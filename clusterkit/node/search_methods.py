@@ -1,4 +1,4 @@
-"""The methods of a node or client that list entities. Their code is imported on first use."""
+"""The methods of a node or client that list and erase entities; they import their code late."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 
 class Search:
-    """Pages of stored entities, which a host of their kind reads from the store."""
+    """Requests for stored entities, which a host of their kind carries out in the store."""
 
     _runtime: Runtime
 
@@ -151,3 +151,44 @@ class Search:
         from clusterkit.inspection import search  # noqa: PLC0415
 
         return await search.keys(self._runtime, kind, prefix, limit, after, timeout)
+
+    async def erase(
+        self, kind: type[Entity] | str, key: str, /, *, timeout: Duration | None = None
+    ) -> bool:
+        """Erase an entity as `cluster-cli entity delete` does; return whether it had a state.
+
+            await node.erase(Customer, "ann")
+
+        Its host ends it, and interrupts a handler that still runs after half a second. The
+        host then deletes its state, reminders, tasks, stored answers and the posts to it,
+        and sends its watchers a new snapshot. The state is not loaded, and the caller needs
+        no store. A later message starts an empty entity.
+
+        Middleware at the host sees the event `inspect:delete`. In a handler the erasure is
+        no part of the turn, so an undo does not take it back. A durable entity erases itself
+        with `self.delete()`.
+
+        Args:
+            kind: The class of the entity, or the name of its kind.
+            key: Its key.
+            timeout: Seconds for all tries. By default as for a call to such an entity.
+
+        Raises:
+            ConfigError: An argument is invalid, or a turn of this very entity calls it.
+            Rejected: Middleware refuses it.
+            NoSuchHandler: The host's release does not take it from this caller; upgrade it.
+            NodeDown: No host was reached in time, or the host was lost.
+            StoreDown: The store did not answer.
+            CallTimeout: The entity did not end, or the host did not answer in time.
+
+        Guarantees:
+            It takes effect at most once, and is committed when this returns. After one of
+            the last three errors it may have taken effect. You can repeat it; that also
+            erases what the entity has stored since.
+
+        Cancellation:
+            Ends the wait; the entity may still be erased.
+        """
+        from clusterkit.inspection import deletion  # noqa: PLC0415
+
+        return await deletion.erase(self._runtime, kind, key, timeout)

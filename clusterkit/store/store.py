@@ -190,7 +190,8 @@ class Store:
         call whose answer was on its way raises `DecodeError`, and does not run again.
 
         An entity that is running keeps its value in memory, but its next save fails. It then
-        drops its changes with `EntityLost`, and starts again without a value.
+        drops its changes with `EntityLost`, and starts again without a value. Its watchers
+        are not told. So use `ClusterNode.erase` for an entity whose kind has a host.
 
         Raises:
             StoreError: As for `save`, but never `Stale`.

@@ -76,7 +76,7 @@ async def test_middleware_sees_who_has_asked_and_not_the_node_that_relays(sim):
 
 
 @once
-async def test_a_client_asks_only_for_itself_and_changes_nothing(sim, monkeypatch):
+async def test_a_client_asks_only_for_itself_and_repairs_nothing(sim, monkeypatch):
     public = OPERATIONS["admit"]._replace(is_for_clients=True)
     monkeypatch.setitem(OPERATIONS, "admit", public)
     await hosts(sim, middleware=[Guard()])
@@ -84,8 +84,8 @@ async def test_a_client_asks_only_for_itself_and_changes_nothing(sim, monkeypatc
         member = TOOL._replace(role="member")
         with refused(client.name):
             await request(client, "admit", "payments/", by=member)
-        with pytest.raises(Rejected, match="only a tool may delete cart/ann"):
-            await request(client, "delete", "cart/ann", by=member)
+        with pytest.raises(Rejected, match="only a tool may end cart/ann"):
+            await request(client, "end", "cart/ann", by=member)
         assert await request(client, "admit", "gone/", by=None) == {}
         forged = ["delete", "delete", "payments/ann", {}, [*member], 1]
         relayed = {
