@@ -45,6 +45,7 @@ from clusterkit.wire.messages import (
     REPLY,
     VALUE,
 )
+from clusterkit.wire.subclasses import as_base
 from clusterkit.wire.survey import CAN_SURVEY, most_levels, survey
 from clusterkit.wire.validation import (
     CONTAINERS,
@@ -56,6 +57,7 @@ from clusterkit.wire.validation import (
     check_container,
     check_value,
     holds_undecodable,
+    is_key,
     is_too_deep,
     too_deep,
 )
@@ -383,6 +385,8 @@ class Codec:
         if plain is None and not has_fallback and arrays.is_numpy(value):
             longest = self.max_message if self._levels else MAX_PACKED
             return arrays.packable(value, longest, self.max_message)
+        if plain is None and not has_fallback and (base := as_base(value)) is not value:
+            return base if type(base) in LEAVES else self._extend(base)
         return self._plain_container(value) if plain is None else plain
 
     def _plain_container(self, value: Any) -> Any:
@@ -548,7 +552,7 @@ class Codec:
         return None
 
     def _fault_of_key(self, key: Any) -> str | None:
-        if type(key) not in KEYS:
+        if not is_key(key):
             plain = "plain " if type(key) is not bool and isinstance(key, _KEYS) else ""
             return f"key {key!r} is not {plain}str, bytes or int"
         reason = self._fault_of(key)

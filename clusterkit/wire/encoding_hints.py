@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import ENDS_PROGRAM
 from clusterkit.wire.class_codecs import conversion_of
+from clusterkit.wire.extensions import PARTS
 from clusterkit.wire.messages import (
     ARGS,
     CALL,
@@ -54,7 +55,8 @@ def remedy(value: Any) -> str:
     if kind is int:
         return "the integer has more than 64 bits; send str(value)"
     name = kind.__qualname__
-    if hasattr(builtins, name) and kind.__module__ != "builtins":
+    is_taken = hasattr(builtins, name) or any(name == c.__name__ for c in PARTS)
+    if is_taken and kind.__module__ != "builtins":
         name = f"{kind.__module__}.{name}"  # numpy has a `bool` of its own
     unknown = f"{name} is not a type that can be sent"
     if conversion_of(kind) is not None:

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from clusterkit.wire import registration
 from clusterkit.wire.messages import LEAVES
+from clusterkit.wire.subclasses import as_base
 from clusterkit.wire.undecodable import Undecodable as Undecodable  # noqa: PLC0414
 
 MAX_DEPTH: Final = 64
@@ -39,7 +40,7 @@ def check_container(value: Any, room: int) -> None:
     """
     if type(value) is dict:
         for key, item in value.items():
-            if type(key) not in KEYS:
+            if type(key) not in KEYS and not is_key(key):
                 raise ValueError("a map has a key that is not str, bytes or int")
             if type(item) not in LEAVES:
                 check_value(item, room)
@@ -47,6 +48,11 @@ def check_container(value: Any, room: int) -> None:
         for item in value:
             if type(item) not in LEAVES:
                 check_value(item, room)
+
+
+def is_key(key: Any) -> bool:
+    """Return whether a value is sent as one of `KEYS`."""
+    return type(as_base(key)) in KEYS and not registration.registered_name(type(key))
 
 
 def check_value(value: Any, room: int) -> None:

@@ -60,7 +60,7 @@ class OfType:
         if not isinstance(value, self.classes):
             if isinstance(_scalar(value), self.classes):
                 return None
-            return Misfit("", self.expected, _name_of(value))
+            return Misfit("", self.expected, _name_of(value, self.expected))
         if len(self.known) < MAX_KNOWN and issubclass(type(value), self.classes):
             self.known.add(type(value))
         return None
@@ -166,7 +166,7 @@ class AnyOf:
             if found is None:
                 return None
             inner = found if found.path else inner
-        return inner or Misfit("", self.expected, _name_of(value))
+        return inner or Misfit("", self.expected, _name_of(value, self.expected))
 
 
 Test = OfType | OfEnum | Items | Fields | Pairs | AnyOf
@@ -179,10 +179,11 @@ def annotation_text(annotation: Any) -> str:
     return formatannotation(annotation)
 
 
-def _name_of(value: object) -> str:
+def _name_of(value: object, expected: str) -> str:
     kind = type(value)
     name = annotation_text(kind)
-    is_known = kind.__module__ == "builtins" or not hasattr(builtins, name)
+    is_taken = hasattr(builtins, name) or name in expected.split(" | ")
+    is_known = kind.__module__ == "builtins" or not is_taken
     return name if is_known else f"{kind.__module__}.{name}"  # numpy has a `bool`
 
 

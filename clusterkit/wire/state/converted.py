@@ -29,6 +29,7 @@ from clusterkit.wire.state.form import (
     too_deep,
 )
 from clusterkit.wire.state.leaves import LEAVES, STR
+from clusterkit.wire.subclasses import as_base
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -142,6 +143,8 @@ class Content(Form):
         self._marked = {form.name: form for form in forms}
 
     def write(self, value: Any, room: int, unknown: Unknown) -> str:
+        if registered_name(type(value)) is None:
+            value = as_base(value)
         cls = type(value)
         if cls is list:
             return self._list.write(value, room, unknown)

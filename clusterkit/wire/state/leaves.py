@@ -14,6 +14,7 @@ from uuid import UUID
 
 from clusterkit.wire.state import times
 from clusterkit.wire.state.form import Form, Misfit, Unsupported, shown
+from clusterkit.wire.subclasses import as_base
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterable
@@ -29,6 +30,14 @@ _NOT_FINITE: Final = ("NaN", "Infinity", "-Infinity")
 _SCALARS: Final = (NoneType, bool, int, float, str)
 
 
+def _exact(form: Form, value: Any) -> Any:
+    """Return a value as one of the types of a form, or raise `Misfit`."""
+    plain = as_base(value)
+    if type(plain) not in form.types:
+        raise form.misfit(value)
+    return plain
+
+
 class _Native(Form):
     """A type that JSON has, too."""
 
@@ -37,16 +46,12 @@ class _Native(Form):
         self.types = self.kinds = (cls,)
 
     def read(self, plain: Any, reading: Reading) -> Any:
-        if type(plain) not in self.types:
-            raise self.misfit(plain)
-        return plain
+        return plain if type(plain) in self.types else _exact(self, plain)
 
 
 class _Str(_Native):
     def write(self, value: Any, room: int, unknown: Unknown) -> str:
-        if type(value) is not str:
-            raise self.misfit(value)
-        return quoted(value)
+        return quoted(value if type(value) is str else _exact(self, value))
 
 
 class _Bool(_Native):
@@ -59,7 +64,7 @@ class _Bool(_Native):
 class _Int(_Native):
     def write(self, value: Any, room: int, unknown: Unknown) -> str:
         if type(value) is not int:
-            raise self.misfit(value)
+            value = _exact(self, value)
         if not _BELOW < value < _ABOVE:
             raise Misfit(f"the integer has more than {MAX_DIGITS:,} digits")
         return f"{value}"
@@ -79,9 +84,7 @@ class Float(Form):
 
     def write(self, value: Any, room: int, unknown: Unknown) -> str:
         if type(value) is not float:
-            if type(value) in self.types:
-                return INT.write(value, room, unknown)
-            raise self.misfit(value)
+            return INT.write(_exact(self, value), room, unknown)
         if math.isfinite(value):
             return repr(value)
         if str not in self.kinds:
@@ -93,7 +96,7 @@ class Float(Form):
             return plain
         if str in self.kinds and plain in _NOT_FINITE:
             return float(plain)
-        raise self.misfit(plain)
+        return _exact(self, plain)
 
 
 class Text(Form):
@@ -103,10 +106,15 @@ class Text(Form):
         cls: The type.
         to_text: Returns the text of a value, or raises `Misfit`.
         of_text: Returns the value of a text, or raises `ValueError` or the like.
+        example: Shows in an error which text is read.
     """
 
     def __init__(
-        self, cls: type, to_text: Callable[[Any], str], of_text: Callable[[str], Any]
+        self,
+        cls: type,
+        to_text: Callable[[Any], str],
+        of_text: Callable[[str], Any],
+        example: str = "",
     ) -> None:
         self.name = cls.__name__
         self.types = (cls,)
@@ -114,30 +122,32 @@ class Text(Form):
         self._cls = cls
         self._to_text = to_text
         self._of_text = of_text
+        self._advice = example and f"; write it as {example}"
 
     def write(self, value: Any, room: int, unknown: Unknown) -> str:
         if type(value) is not self._cls:
-            raise self.misfit(value)
+            value = _exact(self, value)
         return quoted(self._to_text(value))
 
     def read(self, plain: Any, reading: Reading) -> Any:
-        if type(plain) is self._cls:
-            return plain
         if type(plain) is not str:
-            raise self.misfit(plain)
+            plain = as_base(plain)
+            if type(plain) is self._cls:
+                return plain
+            if type(plain) is not str:
+                raise Misfit(self.misfit(plain).args[0] + self._advice)
         try:
             return self._of_text(plain)
         except (ValueError, ArithmeticError):
-            raise Misfit(f"{shown(plain)} is no {self.name}") from None
+            raise Misfit(f"{shown(plain)} is no {self.name}{self._advice}") from None
 
 
 class _Decimal(Text):
     """An `int` may stand for a `Decimal`, as `sum([])` does."""
 
     def write(self, value: Any, room: int, unknown: Unknown) -> str:
-        return super().write(
-            Decimal(value) if type(value) is int else value, room, unknown
-        )
+        is_int = type(as_base(value)) is int
+        return super().write(Decimal(value) if is_int else value, room, unknown)
 
     def read(self, plain: Any, reading: Reading) -> Any:
         return Decimal(plain) if type(plain) is int else super().read(plain, reading)
@@ -178,7 +188,9 @@ class Constants(Form):
         try:
             return self._texts[type(value), value]
         except (KeyError, TypeError):
-            raise self.misfit(value) from None
+            if (plain := as_base(value)) is value:
+                raise self.misfit(value) from None
+        return self.write(plain, room, unknown)
 
     def read(self, plain: Any, reading: Reading) -> Any:
         try:

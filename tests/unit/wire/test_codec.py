@@ -264,9 +264,9 @@ SURROGATE = "'utf-8' codec can't encode character '\\ud800' in position 0"
         ([{Level.LOW: 1}], {}, "args[0]: key <Level.LOW: 1> is not plain str, bytes"),
         ([Point(1, 2)], {}, "args[0]: Point is not plain tuple; send tuple(value)"),
         (
-            [type("S", (str,), {})("x")],
+            [type("S", (bytes,), {})(b"x")],
             {},
-            "args[0]: S is not plain str; send str(value)",
+            "args[0]: S is not plain bytes; send bytes(value)",
         ),
         (
             [type("D", (dict,), {})()],

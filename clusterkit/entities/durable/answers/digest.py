@@ -25,6 +25,7 @@ from clusterkit.wire.frame import pack
 from clusterkit.wire.messages import LEAVES
 from clusterkit.wire.registration import record_parts
 from clusterkit.wire.stream_values import encode_value
+from clusterkit.wire.subclasses import as_base
 from clusterkit.wire.validation import MAX_DEPTH
 
 if TYPE_CHECKING:
@@ -125,10 +126,11 @@ class _Canonical:
             return self.fields(value, {}, level)
         if (parts := record_parts(value, is_stored=True)) is not None:
             return self._instance(cls, *parts, level=level)
-        if self._in_default and arrays.is_numpy(value):
+        plain = as_base(value)
+        if self._in_default and (plain is not value or arrays.is_numpy(value)):
             # In stored digests, no argument equals such a default.
-            raise ValueError("a default of numpy has no canonical form")
-        return b"v" + encode_value(self._codec, _normal(arrays.canonical(value)))
+            raise ValueError("this default has no canonical form")
+        return b"v" + encode_value(self._codec, _normal(arrays.canonical(plain)))
 
     def fields(
         self, given: Mapping[Any, Any], defaults: Mapping[Any, Any], level: int

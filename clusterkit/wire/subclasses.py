@@ -1,0 +1,52 @@
+"""Turns instances of subclasses, such as asyncpg's `UUID`, into values of their base."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from datetime import datetime
+from decimal import Decimal
+from enum import Enum
+from typing import TYPE_CHECKING, Any, Final
+from uuid import UUID
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+_COPIES: Final[dict[type, Callable[[Any], Any]]] = {
+    str: str.__str__,
+    int: int.__index__,
+    UUID: lambda value: UUID(int=value.int),
+    Decimal: Decimal,
+    datetime: lambda v: datetime.combine(datetime.date(v), datetime.timetz(v)),
+}
+_BASES: Final = tuple(_COPIES)
+
+_LIBRARIES: Final = ("django.", "sqlalchemy.")
+"""The attributes of their values only say how to render them."""
+
+
+def as_base(value: Any) -> Any:
+    """Return the equal `str`, `int`, `UUID`, `Decimal` or `datetime` for a subclass's value.
+
+    Any other value is returned itself. So are a `bool`, a member of an enum, and an
+    instance that holds more than its base can, such as an attribute or nanoseconds.
+    """
+    cls = type(value)
+    if cls in _COPIES or not issubclass(cls, _BASES) or issubclass(cls, (bool, Enum)):
+        return value
+    base = next(each for each in cls.__mro__ if each in _COPIES)
+    with suppress(Exception):  # the methods of the subclass may raise anything
+        plain = _COPIES[base](value)
+        is_equal = value == plain or (base is Decimal and plain.is_nan())
+        if is_equal and (
+            cls.__module__.startswith(_LIBRARIES)
+            or _attributes(value) <= _attributes(plain)
+        ):
+            return plain
+    return value
+
+
+def _attributes(value: Any) -> set[str]:
+    state: Any = object.__getstate__(value)  # with slots, it is a pair of maps
+    parts = state if type(state) is tuple else [state]
+    return {name for part in parts for name in part or ()}
