@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import dis
 import sys
 import typing
 from collections import Counter, OrderedDict, abc, defaultdict, deque
 from contextlib import contextmanager
-from types import NoneType, UnionType
+from types import FunctionType, NoneType, UnionType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, get_args, get_origin
 
 from clusterkit.introspection import annotations_of
@@ -23,7 +24,7 @@ from clusterkit.wire.state.containers import ANY, Deque, FixedTuple, Items, Map
 from clusterkit.wire.state.form import Form, Unsupported
 from clusterkit.wire.state.leaves import INT, LEAVES, STR, constants, leaf_of
 from clusterkit.wire.state.objects import Object, object_of
-from clusterkit.wire.state.unions import Alias, Union
+from clusterkit.wire.state.unions import Alias, Union, has_tag
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -97,14 +98,15 @@ class _Builder:
         self._known: dict[Any, Form] = {}
         self._unfinished: list[tuple[Form, str]] = []
         self._field = ""
-        self._registered: dict[type, Form] = {}
+        self._unnamed_forms: dict[type, Form] = {}
 
     def whole(self, annotation: Any, home: type) -> Form:
         form = self._form(annotation, _Scope(home))
         for each, field in self._unfinished:
             with self._in_field(field):
                 each.finish()
-        return form.resolved()
+        form, *others = (whole := form.resolved()).choices()
+        return whole if others else form
 
     @contextmanager
     def _in_field(self, field: str) -> Iterator[None]:
@@ -140,7 +142,9 @@ class _Builder:
             bound = dict(scope.variables).get(annotation)
             return bound or self._form(_widest(annotation), scope)
         if origin in (typing.Union, UnionType):
-            return self._once(Union, *(self._form(each, scope) for each in arguments))
+            return self._once(
+                self._union, *(self._form(each, scope) for each in arguments)
+            )
         if getattr(origin, "_name", "") == "Literal":
             name = f"Literal[{', '.join(map(repr, arguments))}]"
             return self._once(_literal, name, arguments, scope.enum_values)
@@ -164,7 +168,12 @@ class _Builder:
             variables = tuple(zip(_parameters(cls), forms, strict=False))
             inner = _Scope(cls, variables, scope.enum_values)
             return self._alias(inner, cls.__name__, meant, inner)
-        return self._container(cls, forms) or self._class(annotation, cls, forms, scope)
+        form = self._container(cls, forms) or self._class(annotation, cls, forms, scope)
+        # A class with a tag stands for its subclasses too.
+        return self._once(self._union, form) if has_tag(form) else form
+
+    def _union(self, *members: Form) -> Form:
+        return Union(*members, form_of=self._unnamed)
 
     def _alias(self, key: Any, name: str, meant: Any, scope: _Scope) -> Form:
         if key not in self._known:
@@ -245,6 +254,12 @@ class _Builder:
                 is_optional and "Required" not in qualifiers
             ):
                 form.optional.add(name)
+        if has_tag(
+            form
+        ):  # often a library's class, to which a program can add no field
+            for name in sorted(_set_after_init(cls) - fields.keys()):
+                form.forms[name] = ANY
+                form.optional.add(name)
 
     def _extra(self, scopes: list[_Scope]) -> Form:
         """Return the form of the extra values of a model, which may declare their type."""
@@ -279,7 +294,7 @@ class _Builder:
                 content = _SECRETS.get(cls.__name__) or (*forms, ANY)[0]
                 return converted.of_secret(cls, content)
         form = converted.of_pydantic(cls, annotation) or converted.of_registered(
-            cls, converted.Content(self._of_registered)
+            cls, converted.Content(self._unnamed)
         )
         if form is None:
             raise Unsupported(
@@ -289,15 +304,27 @@ class _Builder:
             )
         return form
 
-    def _of_registered(self, cls: type) -> Form:
+    def _unnamed(self, cls: type) -> Form:
         """Return the form of a class that no annotation names, when a value has it."""
-        if cls not in self._registered:
-            self._registered[cls] = form_of(cls, cls)
-        return self._registered[cls]
+        if cls not in self._unnamed_forms:
+            self._unnamed_forms[cls] = form_of(cls, cls)
+        return self._unnamed_forms[cls]
 
 
 def _literal(name: str, values: tuple[Any, ...], enum_values: bool) -> Form:  # noqa: FBT001
     return constants(name, values, enum_values=enum_values)
+
+
+def _set_after_init(cls: type) -> set[str]:
+    """Return the attributes that `__post_init__` assigns. A load does not run it."""
+    methods = (vars(base).get("__post_init__") for base in cls.__mro__)
+    return {
+        step.argval
+        for method in methods
+        if isinstance(method, FunctionType)
+        for step in dis.get_instructions(method)
+        if step.opname == "STORE_ATTR"
+    }
 
 
 def _widest(variable: TypeVar) -> Any:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from uuid import UUID
 
 from clusterkit.errors import ConfigError
+from clusterkit.wire.state.builder import form_of
 from clusterkit.wire.state.form import Unsupported
 from clusterkit.wire.state.json_text import bytes_of
 from clusterkit.wire.state.leaves import NONE, Constants
@@ -138,7 +139,7 @@ def _field(name: str, state: Form, owner: str) -> IndexField:
         )
     form = forms[0]
     if any(other is not form for other in forms):
-        form = Union(*forms)
+        form = Union(*forms, form_of=lambda cls: form_of(cls, cls))
         try:
             form.finish()
         except Unsupported:

@@ -13,7 +13,7 @@ from clusterkit.wire.state.converted import Content, Converted
 from clusterkit.wire.state.form import Misfit, Unsupported
 from clusterkit.wire.state.leaves import INT
 from clusterkit.wire.state.objects import Object, RootModel
-from clusterkit.wire.state.unions import Union, _Tagged
+from clusterkit.wire.state.unions import CLASS, Union, _Tagged, has_tag
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -33,8 +33,13 @@ def secret_paths(form: Form | None, plain: Any) -> Iterator[Path]:
     its field may have been renamed. Without a form that holds for all values.
     """
     doubts = form is None or has_secrets(form)
-    if form is None or doubts or Converted in map(type, _within(form)):
+    if form is None or doubts or any(map(_is_open, _within(form))):
         yield from _search(form, plain, doubts=doubts)
+
+
+def _is_open(form: Form) -> bool:
+    """Return whether its values may be of classes that no annotation names."""
+    return isinstance(form, Converted) or has_tag(form)
 
 
 def _search(form: Form | None, plain: Any, *, doubts: bool) -> Iterator[Path]:
@@ -108,9 +113,9 @@ def _fitting(form: Form, plain: Any) -> Form | None:
     if isinstance(form, Union):
         if form._constants.has(plain):
             return ANY
-        inner = form._by_kind.get(type(plain))
+        inner = form._member(plain)
     elif isinstance(form, _Tagged):
-        with suppress(Misfit):
+        with suppress(Misfit, Unsupported):
             inner = form._member(plain)
     elif _is_secret(form):
         return form
@@ -127,7 +132,7 @@ def _part(form: Form, plain: Any, key: Any) -> Form | None:  # noqa: PLR0911 - a
     """Return the form of `plain[key]`; None if nothing declares it."""
     match form:
         case Object():
-            return form.forms.get(key, form.extra)
+            return ANY if key == CLASS else form.forms.get(key, form.extra)
         case Deque() if type(plain) is dict:
             return {"items": form, "maxlen": INT}.get(key)
         case Items():

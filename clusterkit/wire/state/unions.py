@@ -2,20 +2,29 @@
 
 A row does not name types, so the members of a union must differ in JSON: by their kind
 of plain data, or as classes with a `Literal` field that has other values in each.
+
+The exception is a dataclass with such a tag, where the tag cannot tell: an instance of a
+subclass, or one that stands beside a `dict` or `Any`. Its object names the class.
 """
 
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from dataclasses import is_dataclass
+from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.wire.state.containers import SEQUENCES
+from clusterkit.wire.state.containers import ANY, SEQUENCES
 from clusterkit.wire.state.form import Form, Misfit, Reading, Unsupported, shown
-from clusterkit.wire.state.leaves import DECIMAL, FLOAT, Constants, Float
+from clusterkit.wire.state.leaves import DECIMAL, FLOAT, STR, Constants, Float
 from clusterkit.wire.state.objects import Object, RootModel
+from clusterkit.wire.subclasses import as_base
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from clusterkit.wire.state.form import Unknown
+
+CLASS: Final = "$class"
 
 
 class Alias(Form):
@@ -37,9 +46,16 @@ class Alias(Form):
 
 
 class Union(Form):
-    """One of several types."""
+    """One of several types.
 
-    def __init__(self, *members: Form) -> None:
+    Args:
+        members: Their forms.
+        form_of: Returns the form of a subclass that no annotation names.
+    """
+
+    def __init__(self, *members: Form, form_of: Callable[[type], Form]) -> None:
+        self._form_of = form_of
+        self._tagged: _Tagged | None = None
         self.name = " | ".join(member.name for member in members)
         self.types = self.kinds = ()
         self._members = members
@@ -56,11 +72,11 @@ class Union(Form):
             member.finish()
         pairs = [p for m in members if isinstance(m, Constants) for p in m.pairs]
         self._constants = Constants(self.name, pairs)
-        others = _with_tags([m for m in members if not isinstance(m, Constants)])
+        others = self._with_tags([m for m in members if not isinstance(m, Constants)])
         if FLOAT in others:
             others.remove(FLOAT)
             others.append(Float(taken=[k for member in others for k in member.kinds]))
-        for member in others:
+        for member in sorted(others, key=lambda member: member is ANY):
             self._add(member)
         self._others = others
         self.kinds = tuple({*self._by_kind, *self._constants.kinds})
@@ -73,6 +89,12 @@ class Union(Form):
 
     def write(self, value: Any, room: int, unknown: Unknown) -> str:
         member = self._by_type.get(type(value))
+        if (tagged := self._tagged) is not None:
+            if isinstance(value, tagged.bases):
+                return tagged.write(value, room, unknown)
+            if tagged.is_named(value):
+                raise Misfit(f"the key {CLASS!r} would load as a class; rename it")
+        member = member or self._by_type.get(type(as_base(value)))
         if member is not None:
             return member.write(value, room, unknown)
         for member in self._others:  # some take more types than they can list
@@ -83,7 +105,9 @@ class Union(Form):
     def read(self, plain: Any, reading: Reading) -> Any:
         if self._constants.has(plain):
             return self._constants.read(plain, reading)
-        member = self._by_kind.get(type(plain)) or self._by_type.get(type(plain))
+        member = self._member(plain)
+        if member is None and (base := as_base(plain)) is not plain:
+            return self.read(base, reading)
         if member is None and isinstance(plain, SEQUENCES):
             member = self._by_kind.get(list)
         if member is None and len(self._others) == 1:
@@ -96,10 +120,35 @@ class Union(Form):
         forms = (form for each in self._members for form in each.resolved().choices())
         return list(dict.fromkeys(forms))
 
+    def _member(self, plain: Any) -> Form | None:
+        if self._tagged is not None and self._tagged.is_named(plain):
+            return self._tagged
+        return self._by_kind.get(type(plain)) or self._by_type.get(type(plain))
+
+    def _with_tags(self, members: list[Form]) -> list[Form]:
+        """Return the members with one form in place of all classes with fields."""
+        classes = [
+            m for m in members if isinstance(m, Object) and not isinstance(m, RootModel)
+        ]
+        if len(classes) < 2 and not any(map(has_tag, classes)):
+            return members
+        rest = [member for member in members if member not in classes]
+        tags = {tag: _told_apart(classes, tag) for tag in classes[0].forms}
+        tag = max(tags, key=lambda tag: len(tags[tag]), default="")
+        if not tags.get(tag):
+            raise _look_alike(classes[0].name, classes[1].name)
+        tagged = self._tagged = _Tagged(tag, tags[tag], classes, self._form_of)
+        if all(map(has_tag, classes)) and any(dict in m.kinds for m in rest):
+            tagged.kinds = ()
+        return [tagged, *rest]
+
     def _add(self, member: Form) -> None:
         for table, keys in (self._by_kind, member.kinds), (self._by_type, member.types):
             for key in keys:
-                if (other := table.setdefault(key, member)) is not member:
+                other = table.setdefault(key, member)
+                # `Any` leaves a type of JSON to a member that reads it as that type.
+                is_left = member is ANY and self._by_type.get(key) is other
+                if other is not member and not is_left:
                     raise _look_alike(other.name, member.name)
         for value, plain in self._constants.pairs:
             with suppress(Misfit):
@@ -110,49 +159,114 @@ class Union(Form):
 
 
 class _Tagged(Form):
-    """Classes that the value of one field tells apart."""
+    """Classes that the value of one field tells apart.
 
-    def __init__(self, tag: str, members: list[Object]) -> None:
-        self.name = " | ".join(member.name for member in members)
-        self.types = tuple({cls: 0 for member in members for cls in member.types})
+    Args:
+        tag: The field.
+        members: The classes that have values of their own in it.
+        declared: These, and their subclasses in the union.
+        form_of: Returns the form of another subclass.
+
+    Attributes:
+        bases: The classes whose subclasses it takes.
+        kinds: Empty if another form has the objects that name no class.
+    """
+
+    def __init__(
+        self,
+        tag: str,
+        members: list[Object],
+        declared: list[Object],
+        form_of: Callable[[type], Form],
+    ) -> None:
+        self.name = " | ".join(member.name for member in declared)
+        self.types = tuple({cls: 0 for member in declared for cls in member.types})
         self.kinds = (dict,)
+        self.bases = tuple(member.types[0] for member in members if has_tag(member))
         self._tag = tag
         self._members = [(_constants_of(member, tag), member) for member in members]
+        self._named: dict[str, Form] = {member.name: member for member in declared}
+        self._form_of = form_of
+
+    def is_named(self, plain: Any) -> bool:
+        """Return whether plain data is an object that names its class."""
+        return isinstance(plain, dict) and CLASS in plain and bool(self.bases)
 
     def write(self, value: Any, room: int, unknown: Unknown) -> str:
-        return self._member(value).write(value, room, unknown)
+        cls = type(value)
+        if not isinstance(value, self.bases) or (self.kinds and cls in self.bases):
+            return self._member(value).write(value, room, unknown)
+        text = self._subclass(cls.__name__).write(value, room, unknown)
+        return f'{{"{CLASS}":{STR.write(cls.__name__, room, unknown)},{text[1:]}'
 
     def read(self, plain: Any, reading: Reading) -> Any:
-        return self._member(plain).read(plain, reading)
+        if isinstance(plain, self.bases):
+            return plain
+        member = self._member(plain)
+        if self.is_named(plain):
+            plain = {name: item for name, item in plain.items() if name != CLASS}
+        return member.read(plain, reading)
 
-    def _member(self, value: Any) -> Object:
+    def _subclass(self, name: str) -> Form:
+        if name not in self._named:
+            classes = list(self.bases)
+            for cls in classes:  # the list grows meanwhile
+                classes += cls.__subclasses__()
+            # `slots=True` and a reload leave an earlier class of the same module behind.
+            found = {c.__module__: c for c in classes if c.__name__ == name}
+            if len(found) != 1:
+                raise Misfit(
+                    f"{len(found)} subclasses of {self.name} are named {shown(name)}; "
+                    "import exactly one"
+                )
+            self._named[name] = self._form_of(*found.values())
+        return self._named[name]
+
+    def _member(self, value: Any) -> Form:
+        if self.is_named(value):
+            return self._subclass(str(value[CLASS]))
+        if len(self._members) == 1:
+            return self._members[0][1]
         is_dict = isinstance(value, dict)
         if not (self._tag in value if is_dict else hasattr(value, self._tag)):
             if is_dict:
                 raise Misfit("this field has no value").inside(f".{self._tag}")
             raise self.misfit(value)
-        tag = value[self._tag] if is_dict else getattr(value, self._tag)
+        tag = as_base(value[self._tag] if is_dict else getattr(value, self._tag))
         for constants, member in self._members:
             if constants.has(tag):
                 return member
         raise Misfit(f"{shown(tag)} fits none of {self.name}").inside(f".{self._tag}")
 
 
-def _with_tags(members: list[Form]) -> list[Form]:
-    """Return the members with one form in place of all classes with fields."""
-    classes = [
-        m for m in members if isinstance(m, Object) and not isinstance(m, RootModel)
-    ]
-    if len(classes) < 2:
-        return members
-    for tag in classes[0].forms:
-        plains = [
-            {(type(plain), plain) for _, plain in _constants_of(member, tag).pairs}
-            for member in classes
-        ]
-        if all(plains) and len(set().union(*plains)) == sum(map(len, plains)):
-            return [_Tagged(tag, classes), *(m for m in members if m not in classes)]
-    raise _look_alike(classes[0].name, classes[1].name)
+def has_tag(form: Form) -> bool:
+    """Return whether this is a dataclass with a field that can have only one text."""
+    if not (isinstance(form, Object) and is_dataclass(form.types[0])):
+        return False
+    return any(
+        isinstance(field, Constants) and field.types == (str,) and len(field.pairs) == 1
+        for field in form.forms.values()
+    )
+
+
+def _told_apart(classes: list[Object], tag: str) -> list[Object]:
+    """Return the classes, less subclasses with the tag of a base; none if it is no tag."""
+    plains = {
+        member: {(type(plain), plain) for _, plain in _constants_of(member, tag).pairs}
+        for member in classes
+    }
+    own = {
+        member: values
+        for member, values in plains.items()
+        if not any(
+            base.types[0] in member.types[0].__mro__[1:] and has_tag(base)
+            for base in classes
+            if plains[base] == values
+        )
+    }
+    sets = own.values()
+    is_tag = all(sets) and len(set().union(*sets)) == sum(map(len, sets))
+    return list(own) if is_tag else []
 
 
 def _constants_of(member: Object, name: str) -> Constants:
