@@ -21,6 +21,7 @@ from clusterkit.errors import (
     Stale,
 )
 from clusterkit.inspection.rows import read, write
+from clusterkit.wire import marks
 from clusterkit.wire.state.json_text import bytes_of, plain_of
 from clusterkit.wire.state.row import opened
 
@@ -101,11 +102,24 @@ async def edit_stored(
             stored_version, plain = opened(row["data"], request.runtime.kernel.codec)
             stored = plain if stored_version else None
     try:
-        new = unmasked(cls, plain_of(state), stored)
-        data = _text({"version": version or codec.version, "state": new})
+        new = unmasked(cls, plain_of(state), marks.without_marks(stored))
+        new = marks.with_marks(new, _kept_marks(stored, new))
+        data = marks.marked_bytes_of(
+            {"version": version or codec.version, "state": new}
+        )
     except (ValueError, RecursionError) as error:
         raise ConfigError(str(error)) from None
     return await write(request, data, revision, strict=True)
+
+
+def _kept_marks(old: Any, new: Any) -> dict[str, str]:
+    """Return the marks after an edit. A field that the edit has changed is set."""
+    values = {path: item for path, _, item in marks.members_of(new)}
+    return {
+        path: found if values[path] == item else found.removeprefix(marks.UNSET)
+        for path, name, item in marks.members_of(old)
+        if (found := marks.marks_of(name)) and path in values
+    }
 
 
 def _readable(
@@ -121,7 +135,7 @@ def _readable(
         text = data.decode(errors="backslashreplace")
         return None, masked(cls, text), str(error)
     if version:
-        return version, masked(cls, plain), None
+        return version, masked(cls, marks.without_marks(plain)), None
     if cls is None or issubclass(cls, DurableEntity) or is_secret(cls, None):
         return 0, masked(cls, shown(plain)), None
     return 0, shown(plain), None

@@ -1,7 +1,8 @@
 """A stored row as a line of `entity export`, and back.
 
 A line is `{"kind", "key", "version", "state"}`. A row that JSON cannot show without loss
-has `base64` in place of the last two: what `dump` has stored, or a damaged row.
+has `base64` in place of the last two: what `dump` has stored, or a damaged row. `unset` and
+`leftover` list the members of the state that have these marks, as JSON Pointers.
 """
 
 from __future__ import annotations
@@ -15,9 +16,11 @@ from clusterkit.errors import ConfigError
 from clusterkit.names import entity_name
 from clusterkit.text.escapes import escaped
 from clusterkit.text.spelling import did_you_mean
-from clusterkit.wire.state.json_text import bytes_of, plain_of
+from clusterkit.wire import marks
+from clusterkit.wire.state.json_text import plain_of
 
-_MEMBERS: Final = ("kind", "key", "version", "state", "base64")
+_MARKS: Final = {"unset": marks.UNSET, "leftover": marks.LEFTOVER}
+_MEMBERS: Final = ("kind", "key", "version", "state", "base64", *_MARKS)
 _EXAMPLE: Final = '{"key": "17", "version": 1, "state": …}'
 
 _json_of: Final = json.JSONEncoder(
@@ -38,13 +41,23 @@ def line_of(kind: str, key: str, row: bytes) -> str:
     with suppress(ValueError, RecursionError):  # then it is no JSON
         plain = plain_of(row)
         if type(plain) is dict and [*plain] == ["version", "state"]:
-            text = _json_of(names | plain)
+            text = _json_of(names | plain | _pointers(row))
             line = escaped(text)
             # JSON joins two half characters that follow each other.
             is_whole = line is text or json.loads(line)["state"] == plain["state"]
             if is_whole and _is_version(plain["version"]):
                 return line
     return escaped(_json_of(names | {"base64": b64encode(row).decode()}))
+
+
+def _pointers(row: bytes) -> dict[str, list[str]]:
+    found: dict[str, list[str]] = {}
+    if marks.has_marks(row):
+        for path, name, _ in marks.members_of(marks.marked_plain_of(row)["state"]):
+            for member, mark in _MARKS.items():
+                if mark in marks.marks_of(name):
+                    found.setdefault(member, []).append(path)
+    return found
 
 
 def entry_of(kind: str, line: dict[str, Any]) -> Entry:
@@ -83,8 +96,17 @@ def _encoded(line: dict[str, Any]) -> bytes:
         )
     if not _is_version(version := line["version"]):
         raise ConfigError(f"the version {version!r:.60} is not a whole number from 1")
+    given: dict[str, str] = {}
+    for member, mark in _MARKS.items():
+        paths = line.get(member, [])
+        if type(paths) is not list or not all(type(path) is str for path in paths):
+            raise ConfigError(f'"{member}" is not a list of paths such as "/user/name"')
+        given |= {path: given.get(path, "") + mark for path in paths}
     try:
-        return bytes_of(_json_of({"version": version, "state": line["state"]}))
+        state = marks.with_marks(line["state"], given) if given else line["state"]
+        return marks.marked_bytes_of({"version": version, "state": state})
+    except RecursionError:
+        raise ConfigError("the state is nested too deeply") from None
     except ValueError:
         raise ConfigError(
             'a number is not finite; write "NaN", "Infinity" or "-Infinity", in quotes'

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, Any, Final
 
+from clusterkit.wire.marks import marks_of, without_marks
 from clusterkit.wire.state.form import ALL_KINDS, Form, Misfit, shown, too_deep
 from clusterkit.wire.state.leaves import BOOL, INT, NONE, STR, Float
 
@@ -174,7 +175,8 @@ class Map(Form):
 
     def read(self, plain: Any, reading: Reading) -> Any:
         value = self._cls()
-        for key, item in self._pairs(plain):
+        for name, item in self._pairs(plain):
+            key = str(name) if reading.has_marks and marks_of(name) else name
             try:
                 is_number = self._has_numbers and type(key) is str
                 found = self._key.read(_number(key) if is_number else key, reading)
@@ -202,10 +204,22 @@ def _number(text: str) -> int | str:
         return text  # the form of the key names the problem
 
 
+class _MarkedName(Form):
+    name = "str"
+    types = kinds = (str,)
+
+    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+        marks = marks_of(value)
+        return STR.write(str(value) if marks else value, room, unknown) + marks
+
+    def read(self, plain: Any, reading: Reading) -> Any:
+        return plain
+
+
 class _Anything(Form):
     """`Any`. Nothing says what to read, so it takes only what JSON has."""
 
-    def __init__(self) -> None:
+    def __init__(self, key: Form) -> None:
         self.name = "Any"
         self.types = self.kinds = ALL_KINDS
         forms = (
@@ -215,7 +229,7 @@ class _Anything(Form):
             Float(taken=[str]),
             STR,
             Items(list, self),
-            Map(dict, STR, self),
+            Map(dict, key, self),
         )
         self._forms = {form.types[0]: form for form in forms}
 
@@ -229,7 +243,11 @@ class _Anything(Form):
         return form.write(value, room, unknown)
 
     def read(self, plain: Any, reading: Reading) -> Any:
-        return plain
+        return without_marks(plain) if reading.has_marks else plain
 
 
-ANY: Final = _Anything()
+ANY: Final = _Anything(STR)
+
+MARKED_NAME: Final = _MarkedName()
+AS_STORED: Final = _Anything(MARKED_NAME)
+"""Writes plain data with its marks."""

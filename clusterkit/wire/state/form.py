@@ -87,11 +87,15 @@ class Reading:
     Attributes:
         unknown: The unknown fields.
         has_defaults: Whether a field was missing, and has got its default.
+        has_marks: Whether names in the plain data may have marks.
+        has_stale_marks: Whether the marks of the leftovers are not those of this class.
     """
 
-    __slots__ = ("has_defaults", "unknown")
+    __slots__ = ("has_defaults", "has_marks", "has_stale_marks", "unknown")
 
-    def __init__(self) -> None:
+    def __init__(self, *, has_marks: bool = False) -> None:
+        self.has_marks = has_marks
+        self.has_stale_marks = False
         self.unknown: Unknown = {}
         self.has_defaults = False
 

@@ -17,7 +17,8 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.wire.class_codecs import MISSING
 from clusterkit.wire.class_fields import is_model, is_named_tuple
 from clusterkit.wire.declared_types import is_typed_dict
-from clusterkit.wire.state.containers import ANY
+from clusterkit.wire.marks import LEFTOVER, UNSET, marked, marks_of
+from clusterkit.wire.state.containers import ANY, AS_STORED, MARKED_NAME
 from clusterkit.wire.state.form import (
     Form,
     Misfit,
@@ -25,7 +26,6 @@ from clusterkit.wire.state.form import (
     Unsupported,
     too_deep,
 )
-from clusterkit.wire.state.leaves import STR
 from clusterkit.wire.state.unrolled import unrolled
 from clusterkit.wire.validation import MAX_DEPTH
 
@@ -67,7 +67,10 @@ class Object(Form):
 
     def finish(self) -> None:
         general = partial(Object.write, self)
-        self.write = unrolled(self.forms, self._values, general)  # type: ignore[method-assign, assignment]
+        write = unrolled(
+            self.forms, self._values, general, is_model=is_model(self._cls)
+        )
+        self.write = write  # type: ignore[method-assign, assignment]
 
     def write(self, value: Any, room: int, unknown: Unknown) -> str:
         values = self._values(value)
@@ -83,12 +86,13 @@ class Object(Form):
                     continue
                 raise Misfit("the field has no value").inside(f".{name}") from None
             try:
-                texts.append(f"{quoted(name)}:{form.write(item, room, unknown)}")
+                label = quoted(name) + self._marks(value, name)
+                texts.append(f"{label}:{form.write(item, room, unknown)}")
             except Misfit as misfit:
                 misfit.inside(f".{name}")
                 raise
         if len(values) > len(texts):
-            texts += self._undeclared(values, room, unknown)
+            texts += self._undeclared(value, values, room, unknown)
         if unknown and (found := unknown.get(id(value))) and found.cls is self._cls:
             texts += found.members
         return f"{{{','.join(texts)}}}"
@@ -106,6 +110,10 @@ class Object(Form):
                 except Misfit as misfit:
                     misfit.inside(f".{name}")
                     raise
+        if reading.has_marks and any(
+            LEFTOVER in marks_of(n) for n in plain if n in values
+        ):
+            reading.has_stale_marks = True
         if len(values) == len(plain) == len(self.forms):
             return self._instance(values)
         return self._read_other_fields(plain, values, reading)
@@ -118,14 +126,21 @@ class Object(Form):
     def _instance(self, values: dict[str, Any]) -> Any:
         """Return an instance with these attributes."""
 
+    def _marks(self, value: Any, name: str) -> str:
+        """Return the marks of an attribute of an instance."""
+        return ""
+
     def _undeclared(
-        self, values: dict[str, Any], room: int, unknown: Unknown
+        self, value: Any, values: dict[str, Any], room: int, unknown: Unknown
     ) -> list[str]:
         """Return the members for attributes that are no fields, or refuse these."""
         names = [n for n in values if n not in self.forms and not self._is_cache(n)]
         if names and self.extra is None:
             problem = f"{self.name} has no such field, so it would be lost; declare it"
             raise Misfit(problem).inside(f".{names[0]}")
+        names = [
+            marked(n, self._marks(value, n)) if type(n) is str else n for n in names
+        ]
         return _members(values, names, self.extra or ANY, room, unknown)
 
     def _is_cache(self, name: Any) -> bool:
@@ -141,29 +156,30 @@ class Object(Form):
         others = [name for name in plain if name not in self.forms]
         lacking = [n for n in self.forms if n not in plain and n not in self.optional]
         if self.extra is None:
-            self._refuse_rename(others, lacking)
+            dropped = [name for name in others if LEFTOVER not in marks_of(name)]
+            reading.has_stale_marks |= bool(dropped)
+            refuse_rename(self.name, dropped, lacking)
         for name in lacking:
             values[name] = self._default(name, values)
             reading.has_defaults = True
         if self.extra is not None:
-            values |= {name: self.extra.read(plain[name], reading) for name in others}
+            values |= {str(n): self.extra.read(plain[n], reading) for n in others}
             return self._instance(values)
         instance = self._instance(values)
         if others:
             self._keep_unknown(instance, plain, others, reading)
         return instance
 
-    def _refuse_rename(self, others: list[str], lacking: list[str]) -> None:
-        if others and lacking:
-            raise Misfit(
-                f"the row lacks {lacking[0]!r}, and has {others[0]!r:.60}, which "
-                f"{self.name} does not declare, as after a rename"
-            )
-
     def _keep_unknown(
         self, instance: Any, plain: dict[str, Any], names: list[str], reading: Reading
     ) -> None:
-        members = _members(plain, names, ANY, MAX_DEPTH, {})
+        names = [
+            marked(n, marks_of(n).removesuffix(LEFTOVER) + LEFTOVER)
+            if isinstance(n, str)
+            else n
+            for n in names
+        ]
+        members = _members(plain, names, AS_STORED, MAX_DEPTH, {})
         reading.unknown[id(instance)] = UnknownFields(instance, self._cls, members)
 
     def _default(self, name: str, values: dict[str, Any]) -> Any:
@@ -179,6 +195,21 @@ class Object(Form):
         return field.factory(dict(values)) if field.takes else field.factory()
 
 
+def refuse_rename(owner: str, dropped: list[str], lacking: list[str]) -> None:
+    """Raise a `Misfit` if a class has both lost and gained a field since a write.
+
+    Args:
+        owner: The name of the class.
+        dropped: The stored fields that the writer declared, and this class does not.
+        lacking: The fields of this class that are not stored.
+    """
+    if dropped and lacking:
+        raise Misfit(
+            f"the row lacks {lacking[0]!r}, and has {dropped[0]!r:.60}, which "
+            f"{owner} does not declare, as after a rename"
+        )
+
+
 def _members(
     values: dict[str, Any],
     names: Iterable[str],
@@ -189,7 +220,7 @@ def _members(
     texts = []
     for name in names:
         try:
-            label = STR.write(name, room, unknown)
+            label = MARKED_NAME.write(name, room, unknown)
             texts.append(f"{label}:{form.write(values[name], room, unknown)}")
         except Misfit as misfit:
             misfit.inside(f".{name}")
@@ -267,6 +298,18 @@ class _Model(Object):
         if cls.model_config.get("extra") == "allow":
             self.extra = ANY
 
+    def read(self, plain: Any, reading: Reading) -> Any:
+        model = super().read(plain, reading)
+        if model is not plain and (reading.has_marks or reading.has_defaults):
+            given = {name for name in plain if UNSET not in marks_of(name)}
+            model.__pydantic_fields_set__.difference_update(
+                model.__pydantic_fields_set__ - given
+            )
+        return model
+
+    def _marks(self, value: Any, name: str) -> str:
+        return "" if name in value.__pydantic_fields_set__ else UNSET
+
     def _values(self, value: Any) -> dict[str, Any]:
         cls = type(value)
         # To pydantic, a `Page[int]` is equal to a `Page` with the same fields.
@@ -299,7 +342,10 @@ def _generic_origin(cls: type) -> type:
 
 
 class RootModel(_Model):
-    """A `RootModel` of pydantic, which is written as its `root`."""
+    """A `RootModel` of pydantic, which is written as its `root`.
+
+    That has no name to mark, so it loads as unset if it is equal to its default.
+    """
 
     def finish(self) -> None:
         root = self.forms["root"].resolved()
@@ -312,7 +358,10 @@ class RootModel(_Model):
     def read(self, plain: Any, reading: Reading) -> Any:
         if type(plain) in self.types:
             return plain
-        return self._instance({"root": self.forms["root"].read(plain, reading)})
+        model = self._instance({"root": self.forms["root"].read(plain, reading)})
+        if not self.required and model.root == self._default("root", {}):
+            model.__pydantic_fields_set__.clear()
+        return model
 
 
 class _TypedDict(Object):

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import ConfigError, DecodeError, EncodeError, NewerState
 from clusterkit.wire.class_codecs import Findings
+from clusterkit.wire.marks import has_marks, marked_plain_of
 from clusterkit.wire.state.builder import form_of
 from clusterkit.wire.state.form import (
     Misfit,
@@ -23,7 +24,7 @@ from clusterkit.wire.state.form import (
     stand_in,
 )
 from clusterkit.wire.state.index import Index, indexes_of
-from clusterkit.wire.state.json_text import bytes_of, plain_of
+from clusterkit.wire.state.json_text import bytes_of
 from clusterkit.wire.state.objects import Object
 from clusterkit.wire.state.secrets import has_secrets
 from clusterkit.wire.state.unions import Union
@@ -160,9 +161,9 @@ class StateCodec:
             raise EncodeError(str(error)) from error.__cause__
         return bytes_of(f"{self._head}{text}}}")
 
-    def read(self, plain: Any) -> tuple[Any, Reading]:
+    def read(self, plain: Any, *, has_marks: bool = False) -> tuple[Any, Reading]:
         """Return the value for plain data of this version, and what was noticed."""
-        reading = Reading()
+        reading = Reading(has_marks=has_marks)
         return self._form.read(plain, reading), reading
 
     def _load_once(
@@ -175,11 +176,13 @@ class StateCodec:
         self._refuse_newer(version)
         plain = self._migrated(plain, version)
         try:
-            value, reading = self.read(plain)
+            value, reading = self.read(plain, has_marks=has_marks(row))
             state = State(self, value, reading.unknown)
         except Exception as error:  # noqa: BLE001 - also that of a default's factory
             cause = error if isinstance(error, EncodeError) else stand_in(error)
             raise self._unreadable(version, cause) from cause
+        # The next release tells a leftover from a rename by its mark.
+        state.is_unsaved = reading.has_stale_marks and version == self.version
         return state, reading.has_defaults or version < self.version
 
     def _refuse_newer(self, version: int) -> None:
@@ -226,7 +229,7 @@ def opened(row: bytes, codec: Codec) -> tuple[int, Any]:
             raise DecodeError(f"what dump has stored cannot be decoded: {value.reason}")
         return 0, value
     try:
-        plain = plain_of(row)
+        plain = marked_plain_of(row)
     except (ValueError, RecursionError) as error:
         raise DecodeError(f"the stored state is damaged: {error}") from None
     version = plain.get("version")
@@ -237,7 +240,7 @@ def opened(row: bytes, codec: Codec) -> tuple[int, Any]:
 
 def _save_if_random(state: State, again: State) -> None:
     """Let the next turn write a state that the next load would make differently."""
-    state.is_unsaved = state.row != again.row
+    state.is_unsaved |= state.row != again.row
 
 
 def _text(error: Exception) -> str:
@@ -311,7 +314,8 @@ class State:
         self._read(self._codec.write((initial or self._codec.initial)(), {}))
 
     def _read(self, row: bytes) -> None:
-        value, reading = self._codec.read(plain_of(row)["state"])
+        plain = marked_plain_of(row)["state"]
+        value, reading = self._codec.read(plain, has_marks=has_marks(row))
         self._take(value, reading.unknown)
 
     def _take(self, value: Any, unknown: Unknown) -> None:

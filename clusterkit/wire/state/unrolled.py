@@ -9,6 +9,7 @@ from __future__ import annotations
 from json.encoder import encode_basestring as quoted
 from typing import TYPE_CHECKING, Any, Final
 
+from clusterkit.wire.marks import UNSET
 from clusterkit.wire.state.form import Misfit
 from clusterkit.wire.state.leaves import INT, NONE, STR
 
@@ -39,13 +40,17 @@ def write(value, room, unknown):
     values = values_of(value)
     if room < 1 or id(value) in unknown or values.keys() != names:
         return general(value, room, unknown)
-    {fields}
+    {given}{fields}
     return f"{{{{{members}}}}}"
 """
 
 
 def unrolled(
-    forms: dict[str, Form], values_of: Callable[[Any], dict[str, Any]], general: Write
+    forms: dict[str, Form],
+    values_of: Callable[[Any], dict[str, Any]],
+    general: Write,
+    *,
+    is_model: bool,
 ) -> Write:
     """Return a function that does what `general` does.
 
@@ -53,6 +58,7 @@ def unrolled(
         forms: The forms of the fields.
         values_of: Returns the attributes of an instance.
         general: Writes any instance. It gets those with missing or further fields.
+        is_model: Whether an instance knows which of its fields are set.
     """
     names: dict[str, Any] = {
         "Misfit": Misfit,
@@ -63,11 +69,15 @@ def unrolled(
     }
     fields = members = ""
     for n, (name, form) in enumerate(forms.items()):
-        label = f"{',' if n else ''}{quoted(name)}:"
-        names |= {f"name{n}": name, f"label{n}": label, f"form{n}": form.resolved()}
+        label = f"{',' if n else ''}{quoted(name)}"
+        names |= {f"name{n}": name, f"form{n}": form.resolved()}
+        names |= {f"label{n}": f"{label}:", f"unset{n}": f"{label}{UNSET}:"}
         inline = "".join(_INLINE.get(each, "") for each in form.resolved().choices())
         fields += _FIELD.format(n=n, inline=inline)
-        members += f"{{label{n}}}{{text{n}}}"
-    exec(_FUNCTION.format(fields=fields, members=members), names)  # noqa: S102 - as dataclasses do
+        choice = f" if name{n} in given else unset{n}" if is_model else ""
+        members += f"{{label{n}{choice}}}{{text{n}}}"
+    given = "given = value.__pydantic_fields_set__" if is_model else ""
+    source = _FUNCTION.format(given=given, fields=fields, members=members)
+    exec(source, names)  # noqa: S102 - as dataclasses do
     write: Write = names["write"]
     return write

@@ -111,7 +111,7 @@ def test_unknown_fields_are_written_back_also_when_the_root_is_replaced(cls):
     assert state.value == cls(cents=1)
     state.value = cls(cents=2)
     state.keep(state.encode())
-    assert state.row == saved(dict, stored | {"cents": 2})
+    assert plain(state.row) == plain(saved(dict, stored | {"cents": 2}))
 
 
 def test_unknown_fields_move_with_their_object_and_survive_an_undo():
