@@ -205,8 +205,9 @@ def _number(text: str) -> int | str:
 
 
 class _MarkedName(Form):
-    name = "str"
-    types = kinds = (str,)
+    def __init__(self) -> None:
+        self.name = "str"
+        self.types = self.kinds = (str,)
 
     def write(self, value: Any, room: int, unknown: Unknown) -> str:
         marks = marks_of(value)

@@ -147,7 +147,7 @@ class Form(ABC):
     def misfit(self, value: Any) -> Misfit:
         """Return the error for a value of another type."""
         given = "None" if value is None else type(value).__name__
-        if given == self.name:
+        if given in self.name.split(" | "):
             given = f"{type(value).__module__}.{type(value).__qualname__}"
         return Misfit(f"{given} where {self.name} is declared")
 

@@ -10,6 +10,7 @@ from abc import abstractmethod
 from copy import deepcopy
 from dataclasses import is_dataclass
 from functools import cached_property, partial
+from inspect import CO_VARKEYWORDS
 from json.encoder import encode_basestring as quoted
 from types import MemberDescriptorType
 from typing import TYPE_CHECKING, Any, Final
@@ -171,7 +172,7 @@ class Object(Form):
         return instance
 
     def _keep_unknown(
-        self, instance: Any, plain: dict[str, Any], names: list[str], reading: Reading
+        self, instance: Any, plain: dict[str, Any], names: list[Any], reading: Reading
     ) -> None:
         names = [
             marked(n, marks_of(n).removesuffix(LEFTOVER) + LEFTOVER)
@@ -251,6 +252,7 @@ class _Attributes(Object):
         self._is_all_in_dict = (
             self._has_dict
             and not slots
+            and getattr(getattr(cls, "__dataclass_params__", None), "init", True)
             and all(
                 field.init
                 for field in getattr(cls, "__dataclass_fields__", {}).values()
@@ -259,6 +261,10 @@ class _Attributes(Object):
         )
         code = getattr(cls.__hash__, "__code__", None)
         self._caches_hash = _CACHED_HASH in getattr(code, "co_names", ())
+        # Such a class, as the usage of Pydantic AI, keeps any keyword as an attribute.
+        flags = getattr(getattr(cls.__init__, "__code__", None), "co_flags", 0)
+        if hasattr(cls, "__get_pydantic_core_schema__") and flags & CO_VARKEYWORDS:
+            self.extra = ANY
 
     def _values(self, value: Any) -> dict[str, Any]:
         if type(value) is not self._cls:

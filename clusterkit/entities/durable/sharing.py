@@ -1,0 +1,135 @@
+"""Finds the mutable objects that a state shares. Only a simulation pays for the search.
+
+A node keeps the objects that a handler has put into the state, and a load makes new ones.
+So a change of a shared object shows at its other places, but only until the next load.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections import deque
+from functools import lru_cache
+from sysconfig import get_path
+from types import FunctionType, ModuleType
+from typing import TYPE_CHECKING, Any, Final
+from weakref import WeakKeyDictionary
+
+from clusterkit.actors.runner import call_method
+from clusterkit.errors import EncodeError
+from clusterkit.wire.class_fields import fields_of
+from clusterkit.wire.state.form import shown
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from clusterkit.entities.durable.activation import DurableActivation
+
+    Places = dict[int, tuple[str, object]]
+    """Where objects are, by `id`. Each is kept, so that no other gets its `id`."""
+
+_CONTAINERS: Final = (dict, list, set, deque, bytearray, tuple, frozenset)
+_LIBRARIES: Final = tuple(map(get_path, ("stdlib", "purelib", "platlib")))
+_states: Final[WeakKeyDictionary[object, dict[str, Places]]] = WeakKeyDictionary()
+"""For each host, the mutable parts of each state after its last turn."""
+
+
+def refuse_shared(activation: DurableActivation) -> None:
+    """Raise an `EncodeError` if a mutable part of the state is also somewhere else."""
+    states, name = _states.setdefault(activation.runtime, {}), activation.name
+    cls: Any = activation.kind.cls
+    own: Places = {}
+    before = states.pop(name, {})
+    for path, part in _parts(activation.kept.value, "state"):
+        other = own.get(id(part))
+        if other is None and id(part) not in before:
+            other = constants_of(cls).get(id(part))
+            for key, places in states.items():
+                if other is None and id(part) in places:
+                    other = f"{places[id(part)][0]} of {key}", part
+        if other is not None:
+            # An undo would keep a shared object that is equal to the one before.
+            call_method(activation.server, activation.kept.renew)
+            raise EncodeError(
+                f"{path} is the same {type(part).__name__} as {other[0]}, so a change of "
+                "one would change both; assign a copy, such as copy.deepcopy(…)"
+            )
+        own[id(part)] = path, part
+    attributes = map(id, vars(activation.entity).values())  # they outlast a renewal
+    states[name] = {each: before[each] for each in attributes if each in before} | own
+
+
+def has_alias(activation: DurableActivation) -> bool:
+    """Return whether an attribute of the entity is a mutable part of its state."""
+    values = {id(value) for value in vars(activation.entity).values()}
+    return any(id(part) in values for _, part in _parts(activation.kept.value, "state"))
+
+
+def _parts(value: Any, path: str) -> Iterator[tuple[str, object]]:
+    """Yield the mutable objects in a state, with their paths."""
+    names, is_mutable = _layout(type(value))  # type: ignore[arg-type]
+    if is_mutable:
+        yield path, value
+    if names is not None:
+        extra = getattr(value, "__pydantic_extra__", None) or ()
+        for name in (*names, *extra):
+            yield from _parts(getattr(value, name, None), f"{path}.{name}")
+    elif isinstance(value, dict | list | tuple | deque):
+        for key, item in value.items() if isinstance(value, dict) else enumerate(value):
+            if type(item) not in (str, int):
+                yield from _parts(item, f"{path}[{shown(key)}]")
+
+
+@lru_cache(maxsize=1024)
+def _layout(cls: Any) -> tuple[tuple[str, ...] | None, bool]:
+    """Return the fields of a class, if it has any, and whether an instance can change."""
+    if issubclass(cls, _CONTAINERS) or (fields := fields_of(cls)) is None:
+        return None, issubclass(cls, dict | list | set | deque | bytearray)
+    is_frozen = (
+        getattr(getattr(cls, "__dataclass_params__", None), "frozen", False)
+        or getattr(cls, "model_config", {}).get("frozen")
+        or cls.__setattr__.__name__ == "_frozen_setattrs"  # attrs
+    )
+    return tuple(fields), bool(fields) and not is_frozen
+
+
+@lru_cache(maxsize=64)
+def constants_of(cls: Any) -> Places:
+    """Return what the modules and classes around an entity hold at the first call.
+
+    That must precede its first turn: later they may hold what a test has collected.
+    """
+    found: Places = {}
+    waiting: deque[tuple[str, Any]] = deque([(cls.__name__, cls)])
+    while waiting:
+        path, value = waiting.popleft()
+        if id(value) not in found and type(value) not in (str, int, float, bytes):
+            found[id(value)] = path, value
+            waiting += _held_by(value, path, cls.__module__)
+    return found
+
+
+def _held_by(value: Any, path: str, home: str) -> Iterable[tuple[str, Any]]:
+    """Return what an object refers to. Libraries are left out, unless one is `home`."""
+    cls: Any = type(value)
+    if issubclass(cls, dict):
+        return [(f"{path}[{shown(key)}]", item) for key, item in dict.items(value)]
+    if issubclass(cls, list | tuple | deque):
+        return [(f"{path}[{n}]", item) for n, item in enumerate(value)]
+    module: Any = value
+    if cls is not ModuleType:
+        owner = value if issubclass(cls, type | FunctionType) else cls
+        module = sys.modules.get(owner.__module__)
+    name, file = getattr(module, "__name__", ""), getattr(module, "__file__", None)
+    package = name.partition(".")[0]
+    if package != home.partition(".")[0] and (
+        package == "clusterkit" or not file or file.startswith(_LIBRARIES)
+    ):
+        return ()
+    if cls is FunctionType:
+        defaults = *(value.__defaults__ or ()), *(value.__kwdefaults__ or {}).values()
+        return [(f"a default of {path}", each) for each in defaults]
+    names = getattr(value, "__dict__", {})
+    held = [(f"{path}.{n}", item) for n, item in names.items() if n != "__builtins__"]
+    if issubclass(cls, type):
+        return [*held, (name, module), *((b.__name__, b) for b in value.__bases__)]
+    return held if names else _parts(value, path)
