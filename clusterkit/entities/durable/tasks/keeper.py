@@ -157,6 +157,17 @@ class DurableTasks(Tasks):
         for stray in self._strays:
             turn.add(UNMARKED, (stray,))
 
+    def move_volatile(self, old: Turn, new: Turn) -> None:
+        """Let the tasks that are not durable begin with another turn than their own."""
+        changes = self._changes.get(old, {})
+        for mark in [mark for mark in changes if not mark.spec.durable]:
+            self._change(new, mark, changes.pop(mark))
+
+    def forget(self, turn: Turn) -> None:
+        """Forget the tasks that a turn has started, since it will never be committed."""
+        for mark in self._changes.pop(turn, ()):
+            self._drop(mark)
+
     # Marks in turns and commits.
 
     def _add(self, mark: Mark) -> None:
