@@ -110,6 +110,9 @@ def register(
     **Enums.** A member arrives as the member of the same name. A member of an
     unregistered `IntEnum`, `StrEnum` or `(str, Enum)` arrives as a plain number or text.
 
+    **Subclasses** of `str`, `int`, `UUID`, `Decimal` and `datetime`, such as asyncpg's
+    `UUID`, arrive as the base class. Register one whose instances have attributes.
+
     **Datetimes** need no registration. A `datetime` keeps its `ZoneInfo` if the receiver
     has the same rules for that zone. Otherwise it arrives with a fixed offset.
 
