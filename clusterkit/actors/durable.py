@@ -187,10 +187,17 @@ class DurableEntity(Entity, Generic[S]):
         return old
 
     def delete(self) -> None:
-        """Remove the state, reminders and tasks of this key, with the commit of this turn.
+        """Erase this key, with the commit of this turn.
 
-        From here on `state` is `initial()` again. The tasks end without their hooks. The key
-        and its stored answers stay in the store for about a day.
+        That removes its state, reminders and tasks, and the posts that it has sent to itself
+        in earlier turns. It also removes the posts to it that are set aside, and logs them
+        as `set_aside_posts_deleted`. Other senders' waiting posts still arrive, and so do
+        those of this turn. The tasks end without their hooks. Watchers get a new snapshot.
+
+        From here on `state` is `initial()` again. For about a day the store keeps the key,
+        and no read brings it back: what `init` does counts only with a later change. Stored
+        answers stay until they expire: ten minutes after a call's deadline, and a day more
+        for an idempotency key.
         """
         _keeper(self, "delete").delete_state(self)
 

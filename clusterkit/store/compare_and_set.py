@@ -27,6 +27,9 @@ if TYPE_CHECKING:
 KEPT_US: Final = 86_400_000_000
 """Microseconds for which an unused row stays."""
 
+DELETED: Final = 1 << 62
+"""Set in the stamp of a deletion, which tells it from a row that has never had a value."""
+
 Versioned: TypeAlias = "tuple[int, bytes | None]"
 
 
@@ -119,6 +122,11 @@ select json_extract(value, '$[0]'), json_extract(value, '$[1]'),
   json_extract(value, '$[2]'), json_extract(value, '$[3]')
 from json_each(:rows) where true
 on conflict (kind, key) do update set version = excluded.version, stamp = excluded.stamp"""
+
+
+def stamp_for(bits: int, data: bytes | None) -> int:
+    """Return the stamp of a save that replaces the value, from 62 random bits."""
+    return bits | DELETED if data is None else bits
 
 
 def load_all(

@@ -138,16 +138,18 @@ class Branch:
         return list(map(tuple, found))
 
 
-def given_ctids(table: str, *columns: str) -> str:
+def given_ctids(table: str, *columns: str, also: str = "true") -> str:
     """Return PostgreSQL's condition for the entity's rows that match `given` in columns.
+
+    `also` is a further condition, on `found` and `given`.
 
     With a join, PostgreSQL often reads the whole table. If another transaction updates a row
     meanwhile, a statement finds it by its old ctid and checks its new one. Only a query that
     locks returns the new one.
     """
     match = " and ".join(f"found.{c} = given.{c}" for c in ("kind", "key", *columns))
-    ctid = f"select ctid from {table} found where {match}"  # noqa: S608
-    both = f"array[({ctid}), ({ctid} for update)]"
+    ctid = f"select ctid from {table} found where {match} and {also}"  # noqa: S608
+    both = f"array({ctid}) || array({ctid} for update)"
     return f"ctid = any (array(select unnest({both}) from given))"  # noqa: S608
 
 

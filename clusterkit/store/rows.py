@@ -19,6 +19,7 @@ from clusterkit.store.compare_and_set import (
     load_all,
     save_all,
     save_with,
+    stamp_for,
 )
 
 if TYPE_CHECKING:
@@ -103,7 +104,8 @@ class Rows:
             raise ConfigError(
                 f"version must be what load or save returned, not {version!r:.100}"
             )
-        save = Save(kind, key, version, self._database.rng.getrandbits(62), data)
+        stamp = stamp_for(self._database.rng.getrandbits(62), data)
+        save = Save(kind, key, version, stamp, data)
         if also is None:
             return await self.saves.submit(save, len(data or b""))
         work = partial(save_with, save, also)

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import json
 from functools import lru_cache
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from clusterkit.store.compare_and_set import DELETED
 from clusterkit.store.parts import to_json
 
 if TYPE_CHECKING:
@@ -20,7 +21,7 @@ with clock as materialized (select {{wall}} as now)
 select now, version{columns}
 from (select * from clock, unnest(:kinds::text[], :keys::text[])
   with ordinality given (kind, key, n)) wanted
-left join lateral (select version, value from ck_state
+left join lateral (select version, stamp, value from ck_state
   where kind = wanted.kind and key = wanted.key offset 0) found on true
 order by n"""
 
@@ -45,12 +46,14 @@ class Snapshot(NamedTuple):
         version: The version of its row or tombstone; None if it has neither.
         data: Its value; None without one.
         rows: The rows of each branch.
+        is_deleted: Whether its row is the tombstone of a deletion.
     """
 
     now: int
     version: int | None
     data: bytes | None
     rows: dict[Branch, list[Row]]
+    is_deleted: bool
 
 
 def read_snapshots(
@@ -60,16 +63,34 @@ def read_snapshots(
 ) -> list[Snapshot]:
     """Return a snapshot for each kind and key."""
     engine = transaction.dialect.engine
-    columns = (_VALUE[engine], *(branch.as_json[engine] for branch in branches))
+    columns = (
+        "stamp",
+        _VALUE[engine],
+        *(branch.as_json[engine] for branch in branches),
+    )
     snapshots = []
-    for now, version, value, *found in _select(keys, columns, transaction):
+    for now, version, stamp, value, *found in _select(keys, columns, transaction):
         if engine == "sqlite":
             data = None if value is None else bytes.fromhex(value)
         else:
-            data, found = value, [json.loads(text or "[]") for text in found]  # noqa: PLW2901
-        rows = {b: b.rows(listed) for b, listed in zip(branches, found, strict=True)}
-        snapshots.append(Snapshot(now, version, data, rows))
+            data = value
+        rows = {b: _rows(b, listed) for b, listed in zip(branches, found, strict=True)}
+        is_deleted = data is None and (stamp or 0) >= DELETED
+        snapshots.append(Snapshot(now, version, data, rows, is_deleted))
     return snapshots
+
+
+def read_branch(
+    keys: Sequence[tuple[str, str]], branch: Branch, transaction: Transaction
+) -> list[list[Row]]:
+    """Return the rows of one branch for each kind and key."""
+    column = branch.as_json[transaction.dialect.engine]
+    return [_rows(branch, row[2]) for row in _select(keys, (column,), transaction)]
+
+
+def _rows(branch: Branch, found: str | list[list[Any]] | None) -> list[Row]:
+    """PostgreSQL returns the JSON of a branch as text, and null without rows."""
+    return branch.rows(json.loads(found) if isinstance(found, str) else found or [])
 
 
 def read_versions(

@@ -14,7 +14,8 @@ place of `dispatch` and `complete`:
 
 A post from outside is a turn without a handler; `outside_posts` lets it pass a running
 one. `late_restart` lets the tasks of an entity outlast a crash. `revalidation` ends the
-entities that another node has changed.
+entities that another node has changed. `creation` and `deletion` have the rules for a key
+without a value.
 
 Anything else joins a commit through the `Turn`: `add` takes a row, `add_source` asks
 for rows when the commit begins, and `after_commit` takes a callback. An undo drops all

@@ -16,7 +16,7 @@ from clusterkit.actors.runner import call_method, run_method
 from clusterkit.actors.server import Caller, GenServer
 from clusterkit.actors.turn import WAKE, current_turn
 from clusterkit.entities.activation import Activation
-from clusterkit.entities.durable import outcome, reminders
+from clusterkit.entities.durable import creation, outcome, reminders
 from clusterkit.entities.durable.answers.answers import Answers
 from clusterkit.entities.durable.answers.ticket import unwrap
 from clusterkit.entities.durable.gate import Gate
@@ -57,16 +57,20 @@ class DurableActivation(Activation):
 
     Attributes:
         answers: What it remembers of its callers; only in a run.
+        deleting: The turn whose deletion waits at the gate; see `deletion`.
         gate: The turns that are not confirmed yet. Each run has a new one.
         inbox: Delivers its posts; None while it knows of none.
         kept: The entity's `state`, and its encoding after the last turn; only in a run.
         late_restart: The restart that waits for the tasks of this run, after a crash.
         storing: Set by the task that stores posts beside a turn; None without that task.
         turn: The turn that has begun and not ended.
+        withheld: The first turn of a key without a value, until something needs it; see
+            `creation`.
     """
 
     __slots__ = (
         "answers",
+        "deleting",
         "durables",
         "gate",
         "inbox",
@@ -74,6 +78,7 @@ class DurableActivation(Activation):
         "late_restart",
         "storing",
         "turn",
+        "withheld",
     )
 
     has_gate: ClassVar[bool] = True
@@ -91,6 +96,8 @@ class DurableActivation(Activation):
         self.mailbox = DurableMailbox(self.mailbox.mark, self.mailbox.byte_mark)
         self.storing: trio.Event | None = None
         self.turn: Turn | None = None
+        self.deleting: Turn | None = None
+        self.withheld: Turn | None = None
 
     @property
     def entity(self) -> DurableEntity[Any]:
@@ -113,6 +120,8 @@ class DurableActivation(Activation):
 
     def has_tasks(self) -> bool:
         """Return whether a task was started, and its end is not committed."""
+        if self.withheld is not None:
+            return super().has_tasks()
         return (tasks := self.tasks) is not None and tasks.has_marks()
 
     # Start.
@@ -123,7 +132,7 @@ class DurableActivation(Activation):
         finder = self.durables.finders.get(self.kind.name)
         if finder is not None and not loaded.rows[MARKS]:
             finder.resumed(self.name)
-        self.gate = Gate(self, loaded.version)
+        self.gate = Gate(self, loaded.version, is_deleted=loaded.is_deleted)
         self.kept = self.state_of(loaded.data)
         self.answers = Answers(self, loaded)
         turn = self.begin()
@@ -131,7 +140,7 @@ class DurableActivation(Activation):
             if finder is not None and (marks := loaded.rows[MARKS]):
                 typed("DurableTasks", self.tasks_of(self.server)).resume(turn, marks)
             await run_method(self.server, self.server.init)
-            outcome.keep_value(turn)
+            await outcome.finish(turn)
         except BaseException:
             turn.drop_effects()
             if self.tasks is not None and self.runtime.ending is None:
@@ -139,7 +148,9 @@ class DurableActivation(Activation):
             raise
         finally:
             self._leave(turn)
-        if turn.has_effects:  # otherwise the load is its check
+        if turn.has_changes and loaded.data is None and not loaded.rows.get(MARKS):
+            creation.withhold(self, turn)
+        elif turn.has_effects:  # otherwise the load is its check
             self.gate.add(turn)
 
     def state_of(self, row: bytes | None) -> State:
@@ -204,6 +215,8 @@ class DurableActivation(Activation):
 
     def begin(self, record: Record | None = None, origin: Any = None) -> Turn:
         """Begin a turn in the entity's task; `end` must follow."""
+        if self.withheld is not None and origin is not None:
+            creation.release_for_message(self)
         turn = self.turn = Turn(self, record, origin)
         self.current_caller = None
         self.mailbox.on_post = partial(store_beside_turn, self)
@@ -216,6 +229,8 @@ class DurableActivation(Activation):
         """Pass a turn to the gate; after a crash the entity starts anew."""
         self._leave(turn)
         turn.error = None  # its traceback holds the frames of the handler
+        if self.withheld is not None:
+            creation.release_for_change(self, turn)
         self.gate.add(turn)
         if turn.crash is not None:
             restart_after_crash(self, turn.crash)
@@ -263,10 +278,10 @@ class DurableActivation(Activation):
         """Read the posts in the store; return False if the entity does not run."""
         if self.state != "running":
             return False
-        if self.inbox is None:
-            self.inbox = Inbox(self)
-        else:
+        if self.inbox is not None:
             self.inbox.wake()
+        elif self.deleting is None:
+            self.inbox = Inbox(self)
         return True
 
     def _leave_task(self) -> bool:
@@ -287,7 +302,7 @@ class DurableActivation(Activation):
         self.kept.value = value
 
     def delete_state(self, entity: DurableEntity[Any]) -> None:
-        """Reset the state, and let the commit remove the value, reminders and tasks."""
+        """Reset the state, and let the commit remove all that the key has."""
         turn = self.open_turn(entity, "self.delete()")
         self.kept.reset(entity.initial)
         turn.deleted = self.kept.encode()
@@ -370,6 +385,7 @@ class DurableActivation(Activation):
         """End the tasks, and wait for the turns at the gate, whatever has ended the run."""
         self.current, self.state = None, "closing"
         self._abort_turn()
+        creation.discard(self)
         if (tasks := self.tasks) is not None:
             reason = await tasks.close(reason)
             tasks.release()
@@ -390,7 +406,8 @@ class DurableActivation(Activation):
     def _lose(self, lost: tuple[int, int], reason: str) -> None:
         super()._lose(lost, reason)
         self._abort_turn()
-        inbox, self.inbox, self.late_restart = self.inbox, None, None
+        inbox, self.inbox = self.inbox, None
+        self.deleting = self.late_restart = self.withheld = None
         if inbox is not None and self.gate.failure is None:  # or else at the next look
             self.durables.posts.wake(self.name)
         if hasattr(self, "kept"):

@@ -82,7 +82,8 @@ class Committer:
         for gate in gates:
             del self._commits.gates[gate]
             group = gate.seal()
-            value = group.value if group.changes_value else KEEP
+            # A deleted key is deleted again, so that its tombstone still says so.
+            value = group.value if group.changes_value or gate.is_deleted else KEEP
             batch[gate] = commit = Commit(*_row_of(gate), value, group.rows())
             size += commit.size
             if size >= BATCH_BYTES:

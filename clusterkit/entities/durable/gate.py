@@ -98,10 +98,12 @@ class Gate:
     Args:
         activation: The entity.
         version: The version of the row that it has loaded.
+        is_deleted: Whether that row is the tombstone of a deletion.
 
     Attributes:
         version: The version that it has loaded or committed last.
         has_committed: Whether that was a commit.
+        is_deleted: Whether the key is deleted, with the turns that were sent so far.
         waiting: The turns for the next commit or check.
         sent: Those of the one that is under way.
         failure: Why one was not confirmed. No later turn of this run counts.
@@ -112,15 +114,19 @@ class Gate:
         "activation",
         "failure",
         "has_committed",
+        "is_deleted",
         "sent",
         "version",
         "waiting",
     )
 
-    def __init__(self, activation: DurableActivation, version: int) -> None:
+    def __init__(
+        self, activation: DurableActivation, version: int, *, is_deleted: bool = False
+    ) -> None:
         self.activation = activation
         self.version = version
         self.has_committed = False
+        self.is_deleted = is_deleted
         self.waiting: Group | None = None
         self.sent: Group | None = None
         self.failure: StoreError | None = None
@@ -190,6 +196,8 @@ class Gate:
         group, self.waiting = self.waiting, None
         assert group is not None  # noqa: S101 - it has enlisted with them
         self.sent = group
+        if group.changes_value:
+            self.is_deleted = group.value is None
         self._wake()
         return group
 

@@ -14,6 +14,7 @@ from clusterkit.actors.callables import not_awaited, result_of
 from clusterkit.actors.durable import later_refused
 from clusterkit.actors.handlers import LATER
 from clusterkit.actors.runner import call_method
+from clusterkit.entities.durable.deletion import finish_deletion
 from clusterkit.entities.durable.encoded_answer import encode_error, encode_value
 from clusterkit.errors import CallError, EncodeError, MessageTooLarge
 from clusterkit.runtime.crash_barrier import is_crash
@@ -51,7 +52,7 @@ class Refusal(Exception):
         self.error = error
 
 
-async def run_turn(
+async def run_turn(  # noqa: C901 - every message passes it, and each frame costs
     turn: Turn,
     instead: Callable[[Handler | None], Awaitable[bool]] | None = None,
 ) -> None:
@@ -76,6 +77,8 @@ async def run_turn(
             around.begin()
         if instead is None or not await instead(handler):
             _keep(turn, handler, await _call(turn, handler, record))
+            if turn.deleted is not None:
+                await finish_deletion(turn)
     except BaseException as raised:  # the crash barrier
         turn.has_ended = True
         error = raised.error if isinstance(raised, Refusal) else ungrouped(raised)
@@ -110,12 +113,20 @@ async def run_info(turn: Turn, handle: Callable[[], Awaitable[None]]) -> None:
     """Run a turn that has no sender, and that middleware does not see."""
     try:
         await handle()
-        keep_value(turn)
+        await finish(turn)
     except BaseException as error:  # the crash barrier
         turn.has_ended = True
         if not is_crash(error):
             raise
         _fail(turn, error, is_answer=False)
+
+
+async def finish(turn: Turn) -> None:
+    """Keep what a turn without an answer has done."""
+    keep_value(turn)
+    if turn.deleted is not None:
+        turn.has_ended = True
+        await finish_deletion(turn)
 
 
 def _call(turn: Turn, handler: Handler | None, record: Record) -> Awaitable[Any]:
@@ -164,6 +175,7 @@ def keep_value(turn: Turn) -> None:
     state, row = activation.kept, activation.kept.encode()
     if row == turn.deleted:
         activation.kept = activation.state_of(None)
+        activation.kept.is_unsaved = False  # a random default must not revive the key
         turn.changes_value = True
         return
     if turn.deleted is not None or state.is_change(row):

@@ -16,11 +16,11 @@ from clusterkit.entities.durable.tasks.parts import MARKS
 from clusterkit.errors import StoreError
 from clusterkit.logs import log
 from clusterkit.store.batch import BatchQueue
-from clusterkit.store.compare_and_set import Save, holds
+from clusterkit.store.compare_and_set import Save, holds, stamp_for
 from clusterkit.store.parts import to_json
 from clusterkit.store.rows import MAX_KIND, check_text
 from clusterkit.store.schema import DURABLE, TASKS, Addition, add_view, prepare_addition
-from clusterkit.store.snapshots import read_snapshots, read_versions
+from clusterkit.store.snapshots import read_branch, read_snapshots, read_versions
 from clusterkit.store.sweep import STEP, TIMEOUT
 
 if TYPE_CHECKING:
@@ -113,12 +113,14 @@ class Loaded(NamedTuple):
         data: Its value; None without one.
         rows: The rows of each branch.
         now: The store's time in microseconds.
+        is_deleted: Whether its row is the tombstone of a deletion.
     """
 
     version: int
     data: bytes | None
     rows: dict[Branch, list[Row]]
     now: int
+    is_deleted: bool = False
 
 
 class Tables:
@@ -136,6 +138,7 @@ class Tables:
         self._branches = (*_BRANCHES, MARKS) if has_tasks else _BRANCHES
         self._loads = BatchQueue(database, self._load_batch)
         self._look_ups = BatchQueue(database, self._look_up_batch)
+        self._reads: dict[Branch, BatchQueue[tuple[str, str], list[Row]]] = {}
         self._time = trio.lowlevel.current_clock().current_time
         self._ahead = 0.0
         self._is_prepared = False
@@ -181,6 +184,17 @@ class Tables:
         names = check_text(kind, "kind", MAX_KIND), check_text(key, "key")
         return await self._loads.submit(names)
 
+    async def read(self, branch: Branch, kind: str, key: str) -> list[Row]:
+        """Return the rows of an entity in a branch that a load leaves out.
+
+        Raises:
+            StoreError: As for `load`.
+        """
+        if branch not in self._reads:
+            run = partial(self._read_batch, branch)
+            self._reads[branch] = BatchQueue(self._database, run)
+        return await self._reads[branch].submit((kind, key))
+
     async def commit(self, commits: Sequence[Commit]) -> list[int | StoreError]:
         """Run commits as one transaction, each at most once.
 
@@ -199,7 +213,7 @@ class Tables:
         return await self._rows.save_batch([
             Save(kind, key, version, stamp, None, keeps=True, parts=rows)
             if value is KEEP
-            else Save(kind, key, version, stamp, value, parts=rows)
+            else Save(kind, key, version, stamp_for(stamp, value), value, parts=rows)
             for (kind, key, version, value, rows), stamp in zip(commits, stamps, strict=True)
         ])  # fmt: skip
 
@@ -252,9 +266,15 @@ class Tables:
         found = await self._database.read_replicated(work)
         self._set_clock(found[0].now)
         return [
-            Loaded(-now if version is None else version, data, rows, now)
-            for now, version, data, rows in found
+            Loaded(-now if version is None else version, data, rows, now, is_deleted)
+            for now, version, data, rows, is_deleted in found
         ]
+
+    async def _read_batch(
+        self, branch: Branch, keys: list[tuple[str, str]]
+    ) -> list[list[Row]]:
+        work = partial(read_branch, keys, branch)
+        return (await self._database.request(work, "read"))[0]
 
     async def _look_up_batch(
         self, requests: list[list[tuple[str, str, str]]]

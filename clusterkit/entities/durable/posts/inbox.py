@@ -58,6 +58,7 @@ class Inbox:
 
     def end(self) -> None:
         """Deliver nothing more. A later wake-up or look makes a new inbox."""
+        self._posts.clear()
         if self._activation.inbox is self:
             self._activation.inbox = None
 

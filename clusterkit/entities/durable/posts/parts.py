@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from clusterkit.entities.durable.posts.post import HURRIED
-from clusterkit.store.parts import Part, given_ctids
+from clusterkit.entities.durable.posts.post import HURRIED, SET_ASIDE
+from clusterkit.store.parts import Branch, Part, given_ctids
 
 POSTED: Final = Part(
     "posted",
@@ -37,3 +37,21 @@ POSTPONED: Final = Part(
 )
 """Gives a post the time of its next try, or sets it aside. An operator may have hurried
 it since it was read."""
+
+_IS_CLEARED: Final = f"(found.sender = given.name or found.due = {SET_ASIDE})"
+
+CLEARED: Final = Part(
+    "cleared",  # SQLite runs parts in the order of their names, so `POSTED` comes later
+    {"name": str},
+    f"delete from ck_post where {given_ctids('ck_post', also=_IS_CLEARED)}",  # noqa: S608
+    sqlite=f"""delete from ck_post where id in (select found.id from given
+    cross join ck_post found using (kind, key) where {_IS_CLEARED})""",  # noqa: S608
+)
+"""Deletes the posts that an entity has sent to itself, and those that are set aside."""
+
+SET_ASIDE_POSTS: Final = Branch(
+    {"id": int, "sender": str, "data": bytes},
+    f"""select id, sender, substr(data, 1, 256) as data from ck_post
+    where kind = wanted.kind and key = wanted.key and due = {SET_ASIDE}""",  # noqa: S608
+)
+"""The posts to an entity that are set aside, each with the beginning of its message."""

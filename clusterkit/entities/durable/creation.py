@@ -1,0 +1,49 @@
+"""Withholds the first turn of a key that has no value, so that looking creates nothing.
+
+That turn writes what `init` has done, and any random default. For a key that was never
+deleted, it joins the commit of the first message; a watcher sends none. For a deleted key,
+it joins only a turn that changes the state, a reminder or a durable task.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from clusterkit.entities.durable.turn import Turn
+
+if TYPE_CHECKING:
+    from clusterkit.entities.durable.activation import DurableActivation
+
+
+def withhold(activation: DurableActivation, first: Turn) -> None:
+    """Keep the first turn from the gate. Its tasks that need no row begin all the same."""
+    activation.withheld, rest = first, Turn(activation)
+    if activation.tasks is not None:
+        activation.tasks.move_volatile(first, rest)
+    if rest.has_effects:
+        activation.gate.add(rest)
+
+
+def release_for_message(activation: DurableActivation) -> None:
+    """Commit the first turn, since a message has come; unless the key is deleted."""
+    if not activation.gate.is_deleted:
+        _release(activation)
+
+
+def release_for_change(activation: DurableActivation, turn: Turn) -> None:
+    """Commit the first turn with one that has ended, if that builds on it."""
+    if turn.changes_value or any(s is not activation.answers for s in turn.sources):
+        _release(activation)
+
+
+def discard(activation: DurableActivation) -> None:
+    """Forget the first turn, as the run ends. The next run has one of its own."""
+    first, activation.withheld = activation.withheld, None
+    if first is not None and activation.tasks is not None:
+        activation.tasks.forget(first)
+
+
+def _release(activation: DurableActivation) -> None:
+    first, activation.withheld = activation.withheld, None
+    if first is not None:
+        activation.gate.add(first)

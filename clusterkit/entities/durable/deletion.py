@@ -1,0 +1,58 @@
+"""What `self.delete()` does to the posts and the watchers of its entity.
+
+Its commit removes the posts that the entity has sent to itself, and those that are set
+aside. That statement must see all earlier turns, so the deleting turn waits for their
+commit before it ends. The entity reads no posts until its own commit.
+"""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from clusterkit.entities.durable.posts.parts import CLEARED, SET_ASIDE_POSTS
+from clusterkit.entities.durable.posts.post import event_of
+from clusterkit.errors import StoreError
+from clusterkit.logs import log
+
+if TYPE_CHECKING:
+    from clusterkit.entities.durable.activation import DurableActivation
+    from clusterkit.entities.durable.turn import Turn
+    from clusterkit.store.engine import Row
+
+logger = logging.getLogger("clusterkit.entities")
+
+MAX_LOGGED: Final = 20
+"""Posts that the log names, of those that one deletion removes."""
+
+
+async def finish_deletion(turn: Turn) -> None:
+    """Prepare the commit of a turn whose handler has called `delete`, and has returned."""
+    activation = turn.activation
+    gate, tables = activation.gate, activation.durables.tables
+    await gate.wait_for_ended()
+    try:
+        rows = await tables.read(SET_ASIDE_POSTS, activation.kind.name, activation.key)
+    except StoreError as error:  # as if the commit had failed: the turn runs again
+        gate.fail(error)
+        return
+    if activation.inbox is not None:
+        activation.inbox.end()
+    activation.deleting = turn
+    turn.add(CLEARED, (activation.name,))
+    turn.after_commit(partial(_after_commit, activation, turn, sorted(rows)))
+
+
+def _after_commit(activation: DurableActivation, turn: Turn, posts: list[Row]) -> None:
+    if posts:
+        named = [
+            f"{n} {event_of(data)} from {by}" for n, by, data in posts[:MAX_LOGGED]
+        ]
+        fields = {"entity": activation.name, "n": len(posts), "posts": ", ".join(named)}
+        log(logger, logging.WARNING, "set_aside_posts_deleted", **fields)
+    if activation.runtime.feeds is not None:
+        activation.runtime.feeds.outdated(activation.name)
+    if activation.deleting is turn:
+        activation.deleting = None
+        activation.wake_for_posts()
