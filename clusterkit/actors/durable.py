@@ -197,7 +197,7 @@ class DurableEntity(Entity, Generic[S]):
         From here on `state` is `initial()` again. For about a day the store keeps the key,
         and no read brings it back: what `init` does counts only with a later change. Stored
         answers stay until they expire: ten minutes after a call's deadline, and a day more
-        for an idempotency key.
+        for an idempotency key. `ClusterNode.erase` removes them at once, and all posts.
         """
         _keeper(self, "delete").delete_state(self)
 

@@ -100,7 +100,10 @@ class Committer:
                     await self._commit({gate: commit})
                 return
             results = [error.with_traceback(None)] * len(batch)
-        for gate, result in zip(batch, results, strict=True):
+        for (gate, commit), result in zip(batch.items(), results, strict=True):
+            if type(commit.value) is bytes and type(result) is int:
+                versions = gate.activation.durables.versions
+                versions.note_stored(commit.kind, commit.key, commit.value)
             gate.settle(result)
 
     async def _check(self, gates: list[Gate]) -> None:

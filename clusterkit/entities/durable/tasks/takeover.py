@@ -98,6 +98,7 @@ class Takeover:
             now, rng = trio.current_time(), self._durables.host.runtime.kernel.rng
             contest.due, contest.pause_end = now + FIRST_LOOK, now
             contest.losses += 1
+            contest.has_rival |= contest.losses > 1
             if contest.losses > FREE_LOSSES:
                 contest.pause_end += retry_pause(contest.losses, rng)
 
