@@ -197,3 +197,11 @@ async def test_only_a_host_without_announced_versions_is_waited_for(sim):
     with pytest.raises(NewerState) as raised:
         await old.call("till/k", "add", 1, timeout=2)
     assert (raised.value.is_final, alert()) == (False, 0)
+
+
+@once
+async def test_a_commit_leaves_a_pointer_for_a_store_with_many_rows(sim):
+    await released(sim, New, "k")
+    fill(sim)
+    _, alert = await start(sim, "old", Old)
+    assert alert() == 1
