@@ -10,7 +10,6 @@ from typing import Any, Final
 
 from clusterkit.wire import registration
 from clusterkit.wire.messages import LEAVES
-from clusterkit.wire.subclasses import as_base
 from clusterkit.wire.undecodable import Undecodable as Undecodable  # noqa: PLC0414
 
 MAX_DEPTH: Final = 64
@@ -52,6 +51,9 @@ def check_container(value: Any, room: int) -> None:
 
 def is_key(key: Any) -> bool:
     """Return whether a value is sent as one of `KEYS`."""
+    # Imported late: its `decimal` and `uuid` would slow down `import clusterkit`.
+    from clusterkit.wire.subclasses import as_base  # noqa: PLC0415
+
     return type(as_base(key)) in KEYS and not registration.registered_name(type(key))
 
 

@@ -5,12 +5,12 @@ Nothing guarantees that such code loses nothing, so each value is read back when
 
 from __future__ import annotations
 
-import json
 import sys
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.wire.class_codecs import MISSING, Reader
+from clusterkit.wire.marks import marked_plain_of
 from clusterkit.wire.registration import (
     record_parts,
     record_whole,
@@ -28,6 +28,7 @@ from clusterkit.wire.state.form import (
     stand_in,
     too_deep,
 )
+from clusterkit.wire.state.json_text import bytes_of
 from clusterkit.wire.state.leaves import LEAVES, STR
 from clusterkit.wire.subclasses import as_base
 
@@ -78,8 +79,7 @@ class Converted(Form):
     def write(self, value: Any, room: int, unknown: Unknown) -> str:
         try:
             text = self._content.write(self._take(value), room, unknown)
-            plain = json.loads(text)
-            back = self.read(plain, Reading())
+            back = self.read(marked_plain_of(bytes_of(text)), Reading(has_marks=True))
             again = self._content.write(self._take(back), room, unknown)
         except Misfit:
             raise
@@ -169,7 +169,7 @@ class Content(Form):
         if type(plain) is not dict:
             return plain
         mark = next(iter(plain), "")
-        if not (type(mark) is str and mark.startswith(_MARK)):
+        if not (isinstance(mark, str) and mark.startswith(_MARK)):
             return self._object.read(plain, reading)
         cls = registered_class(mark[2:]) if mark.startswith(_MARK, 1) else None
         form = self._marked.get(mark[1:]) if cls is None else self._form_of(cls)

@@ -3,7 +3,7 @@
 from datetime import date, datetime
 from decimal import Decimal
 from enum import IntEnum
-from typing import Literal
+from typing import Any, Literal
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -13,6 +13,7 @@ from asyncpg.pgproto.pgproto import UUID as PgUUID  # noqa: N811
 from psycopg.types.numeric import Int8
 
 from clusterkit import register
+from clusterkit.actors.typecheck.annotations import compile_test
 from clusterkit.errors import EncodeError
 from tests.durable.state.rows import loaded, saved
 from tests.durable.test_digest import digest
@@ -74,6 +75,7 @@ def test_a_state_has_the_row_of_the_base(value, base):
     ("annotation", "value", "base"),
     [
         (Literal["a"] | None, Safe("a"), "a"),
+        (Any, {Safe("a"): [Int8(1), Safe("b")]}, {"a": [1, "b"]}),
         (float, Int8(1), 1),
         (Decimal | None, Int8(1), 1),
     ],
@@ -109,6 +111,15 @@ def test_the_keys_of_a_message_may_be_subclasses():
 def test_a_registered_subclass_keeps_its_class():
     register(Amount, encode=str, decode=Amount)
     assert type(carry(Amount(1))) is Amount
+
+
+def test_a_refusal_tells_classes_of_one_name_apart():
+    other = type("UUID", (), {"__module__": "driver"})()
+    with pytest.raises(EncodeError, match=r"driver\.UUID where UUID \| None"):
+        saved(UUID | None, other)
+    with pytest.raises(EncodeError, match=r"driver\.UUID is not a type"):
+        encode(other)
+    assert compile_test(UUID | None, {}).misfit(other).given == "driver.UUID"
 
 
 def test_what_would_lose_something_is_refused():

@@ -83,6 +83,23 @@ def test_a_part_keeps_its_class(part):
     assert vars(back) == vars(part)
 
 
+@dataclass(init=False)
+class Usage:
+    tokens: int = 0
+
+    def __init__(self, **counts):
+        vars(self).update(counts)
+
+    @classmethod
+    def __get_pydantic_core_schema__(cls, source, handler):
+        return handler(source)
+
+
+def test_a_class_that_keeps_any_keyword_comes_back():
+    back = assert_comes_back(Usage, Usage(searches=2))
+    assert (back.tokens, back.searches) == (0, 2)
+
+
 def test_a_row_names_a_class_only_where_the_tag_cannot_tell():
     assert plain(saved(list[Binary], [Binary(b""), Image(b"")])) == [
         {"data": "", "kind": "binary"},
