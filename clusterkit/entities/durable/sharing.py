@@ -14,6 +14,7 @@ from types import FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakKeyDictionary
 
+from clusterkit.actors.handlers import Marked
 from clusterkit.actors.runner import call_method
 from clusterkit.errors import EncodeError
 from clusterkit.wire.class_fields import fields_of
@@ -110,6 +111,8 @@ def constants_of(cls: Any) -> Places:
 
 def _held_by(value: Any, path: str, home: str) -> Iterable[tuple[str, Any]]:
     """Return what an object refers to. Libraries are left out, unless one is `home`."""
+    if issubclass(type(value), Marked):
+        value = value.handler.function
     cls: Any = type(value)
     if issubclass(cls, dict):
         return [(f"{path}[{shown(key)}]", item) for key, item in dict.items(value)]

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.wire.marks import marks_of, without_marks
 from clusterkit.wire.state.form import ALL_KINDS, Form, Misfit, shown, too_deep
 from clusterkit.wire.state.leaves import BOOL, INT, NONE, STR, Float
+from clusterkit.wire.subclasses import as_base
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -235,7 +236,7 @@ class _Anything(Form):
         self._forms = {form.types[0]: form for form in forms}
 
     def write(self, value: Any, room: int, unknown: Unknown) -> str:
-        form = self._forms.get(type(value))
+        form = self._forms.get(type(value)) or self._forms.get(type(as_base(value)))
         if form is None:
             raise Misfit(
                 f"{type(value).__name__} where Any is declared, which takes only the "

@@ -1,0 +1,159 @@
+"""A row says which fields of a model are unset, and which members are leftovers."""
+
+import json
+from dataclasses import dataclass, field, make_dataclass
+from pathlib import Path
+from typing import Any, Literal
+
+import pytest
+from pydantic import BaseModel, RootModel, Secret
+
+from clusterkit.cli.entity.row_lines import entry_of, line_of
+from clusterkit.errors import ConfigError, DecodeError
+from clusterkit.inspection.stored_state import _kept_marks
+from clusterkit.wire.marks import UNSET, marked_plain_of
+from tests.durable.state.rows import assert_comes_back, loaded, plain, saved
+
+ROWS = {
+    name: text.encode()
+    for name, text in json.loads(
+        Path(__file__).with_name("marked_rows.json").read_text()
+    ).items()
+}
+
+
+class Patch(BaseModel, frozen=True):
+    name: str | None = None
+    email: str | None = None
+
+
+class Cat(BaseModel):
+    kind: Literal["cat"] = "cat"
+    lives: int = 9
+
+
+class Dog(BaseModel):
+    kind: Literal["dog"] = "dog"
+
+
+class Open(BaseModel, extra="allow"):
+    known: Any = None
+
+
+class Patches(RootModel[list[Patch]]):
+    root: list[Patch] = []
+
+
+@dataclass
+class Holder:
+    patches: dict[str, Patch] = field(default_factory=dict)
+
+
+def given(value):
+    """Return the `model_fields_set` of all models in a value."""
+    if isinstance(value, Secret):
+        return given(value.get_secret_value())
+    if isinstance(value, BaseModel):
+        return sorted(value.model_fields_set), given(vars(value))
+    if isinstance(value, dict | Holder):
+        return given([*getattr(value, "__dict__", value).values()])
+    if isinstance(value, list | tuple | frozenset):
+        items = [given(item) for item in value]
+        return sorted(items) if isinstance(value, frozenset) else items
+    return None
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value"),
+    [
+        (Patch, Patch(email=None)),
+        (list[Patch | None], [Patch(), None, Patch(name='"\t:')]),
+        (Holder, Holder({'a/~"\t:': Patch(name="a"), "b": Patch()})),
+        (frozenset[Patch], frozenset([Patch(name="b"), Patch(email="a")])),
+        (list[Cat | Dog], [Cat(lives=9), Dog(), Dog(kind="dog")]),
+        (list[Patches], [Patches(), Patches([Patch(name="a")])]),
+        (list[Open], [Open(more={"a": 1}), Open(known=None)]),
+        (Secret[Patch], Secret(Patch(name="a"))),
+    ],
+)
+def test_the_set_fields_survive_a_load_and_an_export(annotation, value):
+    assert given(assert_comes_back(annotation, value)) == given(value)
+    row = saved(annotation, value)
+    line = json.loads(line_of("kind", "key", row))
+    assert line["state"] == plain(row)
+    assert entry_of("kind", line).row == row
+
+
+def test_a_change_of_the_set_alone_counts_and_is_undone():
+    state = loaded(Cat, saved(Cat, Cat()))
+    state.value.lives = 9
+    assert state.is_change(state.encode())
+    state.undo()
+    assert state.value.model_fields_set == set()
+
+
+def test_a_row_without_marks_has_its_fields_set_and_a_new_field_is_unset():
+    assert loaded(Patch, {"name": None}).value.model_fields_set == {"name"}
+
+
+def test_the_set_follows_a_model_that_migrate_moves():
+    options = {"version": 2, "migrate": lambda old, _: {"patches": {"a": {**old}}}}
+    patch = loaded(Holder, ROWS["unset"], **options).value.patches["a"]
+    assert patch.model_fields_set == {"name"}
+
+
+@pytest.mark.parametrize("annotation", [Any, dict[str, Any], Open])
+def test_no_marked_name_reaches_a_state(annotation):
+    value = dict(loaded(annotation, ROWS["leftover"]).value)
+    assert {type(name) for name in (*value, *value["plan"])} == {str}
+
+
+@pytest.mark.parametrize("row", ROWS.values())
+def test_stored_rows_load_and_are_written_back(row):
+    state = loaded(Patch, row)
+    assert state.value.model_dump(exclude_unset=True) == {"name": "Anna"}
+    assert (state.row, state.is_unsaved) == (row, False)
+    assert entry_of("kind", json.loads(line_of("kind", "key", row))).row == row
+
+
+def test_an_import_refuses_a_list_that_has_no_paths():
+    with pytest.raises(ConfigError, match='"unset" is not a list of paths'):
+        entry_of("kind", {"key": "a", "version": 1, "state": {}, "unset": "/name"})
+
+
+def test_an_edit_sets_only_the_fields_that_it_changes():
+    old = marked_plain_of(saved(Patch, Patch()))["state"]
+    assert _kept_marks(old, {"name": "Anna", "email": None}) == {
+        "/name": "",
+        "/email": UNSET,
+    }
+
+
+def release(*names):
+    return list[make_dataclass("Item", [(name, int, 0) for name in names])]
+
+
+def test_a_field_can_be_added_after_a_release_that_left_another_behind():
+    rolled_back = loaded(release("visits"), [{"visits": 1, "badge": 7}])
+    assert rolled_back.is_change(rolled_back.encode())  # also a call that only reads
+    added = loaded(release("visits", "streak"), rolled_back.row)
+    assert not added.is_change(added.encode())
+    assert plain(added.row) == [{"visits": 1, "streak": 0, "badge": 7}]
+
+
+def test_a_leftover_that_is_declared_again_is_protected_again():
+    row = loaded(release("visits"), [{"visits": 1, "badge": 7}]).row
+    again = loaded(release("visits", "badge"), row)
+    assert (again.value[0].badge, again.is_unsaved) == (7, True)
+    with pytest.raises(DecodeError, match="lacks 'medal', and has 'badge'"):
+        loaded(release("visits", "medal"), again.row)
+
+
+def test_a_rename_beside_a_leftover_is_refused():
+    row = loaded(release("euros"), [{"euros": 5, "badge": 7}]).row
+    with pytest.raises(DecodeError, match="lacks 'cents', and has 'euros'"):
+        loaded(release("cents"), row)
+
+
+def test_a_leftover_is_no_reason_to_write_a_row_in_a_new_version():
+    assert not loaded(release("a"), [{"a": 1, "b": 2}], version=2).is_unsaved
