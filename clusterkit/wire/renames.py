@@ -26,6 +26,8 @@ from clusterkit.wire.declared_types import (
 )
 from clusterkit.wire.fingerprint import SIZE
 from clusterkit.wire.messages import LEAVES
+from clusterkit.wire.state.form import Misfit
+from clusterkit.wire.state.objects import refuse_rename
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -187,13 +189,12 @@ def _first(texts: Iterable[str]) -> str:
     return next(filter(None, texts), "")
 
 
-def _rename(cls: type, unknown: Sequence[Any], lacking: Sequence[str]) -> str:
-    if not (unknown and lacking):
-        return ""
-    return (
-        f"the stored {cls.__name__} lacks {lacking[0]!r}, and has {unknown[0]!r:.60}, "
-        "which its class does not declare, as after a rename"
-    )
+def _rename(cls: type, unknown: list[Any], lacking: list[str]) -> str:
+    try:
+        refuse_rename(cls.__name__, unknown, lacking)
+    except Misfit as misfit:
+        return str(misfit.args[0])  # without the path of a state
+    return ""
 
 
 def _refuse(found: str) -> None:

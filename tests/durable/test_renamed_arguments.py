@@ -19,7 +19,7 @@ from tests.waiting import until
 
 pytestmark = pytest.mark.usefixtures("own_names")
 once = simulated(seeds=[0])
-RENAME = "Refund lacks 'cents', and has 'amount'.*roll back"
+RENAME = "lacks 'cents', and has 'amount', which Refund .*roll back"
 
 
 def plain(*names, **options):
