@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import builtins
+import re
 from inspect import formatannotation
 from types import NoneType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, NewType, get_args
@@ -182,7 +183,7 @@ def annotation_text(annotation: Any) -> str:
 def _name_of(value: object, expected: str) -> str:
     kind = type(value)
     name = annotation_text(kind)
-    is_taken = hasattr(builtins, name) or name in expected.split(" | ")
+    is_taken = hasattr(builtins, name) or name in re.findall(r"\w+", expected)
     is_known = kind.__module__ == "builtins" or not is_taken
     return name if is_known else f"{kind.__module__}.{name}"  # numpy has a `bool`
 

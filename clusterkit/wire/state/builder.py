@@ -7,6 +7,7 @@ import sys
 import typing
 from collections import Counter, OrderedDict, abc, defaultdict, deque
 from contextlib import contextmanager
+from functools import cached_property
 from types import FunctionType, NoneType, UnionType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, get_args, get_origin
 
@@ -324,6 +325,7 @@ def _set_after_init(cls: type) -> set[str]:
         if isinstance(method, FunctionType)
         for step in dis.get_instructions(method)
         if step.opname == "STORE_ATTR"
+        and not isinstance(getattr(cls, step.argval, None), cached_property)
     }
 
 
