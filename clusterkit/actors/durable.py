@@ -135,22 +135,28 @@ class DurableEntity(Entity, Generic[S]):
         Only a turn may use it: a handler, `init`, `handle_info`, `handle_reminder`, and a
         task's `run.turn()` and hook.
         Keep no part of it in another attribute, because an undo replaces the object. The
-        simulator replaces it after every turn, so that a test finds this mistake.
+        simulator replaces it after each such turn, so that a test finds this mistake.
+        Assign a copy of a mutable constant, or of another part of the state. The simulator
+        fails a turn that leaves a shared mutable object, and names both places.
 
         Its fields may be dataclasses, pydantic models, `TypedDict`s, attrs classes,
         containers, enums, decimals, UUIDs, times, paths and bytes. The rules are:
 
-        - Types are exact: no subclass, no `bool` for an `int`, no `defaultdict` for a
-          `dict`. `Any` takes only what JSON has. A value that does not fit undoes its turn,
-          and the error has its path, such as `state.lines[1].sku`.
-        - Classes in a union need a `Literal` field that tells them apart.
+        - Types are exact: no `bool` for an `int`, no `defaultdict` for a `dict`. `Any` takes
+          only what JSON has. A value that does not fit undoes its turn, and the error has
+          its path, such as `state.lines[1].sku`.
+        - A subclass of `str`, `int`, `UUID`, `Decimal` or `datetime`, such as asyncpg's
+          `UUID`, loads as its base class. It must have no attributes of its own.
+        - Classes in a union need a tag: a `Literal` field that tells them apart. A dataclass
+          with a tag also takes its subclasses, and may stand beside a `dict` or `Any`. So
+          Pydantic AI's `list[ModelMessage]` is a valid field.
         - A pydantic model cannot have private attributes.
         - A commit checks no constraints. With `validate_assignment=True`, a pydantic model
           checks each assignment, also after a load; a failure undoes the turn with
           `RemoteFault`. Each nested model needs that option, too. It does not see a change
           in place, such as `append`.
-        - A load gives an equal state, and runs no constructor and no validator. Two
-          references to one object load as two objects.
+        - A load gives an equal state, and runs no constructor and no validator. A model
+          keeps its `model_fields_set`.
         - A state has up to 16 MiB of JSON, 64 levels deep. A larger one undoes its turn.
         """
         value: S = _keeper(self, "state").get_state(self)
@@ -176,8 +182,9 @@ class DurableEntity(Entity, Generic[S]):
         The store gets the new form with the next change. By default it changes nothing.
 
         A load fails if the row lacks a declared field and also has an unknown one, because
-        that looks like a rename. So raise `version` if a release removes one field and
-        adds another.
+        that looks like a rename. A leftover does not count: a field that an earlier release
+        has loaded without declaring it. So raise `version` if one release removes a field
+        and adds another.
 
         Args:
             old: The state as plain data: dicts, lists, text and numbers. Times and

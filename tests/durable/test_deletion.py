@@ -69,6 +69,10 @@ def member_with(*in_init, seen=None):
             return self.state.notes
 
         @call
+        async def unsubscribe(self):
+            await self.cancel_reminder("newsletter")
+
+        @call
         def refuse(self):
             raise Rejected("no")
 
@@ -140,6 +144,7 @@ async def test_no_read_revives_a_deleted_key_and_a_change_does(sim, effect, by):
         await member.call(cls.token)
         await member.idempotent(f"read-{n}").call(cls.token)
         await member.post(cls.token)
+        await member.call(cls.unsubscribe)
         with pytest.raises(Rejected):
             await member.call(cls.refuse)
         await look(member, cls)

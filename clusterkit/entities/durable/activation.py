@@ -24,6 +24,7 @@ from clusterkit.entities.durable.late_restart import restart_after_crash
 from clusterkit.entities.durable.mailbox import DurableMailbox
 from clusterkit.entities.durable.outside_posts import store_beside_turn, store_post
 from clusterkit.entities.durable.posts.inbox import Inbox
+from clusterkit.entities.durable.sharing import constants_of
 from clusterkit.entities.durable.tasks.keeper import DurableTasks
 from clusterkit.entities.durable.tasks.parts import MARKS
 from clusterkit.entities.durable.turn import Turn
@@ -134,6 +135,8 @@ class DurableActivation(Activation):
             finder.resumed(self.name)
         self.gate = Gate(self, loaded.version, is_deleted=loaded.is_deleted)
         self.kept = self.state_of(loaded.data)
+        if self.runtime.copies:
+            constants_of(self.kind.cls)
         self.answers = Answers(self, loaded)
         turn = self.begin()
         try:

@@ -32,8 +32,16 @@ def release_for_message(activation: DurableActivation) -> None:
 
 def release_for_change(activation: DurableActivation, turn: Turn) -> None:
     """Commit the first turn with one that has ended, if that builds on it."""
-    if turn.changes_value or any(s is not activation.answers for s in turn.sources):
+    if turn.changes_value or activation.tasks in turn.sources or _reminds(turn):
         _release(activation)
+
+
+def _reminds(turn: Turn) -> bool:
+    """Return whether a turn sets a reminder, or cancels one of the first turn."""
+    first = turn.activation.withheld
+    planned = first.reminders.schedules if first and first.reminders else {}
+    changed = turn.reminders.schedules if turn.reminders else {}
+    return any(new or name in planned for name, new in changed.items())
 
 
 def discard(activation: DurableActivation) -> None:

@@ -16,6 +16,7 @@ from clusterkit.actors.handlers import LATER
 from clusterkit.actors.runner import call_method
 from clusterkit.entities.durable.deletion import finish_deletion
 from clusterkit.entities.durable.encoded_answer import encode_error, encode_value
+from clusterkit.entities.durable.sharing import has_alias, refuse_shared
 from clusterkit.errors import CallError, EncodeError, MessageTooLarge
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.faults import is_an_answer, ungrouped
@@ -173,6 +174,8 @@ def keep_value(turn: Turn) -> None:
     """
     activation = turn.activation
     state, row = activation.kept, activation.kept.encode()
+    if activation.runtime.copies:
+        refuse_shared(activation)
     if row == turn.deleted:
         activation.kept = activation.state_of(None)
         activation.kept.is_unsaved = False  # a random default must not revive the key
@@ -181,12 +184,12 @@ def keep_value(turn: Turn) -> None:
     if turn.deleted is not None or state.is_change(row):
         turn.changes_value, turn.value = True, row
     state.keep(row)
-    if activation.runtime.copies or turn.shares_state:
+    if turn.shares_state or (activation.runtime.copies and has_alias(activation)):
         renew_state(turn)
 
 
 def renew_state(turn: Turn) -> None:
-    """Replace the state by a copy, so that no task shares it; a simulation always does."""
+    """Replace the state by a copy, so that no task or attribute shares it."""
     activation = turn.activation
     call_method(activation.server, activation.kept.renew)
 
@@ -197,7 +200,7 @@ def undo(turn: Turn) -> None:
     turn.changes_value, turn.value = False, None
     turn.drop_effects()
     call_method(activation.server, activation.kept.undo)
-    if activation.runtime.copies:
+    if activation.runtime.copies and has_alias(activation):
         renew_state(turn)
 
 
