@@ -1,0 +1,72 @@
+"""The simulator, real nodes and a plain model agree on random programs.
+
+For more programs: `CLUSTERKIT_LONG=1 bin/test tests/durable/test_differential.py --seeds 50`.
+"""
+
+import pytest
+
+from clusterkit.entities.durable import creation, outcome
+from clusterkit.testing import ClusterSimulation
+from clusterkit.wire.state import objects
+
+from .differential import (
+    Difference,
+    compare,
+    in_simulator,
+    on_postgres,
+    on_sqlite,
+    program,
+)
+
+LONG = [pytest.param(n, 80, marks=pytest.mark.long) for n in range(1, 5)]
+
+FAULTS = {
+    "a read revives a deleted key": (
+        (creation, "release_for_message", creation._release),
+        r"the store differs.*\n\['states'\]",
+    ),
+    "a watcher creates a row": (
+        (creation, "withhold", lambda activation, turn: activation.gate.add(turn)),
+        r"the store differs.*\n\['states'\]",
+    ),
+    "a state is shared between keys": (
+        (outcome, "refuse_shared", lambda _: None),
+        "is None, not 'RemoteFault'",
+    ),
+    "fields_set is lost": (
+        (objects._Model, "read", objects.Object.read),
+        "set in patch",
+    ),
+    "the clock stands still": (
+        (ClusterSimulation, "_read_clock", lambda sim, _: sim.wall()),
+        r"is False, not True|\['states'\]",
+    ),
+}
+"""Each has a patch that puts the fault back, and what the test says then."""
+
+
+@pytest.mark.parametrize(("part", "length"), [(0, 30), *LONG])
+def test_all_places_agree(sim_seed, part, length, sqlite_url, postgres):
+    seed = 10 * sim_seed + part
+    steps = program(seed, length)
+    simulated = in_simulator(steps, seed)
+    compare(steps, simulated, on_sqlite(steps, sqlite_url))
+    compare(steps, simulated, on_postgres(steps, postgres))
+
+
+@pytest.mark.long_cases
+@pytest.mark.parametrize("fault", FAULTS)
+def test_the_programs_reveal_a_fault(fault, monkeypatch):
+    patch, message = FAULTS[fault]
+    monkeypatch.setattr(*patch)
+    with pytest.raises(Difference, match=message):  # noqa: PT012
+        for seed in range(1, 5):
+            in_simulator(program(seed, 80), seed)
+
+
+@pytest.mark.long
+def test_a_simulator_that_copies_each_state_differs(sqlite_url, monkeypatch):
+    monkeypatch.setattr(outcome, "has_alias", lambda _: True)
+    steps = [("assign_leaf", ("id", "ann"), 0)]
+    with pytest.raises(Difference, match="the real node differs from the simulator"):
+        compare(steps, in_simulator(steps), on_sqlite(steps, sqlite_url))
