@@ -32,7 +32,7 @@ SEEN = []
 
 
 class Mailbox(DurableEntity[Box], kind="mailbox"):
-    DEFAULT = ["drafts"]  # noqa: RUF012 - the mistake
+    DEFAULT = ["drafts"]
 
     def __init__(self, injected=None):
         self.injected = injected
@@ -96,7 +96,9 @@ async def test_a_constant_in_the_state_is_named_and_its_turn_undone(sim, how, pl
 @once
 async def test_one_object_at_two_places_is_named(sim):
     ann, _ = await boxes(sim)
-    with pytest.raises(RemoteFault, match=r"others\['a'\] is the same list as state\.fo"):
+    with pytest.raises(
+        RemoteFault, match=r"others\['a'\] is the same list as state\.fo"
+    ):
         await ann.call(Mailbox.twice)
 
 
