@@ -5,7 +5,7 @@ For more programs: `CLUSTERKIT_LONG=1 bin/test tests/durable/test_differential.p
 
 import pytest
 
-from clusterkit.entities.durable import creation, outcome
+from clusterkit.entities.durable import creation, deletion, outcome
 from clusterkit.testing import ClusterSimulation
 from clusterkit.wire.state import objects
 
@@ -20,6 +20,12 @@ from .differential import (
 
 LONG = [pytest.param(n, 80, marks=pytest.mark.long) for n in range(1, 5)]
 
+
+def forget_the_watchers(activation, *_):
+    activation.deleting = None
+    activation.wake_for_posts()
+
+
 FAULTS = {
     "a read revives a deleted key": (
         (creation, "release_for_message", creation._release),
@@ -28,6 +34,10 @@ FAULTS = {
     "a watcher creates a row": (
         (creation, "withhold", lambda activation, turn: activation.gate.add(turn)),
         r"the store differs.*\n\['states'\]",
+    ),
+    "a watcher keeps a deleted state": (
+        (deletion, "_after_commit", forget_the_watchers),
+        "the watcher of",
     ),
     "a state is shared between keys": (
         (outcome, "refuse_shared", lambda _: None),
