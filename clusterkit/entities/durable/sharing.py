@@ -25,47 +25,55 @@ if TYPE_CHECKING:
 
     from clusterkit.entities.durable.activation import DurableActivation
 
-    Places = dict[int, tuple[str, object]]
+    Path = str | tuple["Path", str | None, object]
+    """A text; or the path of a parent, with a field or else a key. See `_text`."""
+
+    Places = dict[int, tuple[Path, object]]
     """Where objects are, by `id`. Each is kept, so that no other gets its `id`."""
 
 _CONTAINERS: Final = (dict, list, set, deque, bytearray, tuple, frozenset)
+_PLAIN: Final = frozenset((str, int, float, bool, bytes, type(None)))
 _LIBRARIES: Final = tuple(map(get_path, ("stdlib", "purelib", "platlib")))
-_states: Final[WeakKeyDictionary[object, dict[str, Places]]] = WeakKeyDictionary()
-"""For each host, the mutable parts of each state after its last turn."""
+_hosts: Final[WeakKeyDictionary[object, tuple[dict[str, Places], dict[int, str]]]]
+_hosts = WeakKeyDictionary()
+"""The mutable parts of each state after its last turn, and the entity of each part."""
 
 
 def refuse_shared(activation: DurableActivation) -> None:
     """Raise an `EncodeError` if a mutable part of the state is also somewhere else."""
-    states, name = _states.setdefault(activation.runtime, {}), activation.name
-    cls: Any = activation.kind.cls
+    states, owners = _hosts.setdefault(activation.runtime, ({}, {}))
+    name, constants = activation.name, constants_of(activation.kind.cls)
     own: Places = {}
-    before = states.pop(name, {})
+    before = states.get(name, {})
     for path, part in _parts(activation.kept.value, "state"):
-        other = own.get(id(part))
-        if other is None and id(part) not in before:
-            other = constants_of(cls).get(id(part))
-            for key, places in states.items():
-                if other is None and id(part) in places:
-                    other = f"{places[id(part)][0]} of {key}", part
+        other, owner = own.get(id(part)) or constants.get(id(part)), name
+        if other is None and (owner := owners.get(id(part), name)) != name:
+            other = states[owner][id(part)]
         if other is not None:
             # An undo would keep a shared object that is equal to the one before.
             call_method(activation.server, activation.kept.renew)
+            place = _text(other[0]) + ("" if owner == name else f" of {owner}")
             raise EncodeError(
-                f"{path} is the same {type(part).__name__} as {other[0]}, so a change of "
-                "one would change both; assign a copy, such as copy.deepcopy(…)"
+                f"{_text(path)} is the same {type(part).__name__} as {place}, so a change "
+                "of one would change both; assign a copy, such as copy.deepcopy(…)"
             )
         own[id(part)] = path, part
     attributes = map(id, vars(activation.entity).values())  # they outlast a renewal
     states[name] = {each: before[each] for each in attributes if each in before} | own
+    for each in before:
+        del owners[each]
+    owners.update(dict.fromkeys(states[name], name))
 
 
 def has_alias(activation: DurableActivation) -> bool:
     """Return whether an attribute of the entity is a mutable part of its state."""
-    values = {id(value) for value in vars(activation.entity).values()}
-    return any(id(part) in values for _, part in _parts(activation.kept.value, "state"))
+    attributes = vars(activation.entity).values()
+    ids = {id(each) for each in attributes if _layout(type(each))[1]}  # type: ignore[arg-type]
+    parts = _parts(activation.kept.value, "state") if ids else ()
+    return any(id(part) in ids for _, part in parts)
 
 
-def _parts(value: Any, path: str) -> Iterator[tuple[str, object]]:
+def _parts(value: Any, path: Path) -> Iterator[tuple[Path, object]]:
     """Yield the mutable objects in a state, with their paths."""
     names, is_mutable = _layout(type(value))  # type: ignore[arg-type]
     if is_mutable:
@@ -73,11 +81,19 @@ def _parts(value: Any, path: str) -> Iterator[tuple[str, object]]:
     if names is not None:
         extra = getattr(value, "__pydantic_extra__", None) or ()
         for name in (*names, *extra):
-            yield from _parts(getattr(value, name, None), f"{path}.{name}")
-    elif isinstance(value, dict | list | tuple | deque):
+            if type(item := getattr(value, name, None)) not in _PLAIN:
+                yield from _parts(item, (path, name, None))
+    elif isinstance(value, (dict, list, tuple, deque)):
         for key, item in value.items() if isinstance(value, dict) else enumerate(value):
-            if type(item) not in (str, int):
-                yield from _parts(item, f"{path}[{shown(key)}]")
+            if type(item) not in _PLAIN:
+                yield from _parts(item, (path, None, key))
+
+
+def _text(path: Path) -> str:
+    if isinstance(path, str):
+        return path
+    parent, name, key = path
+    return _text(parent) + (f"[{shown(key)}]" if name is None else f".{name}")
 
 
 @lru_cache(maxsize=1024)
@@ -103,7 +119,7 @@ def constants_of(cls: Any) -> Places:
     waiting: deque[tuple[str, Any]] = deque([(cls.__name__, cls)])
     while waiting:
         path, value = waiting.popleft()
-        if id(value) not in found and type(value) not in (str, int, float, bytes):
+        if id(value) not in found and type(value) not in _PLAIN:
             found[id(value)] = path, value
             waiting += _held_by(value, path, cls.__module__)
     return found
@@ -135,4 +151,4 @@ def _held_by(value: Any, path: str, home: str) -> Iterable[tuple[str, Any]]:
     held = [(f"{path}.{n}", item) for n, item in names.items() if n != "__builtins__"]
     if issubclass(cls, type):
         return [*held, (name, module), *((b.__name__, b) for b in value.__bases__)]
-    return held if names else _parts(value, path)
+    return held if names else [(_text(p), part) for p, part in _parts(value, path)]
