@@ -259,3 +259,29 @@ async def test_posts_that_wait_for_another_try_end_only_if_they_are_its_own(sim)
     await member.call(cls.erase)
     await trio.sleep(5)
     assert await member.call(cls.note, "end") == ["other", "end"]
+
+
+@once
+async def test_a_second_deletion_leaves_nothing_of_init(sim):
+    class Eager(member_with("reminder", "task"), kind="member"):
+        async def init(self):
+            await super().init()
+            await self.ref.post(Eager.note, "welcome")
+
+    member = await sim.entity(Eager, store=STORE)
+    for _ in range(2):
+        await member.call(Eager.erase)
+        await trio.sleep(60)
+        assert rows(sim) == [0, 0, 0, 0]
+
+
+@once
+async def test_a_post_arrives_although_init_deletes_the_new_key(sim):
+    class Tidy(member_with(), kind="member"):
+        async def init(self):
+            if not self.state.notes:
+                self.delete()
+
+    member = await sim.entity(Tidy, store=STORE)
+    await member.post(Tidy.note, "a")
+    await until(lambda: rows(sim) == [1, 0, 0, 0], 60)

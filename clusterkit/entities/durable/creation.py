@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 def withhold(activation: DurableActivation, first: Turn) -> None:
     """Keep the first turn from the gate. Its tasks that need no row begin all the same."""
     activation.withheld, rest = first, Turn(activation)
+    activation.deleting = None  # or posts would wait for a commit that waits for them
     if activation.tasks is not None:
         activation.tasks.move_volatile(first, rest)
     if rest.has_effects:
@@ -32,7 +33,9 @@ def release_for_message(activation: DurableActivation) -> None:
 
 def release_for_change(activation: DurableActivation, turn: Turn) -> None:
     """Commit the first turn with one that has ended, if that builds on it."""
-    if turn.changes_value or activation.tasks in turn.sources or _reminds(turn):
+    if turn.deleted is not None:  # its posts would outlast the deletion
+        discard(activation)
+    elif turn.changes_value or activation.tasks in turn.sources or _reminds(turn):
         _release(activation)
 
 
@@ -45,7 +48,7 @@ def _reminds(turn: Turn) -> bool:
 
 
 def discard(activation: DurableActivation) -> None:
-    """Forget the first turn, as the run ends. The next run has one of its own."""
+    """Forget the first turn, as the run ends or the key is deleted."""
     first, activation.withheld = activation.withheld, None
     if first is not None and activation.tasks is not None:
         activation.tasks.forget(first)
