@@ -34,8 +34,9 @@ if TYPE_CHECKING:
 _CONTAINERS: Final = (dict, list, set, deque, bytearray, tuple, frozenset)
 _PLAIN: Final = frozenset((str, int, float, bool, bytes, type(None)))
 _LIBRARIES: Final = tuple(map(get_path, ("stdlib", "purelib", "platlib")))
-_hosts: Final[WeakKeyDictionary[object, tuple[dict[str, Places], dict[int, str]]]]
-_hosts = WeakKeyDictionary()
+_hosts: Final[WeakKeyDictionary[object, tuple[dict[str, Places], dict[int, str]]]] = (
+    WeakKeyDictionary()
+)
 """The mutable parts of each state after its last turn, and the entity of each part."""
 
 
@@ -109,12 +110,16 @@ def _layout(cls: Any) -> tuple[tuple[str, ...] | None, bool]:
     return tuple(fields), bool(fields) and not is_frozen
 
 
-@lru_cache(maxsize=64)
 def constants_of(cls: Any) -> Places:
     """Return what the modules and classes around an entity hold at the first call.
 
     That must precede its first turn: later they may hold what a test has collected.
     """
+    return _constants_of(cls)
+
+
+@lru_cache(maxsize=64)
+def _constants_of(cls: Any) -> Places:
     found: Places = {}
     waiting: deque[tuple[str, Any]] = deque([(cls.__name__, cls)])
     while waiting:
