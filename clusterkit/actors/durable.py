@@ -182,9 +182,9 @@ class DurableEntity(Entity, Generic[S]):
         The store gets the new form with the next change. By default it changes nothing.
 
         A load fails if the row lacks a declared field and also has an unknown one, because
-        that looks like a rename. A leftover does not count: a field that an earlier release
-        has loaded without declaring it. So raise `version` if one release removes a field
-        and adds another.
+        that looks like a rename. A retired field does not count: one that an earlier
+        release has removed without adding another to its class. So raise `version` if one
+        release does both.
 
         Args:
             old: The state as plain data: dicts, lists, text and numbers. Times and

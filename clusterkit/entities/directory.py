@@ -199,6 +199,10 @@ class Directory:
             for node in self._runtime.durable.hosts or ()
         )
 
+    def last_departure(self, kind: str) -> float:
+        """Return when a host of a durable kind has last left; `-inf` if none has."""
+        return max(self._gone_at.get(kind, {}).values(), default=-inf)
+
     def _versions_at(self, node: str) -> Mapping[str, float]:
         host = (self._runtime.durable.hosts or {}).get(node)
         kinds = sorted(host.kinds) if host else []

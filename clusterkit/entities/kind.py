@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.entities.activation import Activation
+    from clusterkit.wire.state.form import Retired
 
 EntityFactory: TypeAlias = "Callable[[], Entity]"
 """A value in `entities=`: an `Entity` class, or a `partial` of one."""
@@ -77,6 +78,8 @@ class Kind:
         has_value: Whether the class has `dump`.
         is_stored: Whether their values live in the store, and not in memory alone.
         is_durable: Whether the class is a `DurableEntity`. Such a class has no `dump`.
+        history: The history of a durable kind's fields, as this host has recorded it.
+        retired: The fields that are retired in it.
         has_tasks: Whether the class has a `@task`.
         grace: The longest grace of its tasks.
         dumper: Encodes their values.
@@ -95,6 +98,8 @@ class Kind:
         self.has_value = self.cls.dump is not Entity.dump
         self.is_stored = self.has_value and has_store
         self.is_durable = issubclass(self.cls, DurableEntity)
+        self.history: bytes | None = None
+        self.retired: Retired = {}
         check_durable_tasks(self.cls)
         tasks = self.cls._clusterkit_tasks.values()  # noqa: SLF001
         self.has_tasks = bool(tasks)

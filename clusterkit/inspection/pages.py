@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import trio
 
 from clusterkit.actors.durable import DurableEntity, state_codec
+from clusterkit.entities.durable.field_history import read_history
 from clusterkit.entities.durable.posts.post import SET_ASIDE
 from clusterkit.errors import BadArguments, ConfigError, DecodeError, NewerState
 from clusterkit.inspection.request import admit
@@ -91,22 +92,28 @@ async def page(
 
     Returns:
         `rows`; `failures`, the keys of rows that are left out, each with the reason;
-        `after`, which is None on the last page; whether the kind `is_hosted`; and whether
-        this node `checks_arguments`.
+        `after`, which is None on the last page; whether the kind `is_hosted`; whether
+        this node `checks_arguments`; and on the first page the `history` of the fields.
     """
     config = request.runtime.config
     request.require_values()
     if type(table) is not str or table not in TABLES or type(room) is not int:
         raise BadArguments(f"there are no pages of {table!r:.100}")
-    room = min(room, config.max_message) - ENVELOPE
+    history = None
+    if after is None:
+        read = partial(read_history, request.kind_name)
+        history, _ = await request.store.database().request(read, "read")
+    limit = min(room, config.max_message)
+    room = limit - ENVELOPE - len(history or b"")
     rows, failures, after = await _admitted(request, TABLES[table], after, room)
-    too_large = f"it does not fit into a message of {room + ENVELOPE:,} bytes"
+    too_large = f"it does not fit into a message of {limit:,} bytes"
     return {
         "rows": [row for row in rows if row[-1] is not None],
         "failures": failures + [[row[0], too_large] for row in rows if row[-1] is None],
         "after": after,
         "is_hosted": request.kind is not None,
         "checks_arguments": config.check_arguments,
+        "history": history,
     }
 
 
@@ -127,10 +134,11 @@ async def outdated(request: Request, after: object) -> dict[str, Any]:
     runtime, codec = request.runtime, state_codec(cls)
     room = runtime.config.max_message - ENVELOPE
     rows, failures, after = await _admitted(request, TABLES["states"], after, room)
+    load = partial(codec.load, retired=request.hosted_kind().retired)
     keys, pause_at = [], runtime.now() + STRETCH
     for key, row in rows:
         try:
-            if row is None or codec.load(row, runtime.kernel.codec).row != row:
+            if row is None or load(row, runtime.kernel.codec).row != row:
                 keys.append(key)
         except (DecodeError, NewerState):
             keys.append(key)  # its owner reads it, or reports why not

@@ -31,7 +31,11 @@ def checked_row(request: Request, data: bytes) -> bytes:
         request.store.decode(kind.name, request.key, data)
         return data
     try:
-        row = _codec(request).load(data, request.runtime.kernel.codec).row
+        row = (
+            _codec(request)
+            .load(data, request.runtime.kernel.codec, retired=kind.retired)
+            .row
+        )
     except DecodeError as error:
         if isinstance(error.__cause__, Misfit):  # without the advice for a deploy
             text = f"the state does not fit {name}: {error.__cause__}"

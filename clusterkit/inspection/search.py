@@ -13,6 +13,7 @@ from clusterkit.actors.class_keywords import kind_of
 from clusterkit.actors.durable import state_codec
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.page import Found, Page
+from clusterkit.entities.durable.field_history import retired_of
 from clusterkit.errors import (
     CallTimeout,
     ClusterError,
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
     from clusterkit.actors.durable import DurableEntity
     from clusterkit.names import Duration
     from clusterkit.runtime.runtime import Runtime
+    from clusterkit.wire.state.form import Retired
 
 
 async def find(
@@ -55,12 +57,16 @@ async def find(
     hosts = _Hosts(runtime, "find", query.kind, timeout)
     while True:  # a page is empty only at the end
         try:
-            rows, place = await hosts.read(arguments | {"after": place})
+            page = await hosts.read(arguments | {"after": place})
         except NoSuchHandler as error:
             if after:  # its index may be gone since
                 raise bad_cursor(after) from error
             raise
-        found = (Found(key, _state(runtime, cls, key, data)) for key, data in rows)
+        place, retired = page["next"], retired_of(cls, page.get("history"))
+        found = (
+            Found(key, _state(runtime, cls, key, data, retired))
+            for key, data in page["rows"]
+        )
         items = [item for item in found if query.matches(item.state)]
         if place is None:
             return Page(items, None)
@@ -85,9 +91,10 @@ async def keys(
     except (ValueError, ConfigError):
         raise bad_cursor(after) from None
     arguments = {"prefix": prefix, "after": last, "limit": checked_limit(limit)}
-    rows, last = await _Hosts(runtime, "keys", kind, timeout).read(arguments)
+    page = await _Hosts(runtime, "keys", kind, timeout).read(arguments)
+    last = page["next"]
     cursor = None if last is None else cursor_of(identity, last.encode())
-    return Page(rows, cursor)
+    return Page(page["rows"], cursor)
 
 
 class _Hosts:
@@ -103,8 +110,8 @@ class _Hosts:
         self._seconds = default if timeout is None else check_timeout(timeout)
         self._deadline = runtime.now() + self._seconds
 
-    async def read(self, arguments: dict[str, Any]) -> tuple[list[Any], Any]:
-        """Return the rows of a page, and its `next`."""
+    async def read(self, arguments: dict[str, Any]) -> dict[str, Any]:
+        """Return a page, with its `rows` and its `next`."""
         runtime, pause = self._runtime, FIRST_PAUSE
         one_try = runtime.config.call_timeout
         failure: ClusterError | None = None
@@ -124,18 +131,18 @@ class _Hosts:
             f"no page within {self._seconds:g} s", to=self._kind, event=self._operation
         )
 
-    async def _try(
-        self, arguments: dict[str, Any], seconds: float
-    ) -> tuple[list[Any], Any]:
+    async def _try(self, arguments: dict[str, Any], seconds: float) -> dict[str, Any]:
         runtime, name = self._runtime, f"{self._kind}/"
         arguments = arguments | {"room": runtime.config.max_message}
         try:
-            page = await ask(runtime, self._operation, name, arguments, timeout=seconds)
+            page: dict[str, Any] = await ask(
+                runtime, self._operation, name, arguments, timeout=seconds
+            )
         except EarlierRelease as error:  # as a `Rejected` it would reach browsers
             raise NoSuchHandler(
                 *error.args, to=self._kind, event=self._operation
             ) from None
-        return page["rows"], page["next"]
+        return page
 
 
 def name_of(kind: object, method: str) -> str:
@@ -150,12 +157,16 @@ def name_of(kind: object, method: str) -> str:
 
 
 def _state(
-    runtime: Runtime, cls: type[DurableEntity[Any]], key: str, data: bytes
+    runtime: Runtime,
+    cls: type[DurableEntity[Any]],
+    key: str,
+    data: bytes,
+    retired: Retired,
 ) -> Any:
     """Return the state in a row, migrated to the version of the caller's class."""
     codec = state_codec(cls)
     try:
-        return codec.load(data, runtime.kernel.codec).value
+        return codec.load(data, runtime.kernel.codec, retired=retired).value
     except NewerState:
         raise NewerState(
             f"the stored state is newer than {cls.__name__} in this process, which has "

@@ -80,6 +80,7 @@ async def find(
     index = _index_for(request, where, order, after)
     host: Any = request.host  # with an index it has durable kinds
     with _blaming_the_store():
+        await host.durables.history.prepare()
         page = await host.durables.indexes.page(
             request.kind_name,
             index,
@@ -95,7 +96,8 @@ async def find(
         (len(row.key.encode()) + len(row.data), len(position))
         for row, position in zip(page.rows, page.positions, strict=True)
     )
-    rows = page.rows[: _count_within(request, room, sizes)]
+    history = request.hosted_kind().history
+    rows = page.rows[: _count_within(request, room, sizes, len(history or b""))]
     request.admit(row.key for row in rows or page.rows[:1])
     if page.rows and not rows:
         raise MessageTooLarge(
@@ -106,6 +108,7 @@ async def find(
     return {
         "rows": [[row.key, row.data] for row in rows],
         "next": last and _tag(index) + last,
+        "history": history,
     }
 
 
@@ -170,12 +173,12 @@ def _tag(index: Index) -> bytes:
 
 
 def _count_within(
-    request: Request, room: object, sizes: Iterable[tuple[int, ...]]
+    request: Request, room: object, sizes: Iterable[tuple[int, ...]], taken: int = 0
 ) -> int:
     """Return how many rows fit into the answer, given the bytes of each and of its place."""
     if type(room) is not int:
         raise BadArguments("room must be a number of bytes")
-    left = min(room, request.runtime.config.max_message) - REPLY_BYTES
+    left = min(room, request.runtime.config.max_message) - REPLY_BYTES - taken
     count = 0
     for size, place in sizes:
         left -= size + ROW_BYTES

@@ -43,7 +43,11 @@ async def show_stored(request: Request, *, whole: object = False) -> dict[str, A
     state, is_cut = masked_urls(state), version == 0
     if codec is not None and data is not None:
         try:
-            codec.load(data, request.runtime.kernel.codec)
+            codec.load(
+                data,
+                request.runtime.kernel.codec,
+                retired=request.hosted_kind().retired,
+            )
         except ClusterError as failure:
             error = str(failure)
     if whole is not True or len(data or b"") > request.runtime.config.max_message // 2:
@@ -116,9 +120,9 @@ def _kept_marks(old: Any, new: Any) -> dict[str, str]:
     """Return the marks after an edit. A field that the edit has changed is set."""
     values = {path: item for path, _, item in marks.members_of(new)}
     return {
-        path: found if values[path] == item else found.removeprefix(marks.UNSET)
+        path: found
         for path, name, item in marks.members_of(old)
-        if (found := marks.marks_of(name)) and path in values
+        if (found := marks.marks_of(name)) and path in values and values[path] == item
     }
 
 

@@ -20,10 +20,7 @@ if TYPE_CHECKING:
 UNSET: Final = "\t"
 """The field is not in the `model_fields_set` of its model."""
 
-LEFTOVER: Final = "\n"
-"""The class that wrote the row did not declare the field."""
-
-_MARKS: Final = re.compile(rb'"(\t\n?|\n):')  # a text of JSON has neither character
+_MARKS: Final = re.compile(rb'"(\t):')  # a text of JSON has no tab
 _SEPARATOR: Final = f"~{uuid4().hex}"  # no name has it
 
 
@@ -47,7 +44,7 @@ def marks_of(name: object) -> str:
 
 def has_marks(data: bytes) -> bool:
     """Return whether JSON may have a mark."""
-    return b"\t" in data or b"\n" in data
+    return b"\t" in data
 
 
 def marked_plain_of(data: bytes) -> Any:

@@ -1,7 +1,7 @@
 """`Renames`: notices a renamed field in stored arguments and answers.
 
 The rule is that of a state: an object that has an unknown field and also lacks a declared
-one is refused, because the default would replace its value. Nobody can send it again.
+one is refused, because the default would replace its value. A retired field does not count.
 """
 
 from __future__ import annotations
@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import lru_cache
 from inspect import Parameter, unwrap
-from itertools import repeat
 from types import UnionType
 from typing import TYPE_CHECKING, Any, Union, get_args, get_origin
 
@@ -34,6 +33,7 @@ if TYPE_CHECKING:
 
     from clusterkit.wire.class_codecs import Conversion, Reader
     from clusterkit.wire.class_fields import Field
+    from clusterkit.wire.state.form import Retired
 
 
 class RenamedField(DecodeError):
@@ -49,8 +49,9 @@ class Renames(Findings):
         found: Describes that field; empty if there is none.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, retired: Retired) -> None:
         super().__init__()
+        self._retired = retired
         self.found = ""
 
     def build(self, cls: type, how: Conversion, content: Any, reader: Reader) -> Any:
@@ -60,7 +61,9 @@ class Renames(Findings):
             return how.build(content, reader)
         stored = _stored_fields(cls, content)  # a copy: `decode` may change the content
         for name in fields.keys() & stored.keys():
-            self.found = self.found or _in_value(stored[name], fields[name].annotation)
+            self.found = self.found or _in_value(
+                stored[name], fields[name].annotation, self._retired
+            )
         unknown = [name for name in stored if name not in fields]
         lacking = [name for name in fields if name not in stored]
         try:
@@ -75,7 +78,7 @@ class Renames(Findings):
                     ]
             return instance
         finally:  # also if the constructor misses the field
-            self.found = self.found or _rename(cls, unknown, lacking)
+            self.found = self.found or _rename(cls, unknown, lacking, self._retired)
 
     def refuse(self) -> None:
         """Raise `RenamedField` if there is one."""
@@ -87,6 +90,7 @@ def refuse_renamed_keys(
     skip: int,
     args: Sequence[Any],
     kwargs: Mapping[str, Any],
+    retired: Retired,
 ) -> None:
     """Raise `RenamedField` for a `TypedDict` in arguments; only annotations tell one.
 
@@ -95,6 +99,7 @@ def refuse_renamed_keys(
         skip: How many of its parameters come before the arguments.
         args: The positional arguments.
         kwargs: The keyword arguments.
+        retired: The unknown keys that are no sign of a rename.
     """
     if LEAVES.issuperset(map(type, [*args, *kwargs.values()])):
         return
@@ -107,16 +112,42 @@ def refuse_renamed_keys(
         parameter = signature.parameters[name]
         hint = _evaluated(function, name)
         if parameter.kind is Parameter.VAR_POSITIONAL:
-            _refuse(_first(map(_in_value, value, repeat(hint))))
+            _refuse(_first(_in_value(item, hint, retired) for item in value))
         elif parameter.kind is Parameter.VAR_KEYWORD:
-            _refuse(_first(map(_in_value, value.values(), repeat(hint))))
+            _refuse(_first(_in_value(item, hint, retired) for item in value.values()))
         else:
-            _refuse(_in_value(value, hint))
+            _refuse(_in_value(value, hint, retired))
+
+
+def annotations_of(function: Callable[..., Any]) -> list[Any]:
+    """Return the annotations of a function's parameters and of its result."""
+    return [
+        _evaluated(function, name)
+        for name in (*signature_of(function).parameters, "return")
+    ]
+
+
+def classes_in(annotations: list[Any]) -> dict[type, list[str]]:
+    """Return the classes that annotations name at any depth, each with its fields."""
+    found: dict[type, list[str]] = {}
+    waiting, seen = list(annotations), {}
+    while waiting:
+        hint, _ = qualifiers_of(waiting.pop())
+        if hint is not None and id(hint) not in seen:
+            seen[id(hint)] = hint
+            cls = get_origin(hint) or hint
+            waiting += [aliased(cls), *get_args(hint)]
+            if isinstance(cls, type) and (fields := _fields(cls)):
+                found[cls] = list(fields)
+                waiting += [field.annotation for field in fields.values()]
+    return found
 
 
 @lru_cache(maxsize=1024)
 def _evaluated(function: Callable[..., Any], parameter: str) -> Any:
-    annotation = signature_of(function).parameters[parameter].annotation
+    signature = signature_of(function)
+    found = signature.parameters.get(parameter)
+    annotation = found.annotation if found else signature.return_annotation
     try:
         return evaluated(annotation, getattr(unwrap(function), "__globals__", {}))
     except Exception:  # noqa: BLE001 - it may name what only type checkers import
@@ -125,6 +156,8 @@ def _evaluated(function: Callable[..., Any], parameter: str) -> Any:
 
 @lru_cache(maxsize=1024)
 def _fields(cls: type) -> dict[str, Field]:
+    if cls.__module__ == "pydantic.main" and cls.__name__ == "BaseModel":
+        return {}  # an annotation may name it, but it has no list of fields
     return fields_of(cls) or {}
 
 
@@ -154,29 +187,32 @@ def _is_lost(name: str, value: Any, written: Any) -> bool:
     return type(written) is dict and not (name in written or value in written.values())
 
 
-def _in_value(value: Any, annotation: Any) -> str:
+def _in_value(value: Any, annotation: Any, retired: Retired) -> str:
     """Describe a renamed key of a `TypedDict` in a value; instances have had their check."""
     if type(value) not in (dict, list, tuple):
         return ""
     annotation, _ = qualifiers_of(annotation)
     if (named := aliased(annotation)) is not None:
-        return _in_value(value, named)
+        return _in_value(value, named, retired)
     cls, inner = get_origin(annotation) or annotation, get_args(annotation)
     if cls in (Union, UnionType):
-        found = [_in_value(value, each) for each in inner if fits(value, each)]
+        found = [_in_value(value, each, retired) for each in inner if fits(value, each)]
         return _first(found) if all(found) else ""
     if type(value) is dict and is_typed_dict(cls):
         fields = _fields(cls)
         unknown = [name for name in value if name not in fields]
         lacking = [n for n in fields if n not in value and _is_required(cls, n)]
-        return _rename(cls, unknown, lacking) or _first(
-            _in_value(value[n], f.annotation) for n, f in fields.items() if n in value
+        return _rename(cls, unknown, lacking, retired) or _first(
+            _in_value(value[n], f.annotation, retired)
+            for n, f in fields.items()
+            if n in value
         )
     if type(value) is dict:
         is_map = isinstance(cls, type) and issubclass(cls, Mapping)
         value, inner = value.values(), inner[1:] if is_map else ()
     is_row = cls is tuple and ... not in inner
-    return _first(map(_in_value, value, inner if is_row else inner[:1] * len(value)))
+    pairs = zip(value, inner if is_row else inner[:1] * len(value), strict=False)
+    return _first(_in_value(item, hint, retired) for item, hint in pairs)
 
 
 def _is_required(cls: Any, name: str) -> bool:
@@ -189,9 +225,9 @@ def _first(texts: Iterable[str]) -> str:
     return next(filter(None, texts), "")
 
 
-def _rename(cls: type, unknown: list[Any], lacking: list[str]) -> str:
+def _rename(cls: type, unknown: list[Any], lacking: list[str], retired: Retired) -> str:
     try:
-        refuse_rename(cls.__name__, unknown, lacking)
+        refuse_rename(cls, unknown, lacking, retired)
     except Misfit as misfit:
         return str(misfit.args[0])  # without the path of a state
     return ""

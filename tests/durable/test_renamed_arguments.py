@@ -73,7 +73,9 @@ def named_tuple(*names):
 def stored(value):
     store = Store(None, Codec(2**20), lambda: None)
     data = store.encode(value)
-    return lambda findings=Renames: store.decode("post", "pay", data, findings())
+    return lambda findings=lambda: Renames({}): store.decode(
+        "post", "pay", data, findings()
+    )
 
 
 MAKERS = [plain, validated, model, aliased, open_model, with_attrs, named_tuple]
@@ -152,8 +154,8 @@ def test_annotations_tell_a_typed_dict():
     old = {"amount": 500}
     for args in ([[old]], [None, {"a": old}]):
         with pytest.raises(RenamedField, match=RENAME):
-            refuse_renamed_keys(pay, 0, args, {})
-    refuse_renamed_keys(pay, 0, [[{"cents": 1, "gone": 2}]], {"raw": old})
+            refuse_renamed_keys(pay, 0, args, {}, {})
+    refuse_renamed_keys(pay, 0, [[{"cents": 1, "gone": 2}]], {"raw": old}, {})
 
     @register
     @dataclass

@@ -81,6 +81,8 @@ async def _check_rows(invocation: Invocation, release: NextRelease) -> None:
         for table in tables:
             async for page in Pages(invocation, progress, table):
                 is_hosted |= page["is_hosted"]
+                if history := page.get("history"):  # 0.2.0 sends none
+                    release.follow(history)
                 with redirect_stdout(sys.stderr):
                     for row in page["rows"]:
                         _check(release, progress, table, row, page["checks_arguments"])

@@ -14,6 +14,7 @@ from clusterkit.actors.ref import ActorRef
 from clusterkit.actors.runner import class_of
 from clusterkit.actors.typecheck.handlers import checked
 from clusterkit.config import MAX_MESSAGE
+from clusterkit.entities.durable.field_history import retired_of
 from clusterkit.entities.durable.posts.post import Content
 from clusterkit.entities.durable.tasks.marks import RUNNING, Mark
 from clusterkit.errors import DecodeError, NoSuchHandler
@@ -23,6 +24,7 @@ from clusterkit.wire.codec import Codec
 if TYPE_CHECKING:
     from clusterkit.entities.kind import EntityFactory
     from clusterkit.runtime.runtime import Runtime
+    from clusterkit.wire.state.form import Retired
 
 
 class NextRelease:
@@ -45,12 +47,18 @@ class NextRelease:
             MAX_MESSAGE, make_ref=lambda parts: ActorRef(runtime, *parts)
         )
         self._store = Store(None, self._codec, lambda: None)
+        self._retired: Retired = {}
+
+    def follow(self, history: bytes) -> None:
+        """Take the history of the kind's fields, as a host does at its start."""
+        if issubclass(self.cls, DurableEntity):
+            self._retired = retired_of(self.cls, history)
 
     def load(self, key: str, row: bytes) -> None:
         """Load the value of a key."""
         cls = self.cls
         if issubclass(cls, DurableEntity):
-            state_codec(cls).load(row, self._codec)
+            state_codec(cls).load(row, self._codec, retired=self._retired)
             return
         if cls.load is Entity.load:
             raise DecodeError(f"{cls.__name__} has no load, so it ignores this value")
@@ -65,7 +73,7 @@ class NextRelease:
         if not issubclass(cls, DurableEntity):
             raise NoSuchHandler(f"{cls.__name__} is not durable, so it takes no posts")
         handlers = cls._clusterkit_handlers
-        post = Content.decode(self._store, data, handlers)
+        post = Content.decode(self._store, data, handlers, self._retired)
         if (handler := handlers.get(post.event)) is not None:
             (checked(handler) if checks_types else handler).check(
                 post.args, post.kwargs
@@ -85,7 +93,7 @@ class NextRelease:
                 "its runs have ended"
             )
         if state == RUNNING:  # otherwise only its hook runs, without the arguments
-            spec.check(*Mark(spec, "", 0, data).decode(self._store, is_loaded=True))
+            spec.check(*Mark(spec, "", 0, data).decode(self._store, self._retired))
 
 
 class _Named(NoProcess):

@@ -1,8 +1,8 @@
 """A stored row as a line of `entity export`, and back.
 
 A line is `{"kind", "key", "version", "state"}`. A row that JSON cannot show without loss
-has `base64` in place of the last two: what `dump` has stored, or a damaged row. `unset` and
-`leftover` list the members of the state that have these marks, as JSON Pointers.
+has `base64` in place of the last two: what `dump` has stored, or a damaged row. `unset`
+lists the members of the state that have this mark, as JSON Pointers.
 """
 
 from __future__ import annotations
@@ -19,8 +19,7 @@ from clusterkit.text.spelling import did_you_mean
 from clusterkit.wire import marks
 from clusterkit.wire.state.json_text import plain_of
 
-_MARKS: Final = {"unset": marks.UNSET, "leftover": marks.LEFTOVER}
-_MEMBERS: Final = ("kind", "key", "version", "state", "base64", *_MARKS)
+_MEMBERS: Final = ("kind", "key", "version", "state", "base64", "unset")
 _EXAMPLE: Final = '{"key": "17", "version": 1, "state": …}'
 
 _json_of: Final = json.JSONEncoder(
@@ -51,13 +50,11 @@ def line_of(kind: str, key: str, row: bytes) -> str:
 
 
 def _pointers(row: bytes) -> dict[str, list[str]]:
-    found: dict[str, list[str]] = {}
-    if marks.has_marks(row):
-        for path, name, _ in marks.members_of(marks.marked_plain_of(row)["state"]):
-            for member, mark in _MARKS.items():
-                if mark in marks.marks_of(name):
-                    found.setdefault(member, []).append(path)
-    return found
+    if not marks.has_marks(row):
+        return {}
+    members = marks.members_of(marks.marked_plain_of(row)["state"])
+    paths = [path for path, name, _ in members if marks.marks_of(name)]
+    return {"unset": paths} if paths else {}
 
 
 def entry_of(kind: str, line: dict[str, Any]) -> Entry:
@@ -96,12 +93,10 @@ def _encoded(line: dict[str, Any]) -> bytes:
         )
     if not _is_version(version := line["version"]):
         raise ConfigError(f"the version {version!r:.60} is not a whole number from 1")
-    given: dict[str, str] = {}
-    for member, mark in _MARKS.items():
-        paths = line.get(member, [])
-        if type(paths) is not list or not all(type(path) is str for path in paths):
-            raise ConfigError(f'"{member}" is not a list of paths such as "/user/name"')
-        given |= {path: given.get(path, "") + mark for path in paths}
+    paths = line.get("unset", [])
+    if type(paths) is not list or not all(type(path) is str for path in paths):
+        raise ConfigError('"unset" is not a list of paths such as "/user/name"')
+    given = dict.fromkeys(paths, marks.UNSET)
     try:
         state = marks.with_marks(line["state"], given) if given else line["state"]
         return marks.marked_bytes_of({"version": version, "state": state})

@@ -159,7 +159,7 @@ class DurableActivation(Activation):
     def state_of(self, row: bytes | None) -> State:
         """Return the state for a value of the row."""
         entity, codec = self.entity, self.runtime.kernel.codec
-        load = state_codec(type(entity)).load
+        load = partial(state_codec(type(entity)).load, retired=self.kind.retired)
         return call_method(entity, load, row, codec, entity.initial)
 
     def _start_error(self, error: BaseException) -> CallError:

@@ -23,6 +23,7 @@ from clusterkit.wire.validation import Undecodable
 
 if TYPE_CHECKING:
     from clusterkit.runtime.runtime import Runtime
+    from clusterkit.wire.state.form import Retired
 
 _NUMBER_BYTES: Final = 8
 """What the number of a call may take beyond that of call 0."""
@@ -59,9 +60,11 @@ def error_in(runtime: Runtime, answer: bytes) -> BaseException | None:
     return error.error if isinstance(error, Answered) else error
 
 
-def unless_renamed(runtime: Runtime, origin: Any, answer: bytes) -> bytes:
+def unless_renamed(
+    runtime: Runtime, origin: Any, answer: bytes, retired: Retired
+) -> bytes:
     """Return a stored answer, or an error if a renamed field would lose its value."""
-    renames = Renames()
+    renames = Renames(retired)
     decode_stored(runtime.kernel.codec, answer, renames)
     if not renames.found:
         return answer

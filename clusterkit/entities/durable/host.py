@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from clusterkit.entities.durable.activation import DurableActivation
 from clusterkit.entities.durable.committer import Committer
+from clusterkit.entities.durable.field_history import FieldHistory
 from clusterkit.entities.durable.indexes import Indexes
 from clusterkit.entities.durable.posts.office import PostOffice
 from clusterkit.entities.durable.posts.sending import post_in_turn
@@ -37,6 +38,7 @@ class DurableHost:
     Attributes:
         tables: Its use of the store.
         versions: Notices the rows of a newer release.
+        history: Records the fields that this release declares.
         committer: Confirms the turns of its entities.
         indexes: Builds their indexes, and reads by them.
         posts: Finds their posts.
@@ -53,6 +55,7 @@ class DurableHost:
         }
         self.tables = Tables(host.store, has_tasks=bool(self.finders))
         self.versions = Versions(host)
+        self.history = FieldHistory(host)
         self.committer = Committer(self.tables)
         self.indexes = Indexes(host.store.database(), host.kinds)
         self.posts = PostOffice(host, self.tables)
@@ -70,6 +73,7 @@ class DurableHost:
         runtime = self.host.runtime
         with suppress(StoreDown):  # the first load tries again
             await self.tables.prepare()
+            await self.history.prepare()
             await self.versions.look()
         self.indexes.start()
         runtime.hold_turns()
@@ -77,6 +81,7 @@ class DurableHost:
         runtime.spawn(self.committer.run_checks)
         runtime.spawn(self.posts.run)
         runtime.spawn(self.versions.run)
+        runtime.spawn(self.history.run)
         for finder in self.finders.values():
             runtime.spawn(finder.run)
         for kind in self.host.kinds.values():
@@ -100,6 +105,7 @@ class DurableHost:
             NewerState: No host can read its row.
         """
         await self.tables.prepare()
+        await self.history.prepare()
         loaded = await self.tables.load(kind, key)
         self.versions.check_loaded(kind, key, loaded.data)
         return loaded

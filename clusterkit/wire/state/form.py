@@ -12,12 +12,12 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from traceback import walk_tb
 from types import NoneType
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self, TypeAlias
 
 from clusterkit.wire.validation import DEEPER
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Collection, Iterator, Mapping
 
 ALL_KINDS: Final = (NoneType, bool, int, float, str, list, dict)
 """The types of plain data."""
@@ -81,6 +81,10 @@ Unknown = dict[int, UnknownFields]
 """The unknown fields of a state, by the `id` of their objects."""
 
 
+Retired: TypeAlias = "Mapping[type, Collection[str]]"
+"""By class, the fields that were removed without a rename."""
+
+
 class Reading:
     """What was noticed while a state was read.
 
@@ -88,14 +92,16 @@ class Reading:
         unknown: The unknown fields.
         has_defaults: Whether a field was missing, and has got its default.
         has_marks: Whether names in the plain data may have marks.
-        has_stale_marks: Whether the marks of the leftovers are not those of this class.
+        retired: The unknown fields that are no sign of a rename.
     """
 
-    __slots__ = ("has_defaults", "has_marks", "has_stale_marks", "unknown")
+    __slots__ = ("has_defaults", "has_marks", "retired", "unknown")
 
-    def __init__(self, *, has_marks: bool = False) -> None:
+    def __init__(
+        self, *, has_marks: bool = False, retired: Retired | None = None
+    ) -> None:
         self.has_marks = has_marks
-        self.has_stale_marks = False
+        self.retired = retired or {}
         self.unknown: Unknown = {}
         self.has_defaults = False
 

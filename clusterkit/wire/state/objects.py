@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.wire.class_codecs import MISSING
 from clusterkit.wire.class_fields import is_model, is_named_tuple
 from clusterkit.wire.declared_types import is_typed_dict
-from clusterkit.wire.marks import LEFTOVER, UNSET, marked, marks_of
+from clusterkit.wire.marks import UNSET, marked, marks_of
 from clusterkit.wire.state.containers import ANY, AS_STORED, MARKED_NAME
 from clusterkit.wire.state.form import (
     Form,
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from clusterkit.wire.class_fields import Field
-    from clusterkit.wire.state.form import Reading, Unknown
+    from clusterkit.wire.state.form import Reading, Retired, Unknown
 
 _CACHED_HASH: Final = "_attrs_cached_hash"
 
@@ -111,10 +111,6 @@ class Object(Form):
                 except Misfit as misfit:
                     misfit.inside(f".{name}")
                     raise
-        if reading.has_marks and any(
-            LEFTOVER in marks_of(n) for n in plain if n in values
-        ):
-            reading.has_stale_marks = True
         if len(values) == len(plain) == len(self.forms):
             return self._instance(values)
         return self._read_other_fields(plain, values, reading)
@@ -157,9 +153,7 @@ class Object(Form):
         others = [name for name in plain if name not in self.forms]
         lacking = [n for n in self.forms if n not in plain and n not in self.optional]
         if self.extra is None:
-            dropped = [name for name in others if LEFTOVER not in marks_of(name)]
-            reading.has_stale_marks |= bool(dropped)
-            refuse_rename(self.name, dropped, lacking)
+            refuse_rename(self._cls, others, lacking, reading.retired)
         for name in lacking:
             values[name] = self._default(name, values)
             reading.has_defaults = True
@@ -168,20 +162,9 @@ class Object(Form):
             return self._instance(values)
         instance = self._instance(values)
         if others:
-            self._keep_unknown(instance, plain, others, reading)
+            members = _members(plain, others, AS_STORED, MAX_DEPTH, {})
+            reading.unknown[id(instance)] = UnknownFields(instance, self._cls, members)
         return instance
-
-    def _keep_unknown(
-        self, instance: Any, plain: dict[str, Any], names: list[Any], reading: Reading
-    ) -> None:
-        names = [
-            marked(n, marks_of(n).removesuffix(LEFTOVER) + LEFTOVER)
-            if isinstance(n, str)
-            else n
-            for n in names
-        ]
-        members = _members(plain, names, AS_STORED, MAX_DEPTH, {})
-        reading.unknown[id(instance)] = UnknownFields(instance, self._cls, members)
 
     def _default(self, name: str, values: dict[str, Any]) -> Any:
         field = self._fields[name]
@@ -196,18 +179,22 @@ class Object(Form):
         return field.factory(dict(values)) if field.takes else field.factory()
 
 
-def refuse_rename(owner: str, dropped: list[str], lacking: list[str]) -> None:
+def refuse_rename(
+    cls: type, unknown: list[str], lacking: list[str], retired: Retired
+) -> None:
     """Raise a `Misfit` if a class has both lost and gained a field since a write.
 
     Args:
-        owner: The name of the class.
-        dropped: The stored fields that the writer declared, and this class does not.
+        cls: The class.
+        unknown: The stored fields that it does not declare.
         lacking: The fields of this class that are not stored.
+        retired: The fields that do not count.
     """
+    dropped = [name for name in unknown if name not in retired.get(cls, ())]
     if dropped and lacking:
         raise Misfit(
             f"the row lacks {lacking[0]!r}, and has {dropped[0]!r:.60}, which "
-            f"{owner} does not declare, as after a rename"
+            f"{cls.__name__} does not declare, as after a rename"
         )
 
 

@@ -26,7 +26,7 @@ from clusterkit.wire.state.form import (
 from clusterkit.wire.state.index import Index, indexes_of
 from clusterkit.wire.state.json_text import bytes_of
 from clusterkit.wire.state.objects import Object
-from clusterkit.wire.state.secrets import has_secrets
+from clusterkit.wire.state.secrets import forms_in, has_secrets
 from clusterkit.wire.state.unions import Union
 from clusterkit.wire.stored_values import decode_stored
 from clusterkit.wire.validation import MAX_DEPTH, Undecodable
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.wire.codec import Codec
-    from clusterkit.wire.state.form import Form, Unknown
+    from clusterkit.wire.state.form import Form, Retired, Unknown
 
 MAX_ROW: Final = 16 * 1024 * 1024
 """Bytes to which a row may grow. Every turn encodes all of it, and the node waits."""
@@ -121,13 +121,22 @@ class StateCodec:
             f"define initial(self), or declare the state as {form.name} | None"
         )
 
+    def classes(self) -> list[type]:
+        """Return the classes with fields in a state, at any depth."""
+        return [f.types[0] for f in forms_in(self._form) if isinstance(f, Object)]
+
     def initial(self) -> Any:
         """Return `S()`, or None for `S | None`."""
         types = self._form.types
         return None if NoneType in types else types[0]()
 
     def load(
-        self, row: bytes | None, codec: Codec, initial: Callable[[], Any] | None = None
+        self,
+        row: bytes | None,
+        codec: Codec,
+        initial: Callable[[], Any] | None = None,
+        *,
+        retired: Retired | None = None,
     ) -> State:
         """Return the state that a row has.
 
@@ -135,6 +144,7 @@ class StateCodec:
             row: The column `value`; None without a row, and for a tombstone.
             codec: Decodes what `dump` has stored.
             initial: Takes the place of `StateCodec.initial`.
+            retired: The unknown fields that are no sign of a rename.
 
         Raises:
             NewerState: The row has a higher version.
@@ -143,9 +153,9 @@ class StateCodec:
         """
         initial = initial or self.initial
         with errors_without_values() if self._has_secrets else nullcontext():
-            state, is_made = self._load_once(row, codec, initial)
+            state, is_made = self._load_once(row, codec, initial, retired)
         if is_made:
-            _save_if_random(state, self._load_once(row, codec, initial)[0])
+            _save_if_random(state, self._load_once(row, codec, initial, retired)[0])
             state.renew()  # the application may have returned an object that it shares
         return state
 
@@ -161,13 +171,19 @@ class StateCodec:
             raise EncodeError(str(error)) from error.__cause__
         return bytes_of(f"{self._head}{text}}}")
 
-    def read(self, plain: Any, *, has_marks: bool = False) -> tuple[Any, Reading]:
+    def read(
+        self, plain: Any, *, has_marks: bool = False, retired: Retired | None = None
+    ) -> tuple[Any, Reading]:
         """Return the value for plain data of this version, and what was noticed."""
-        reading = Reading(has_marks=has_marks)
+        reading = Reading(has_marks=has_marks, retired=retired)
         return self._form.read(plain, reading), reading
 
     def _load_once(
-        self, row: bytes | None, codec: Codec, initial: Callable[[], Any]
+        self,
+        row: bytes | None,
+        codec: Codec,
+        initial: Callable[[], Any],
+        retired: Retired | None,
     ) -> tuple[State, bool]:
         """Return a state, and whether the application's code has made a part of it."""
         if row is None:
@@ -176,13 +192,11 @@ class StateCodec:
         self._refuse_newer(version)
         plain = self._migrated(plain, version)
         try:
-            value, reading = self.read(plain, has_marks=has_marks(row))
+            value, reading = self.read(plain, has_marks=has_marks(row), retired=retired)
             state = State(self, value, reading.unknown)
         except Exception as error:  # noqa: BLE001 - also that of a default's factory
             cause = error if isinstance(error, EncodeError) else stand_in(error)
             raise self._unreadable(version, cause) from cause
-        # The next release tells a leftover from a rename by its mark.
-        state.is_unsaved = reading.has_stale_marks and version == self.version
         return state, reading.has_defaults or version < self.version
 
     def _refuse_newer(self, version: int) -> None:
@@ -240,7 +254,7 @@ def opened(row: bytes, codec: Codec) -> tuple[int, Any]:
 
 def _save_if_random(state: State, again: State) -> None:
     """Let the next turn write a state that the next load would make differently."""
-    state.is_unsaved |= state.row != again.row
+    state.is_unsaved = state.row != again.row
 
 
 def _text(error: Exception) -> str:

@@ -33,7 +33,7 @@ def secret_paths(form: Form | None, plain: Any) -> Iterator[Path]:
     its field may have been renamed. Without a form that holds for all values.
     """
     doubts = form is None or has_secrets(form)
-    if form is None or doubts or any(map(_is_open, _within(form))):
+    if form is None or doubts or any(map(_is_open, forms_in(form))):
         yield from _search(form, plain, doubts=doubts)
 
 
@@ -79,11 +79,11 @@ def has_secrets(form: Form) -> bool:
     return any(
         any(map(is_secret_type, each.types))
         or (isinstance(each, Object) and unshown_fields(each._cls))
-        for each in _within(form)
+        for each in forms_in(form)
     )
 
 
-def _within(form: Form) -> list[Form]:
+def forms_in(form: Form) -> list[Form]:
     """Return a form and all forms in it, except in what other code converts."""
     forms = [form.resolved()]
     for each in forms:  # the list grows meanwhile

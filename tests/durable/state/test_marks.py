@@ -1,7 +1,7 @@
-"""A row says which fields of a model are unset, and which members are leftovers."""
+"""A row says which fields of a model are unset."""
 
 import json
-from dataclasses import dataclass, field, make_dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Literal
 
@@ -9,7 +9,7 @@ import pytest
 from pydantic import BaseModel, RootModel, Secret
 
 from clusterkit.cli.entity.row_lines import entry_of, line_of
-from clusterkit.errors import ConfigError, DecodeError
+from clusterkit.errors import ConfigError
 from clusterkit.inspection.stored_state import _kept_marks
 from clusterkit.wire.marks import UNSET, marked_plain_of
 from tests.durable.state.rows import assert_comes_back, loaded, plain, saved
@@ -104,7 +104,7 @@ def test_the_set_follows_a_model_that_migrate_moves():
 
 @pytest.mark.parametrize("annotation", [Any, dict[str, Any], Open])
 def test_no_marked_name_reaches_a_state(annotation):
-    value = dict(loaded(annotation, ROWS["leftover"]).value)
+    value = dict(loaded(annotation, ROWS["unknown"]).value)
     assert {type(name) for name in (*value, *value["plan"])} == {str}
 
 
@@ -124,36 +124,5 @@ def test_an_import_refuses_a_list_that_has_no_paths():
 def test_an_edit_sets_only_the_fields_that_it_changes():
     old = marked_plain_of(saved(Patch, Patch()))["state"]
     assert _kept_marks(old, {"name": "Anna", "email": None}) == {
-        "/name": "",
         "/email": UNSET,
     }
-
-
-def release(*names):
-    return list[make_dataclass("Item", [(name, int, 0) for name in names])]
-
-
-def test_a_field_can_be_added_after_a_release_that_left_another_behind():
-    rolled_back = loaded(release("visits"), [{"visits": 1, "badge": 7}])
-    assert rolled_back.is_change(rolled_back.encode())  # also a call that only reads
-    added = loaded(release("visits", "streak"), rolled_back.row)
-    assert not added.is_change(added.encode())
-    assert plain(added.row) == [{"visits": 1, "streak": 0, "badge": 7}]
-
-
-def test_a_leftover_that_is_declared_again_is_protected_again():
-    row = loaded(release("visits"), [{"visits": 1, "badge": 7}]).row
-    again = loaded(release("visits", "badge"), row)
-    assert (again.value[0].badge, again.is_unsaved) == (7, True)
-    with pytest.raises(DecodeError, match="lacks 'medal', and has 'badge'"):
-        loaded(release("visits", "medal"), again.row)
-
-
-def test_a_rename_beside_a_leftover_is_refused():
-    row = loaded(release("euros"), [{"euros": 5, "badge": 7}]).row
-    with pytest.raises(DecodeError, match="lacks 'cents', and has 'euros'"):
-        loaded(release("cents"), row)
-
-
-def test_a_leftover_is_no_reason_to_write_a_row_in_a_new_version():
-    assert not loaded(release("a"), [{"a": 1, "b": 2}], version=2).is_unsaved

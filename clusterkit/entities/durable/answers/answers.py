@@ -236,7 +236,12 @@ class Answers:
         # Another release may read the same arguments differently.
         if (caller, number) != (head.caller, head.number):
             self._refuse_other_call(ticket, digest, digest_as)
-        return unless_renamed(activation.runtime, turn.origin, data[FIRST_CALL.size :])
+        return unless_renamed(
+            activation.runtime,
+            turn.origin,
+            data[FIRST_CALL.size :],
+            activation.kind.retired,
+        )
 
     def _refuse_other_call(
         self, ticket: Ticket, digest: bytes, digest_as: Callable[[Head], bytes]

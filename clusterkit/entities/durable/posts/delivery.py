@@ -100,7 +100,9 @@ class Delivery:
             return turn
         handlers = activation.server._clusterkit_handlers  # noqa: SLF001
         try:
-            content = Content.decode(activation.host.store, post.data, handlers)
+            content = Content.decode(
+                activation.host.store, post.data, handlers, activation.kind.retired
+            )
         except DecodeError as error:
             turn = activation.begin()
             self._fail(turn, error)

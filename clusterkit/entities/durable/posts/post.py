@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 
     from clusterkit.actors.handlers import Handler
     from clusterkit.store.store import Store
+    from clusterkit.wire.state.form import Retired
 
 SECOND: Final = 1_000_000
 
@@ -74,7 +75,11 @@ class Content(NamedTuple):
 
     @classmethod
     def decode(
-        cls, store: Store, data: bytes, handlers: Mapping[str, Handler]
+        cls,
+        store: Store,
+        data: bytes,
+        handlers: Mapping[str, Handler],
+        retired: Retired,
     ) -> Content:
         """Return the message in the column `data`, for a receiver with these handlers.
 
@@ -82,14 +87,14 @@ class Content(NamedTuple):
             RenamedField: The class of an argument has changed, so a value would be lost.
             DecodeError: This node lacks the class of an argument, or the row is damaged.
         """
-        items = store.decode("post", event_of(data), data, Renames())
+        items = store.decode("post", event_of(data), data, Renames(retired))
         types = [str, str, str, dict, list, dict]
         if type(items) is not list or [*map(type, items[: len(types)])] != types:
             raise DecodeError("the row does not hold a post")
         post = cls(*items[: len(types)])
         if (handler := handlers.get(post.event)) is not None:
             skip = int(not handler.bound)
-            refuse_renamed_keys(handler.function, skip, post.args, post.kwargs)
+            refuse_renamed_keys(handler.function, skip, post.args, post.kwargs, retired)
         return post
 
 

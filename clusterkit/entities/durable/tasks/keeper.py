@@ -453,7 +453,7 @@ class DurableTasks(Tasks):
 
     def _check_arguments(self, mark: Mark) -> None:
         try:
-            mark.decode(self.activation.host.store, is_loaded=True)
+            mark.decode(self.activation.host.store, self.activation.kind.retired)
         except (
             DecodeError
         ) as error:  # any other fails the attempt, and the hook sees it

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from clusterkit.store.engine import Row
     from clusterkit.store.parts import Part
     from clusterkit.store.store import Store
+    from clusterkit.wire.state.form import Retired
 
     Arguments = tuple[Sequence[Any], Mapping[str, Any]]
 
@@ -214,12 +215,12 @@ class Mark:
         """Whether no turn has cancelled or removed it so far."""
         return self.progress is not None and self.progress.state == RUNNING
 
-    def decode(self, store: Store, *, is_loaded: bool = False) -> Arguments:
+    def decode(self, store: Store, retired: Retired | None = None) -> Arguments:
         """Return the arguments of the task.
 
         Args:
             store: Decodes them.
-            is_loaded: Whether another release may have written them.
+            retired: The kind's retired fields, if another release may have written them.
 
         Raises:
             RenamedField: They are loaded, and a value would be lost.
@@ -227,12 +228,12 @@ class Mark:
         """
         if not isinstance(self.arguments, bytes):
             return self.arguments
-        findings = Renames() if is_loaded else None
+        findings = None if retired is None else Renames(retired)
         items = store.decode("task", self.spec.name, self.arguments, findings)
         if type(items) is not list or [*map(type, items[:2])] != [list, dict]:
             raise DecodeError(f"the mark of the task {self.label} holds no arguments")
-        if is_loaded:
-            refuse_renamed_keys(self.spec.function, 2, items[0], items[1])
+        if retired is not None:
+            refuse_renamed_keys(self.spec.function, 2, items[0], items[1], retired)
         return items[0], items[1]
 
 
