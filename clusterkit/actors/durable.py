@@ -180,6 +180,7 @@ class DurableEntity(Entity, Generic[S]):
         A load calls it for each step from the stored version to that of the class, and may
         do that twice. It is not called for a state that is None, and must not return None.
         The store gets the new form with the next change. By default it changes nothing.
+        An unset field of a model stays unset if it is renamed and keeps its value.
 
         A load fails if the row lacks a declared field and also has an unknown one, because
         that looks like a rename. A retired field does not count: one that an earlier

@@ -21,7 +21,7 @@ from clusterkit.errors import (
     Stale,
 )
 from clusterkit.inspection.rows import read, write
-from clusterkit.wire import marks
+from clusterkit.wire.state import flags
 from clusterkit.wire.state.json_text import bytes_of, plain_of
 from clusterkit.wire.state.row import opened
 
@@ -106,9 +106,9 @@ async def edit_stored(
             stored_version, plain = opened(row["data"], request.runtime.kernel.codec)
             stored = plain if stored_version else None
     try:
-        new = unmasked(cls, plain_of(state), marks.without_marks(stored))
-        new = marks.with_marks(new, _kept_marks(stored, new))
-        data = marks.marked_bytes_of(
+        new = unmasked(cls, plain_of(state), flags.without_flags(stored))
+        new = flags.with_flags(new, _kept_flags(stored, new))
+        data = flags.flagged_bytes_of(
             {"version": version or codec.version, "state": new}
         )
     except (ValueError, RecursionError) as error:
@@ -116,13 +116,13 @@ async def edit_stored(
     return await write(request, data, revision, strict=True)
 
 
-def _kept_marks(old: Any, new: Any) -> dict[str, str]:
-    """Return the marks after an edit. A field that the edit has changed is set."""
-    values = {path: item for path, _, item in marks.members_of(new)}
+def _kept_flags(old: Any, new: Any) -> dict[str, str]:
+    """Return the flags after an edit. A field that the edit has changed is set."""
+    values = {path: item for path, _, item in flags.members_of(new)}
     return {
         path: found
-        for path, name, item in marks.members_of(old)
-        if (found := marks.marks_of(name)) and path in values and values[path] == item
+        for path, name, item in flags.members_of(old)
+        if (found := flags.flags_of(name)) and path in values and values[path] == item
     }
 
 
@@ -139,7 +139,7 @@ def _readable(
         text = data.decode(errors="backslashreplace")
         return None, masked(cls, text), str(error)
     if version:
-        return version, masked(cls, marks.without_marks(plain)), None
+        return version, masked(cls, flags.without_flags(plain)), None
     if cls is None or issubclass(cls, DurableEntity) or is_secret(cls, None):
         return 0, masked(cls, shown(plain)), None
     return 0, shown(plain), None

@@ -25,8 +25,7 @@ from clusterkit.wire.declared_types import (
 )
 from clusterkit.wire.fingerprint import SIZE
 from clusterkit.wire.messages import LEAVES
-from clusterkit.wire.state.form import Misfit
-from clusterkit.wire.state.objects import refuse_rename
+from clusterkit.wire.state.objects import describe_rename
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -78,7 +77,9 @@ class Renames(Findings):
                     ]
             return instance
         finally:  # also if the constructor misses the field
-            self.found = self.found or _rename(cls, unknown, lacking, self._retired)
+            self.found = self.found or describe_rename(
+                cls, unknown, lacking, self._retired
+            )
 
     def refuse(self) -> None:
         """Raise `RenamedField` if there is one."""
@@ -202,7 +203,7 @@ def _in_value(value: Any, annotation: Any, retired: Retired) -> str:
         fields = _fields(cls)
         unknown = [name for name in value if name not in fields]
         lacking = [n for n in fields if n not in value and _is_required(cls, n)]
-        return _rename(cls, unknown, lacking, retired) or _first(
+        return describe_rename(cls, unknown, lacking, retired) or _first(
             _in_value(value[n], f.annotation, retired)
             for n, f in fields.items()
             if n in value
@@ -223,14 +224,6 @@ def _is_required(cls: Any, name: str) -> bool:
 
 def _first(texts: Iterable[str]) -> str:
     return next(filter(None, texts), "")
-
-
-def _rename(cls: type, unknown: list[Any], lacking: list[str], retired: Retired) -> str:
-    try:
-        refuse_rename(cls, unknown, lacking, retired)
-    except Misfit as misfit:
-        return str(misfit.args[0])  # without the path of a state
-    return ""
 
 
 def _refuse(found: str) -> None:

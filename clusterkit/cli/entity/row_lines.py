@@ -2,7 +2,7 @@
 
 A line is `{"kind", "key", "version", "state"}`. A row that JSON cannot show without loss
 has `base64` in place of the last two: what `dump` has stored, or a damaged row. `unset`
-lists the members of the state that have this mark, as JSON Pointers.
+lists the members of the state that have this flag, as JSON Pointers.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from clusterkit.errors import ConfigError
 from clusterkit.names import entity_name
 from clusterkit.text.escapes import escaped
 from clusterkit.text.spelling import did_you_mean
-from clusterkit.wire import marks
+from clusterkit.wire.state import flags
 from clusterkit.wire.state.json_text import plain_of
 
 _MEMBERS: Final = ("kind", "key", "version", "state", "base64", "unset")
@@ -50,10 +50,10 @@ def line_of(kind: str, key: str, row: bytes) -> str:
 
 
 def _pointers(row: bytes) -> dict[str, list[str]]:
-    if not marks.has_marks(row):
+    if not flags.has_flags(row):
         return {}
-    members = marks.members_of(marks.marked_plain_of(row)["state"])
-    paths = [path for path, name, _ in members if marks.marks_of(name)]
+    members = flags.members_of(flags.flagged_plain_of(row)["state"])
+    paths = [path for path, name, _ in members if flags.flags_of(name)]
     return {"unset": paths} if paths else {}
 
 
@@ -96,10 +96,10 @@ def _encoded(line: dict[str, Any]) -> bytes:
     paths = line.get("unset", [])
     if type(paths) is not list or not all(type(path) is str for path in paths):
         raise ConfigError('"unset" is not a list of paths such as "/user/name"')
-    given = dict.fromkeys(paths, marks.UNSET)
+    given = dict.fromkeys(paths, flags.UNSET)
     try:
-        state = marks.with_marks(line["state"], given) if given else line["state"]
-        return marks.marked_bytes_of({"version": version, "state": state})
+        state = flags.with_flags(line["state"], given) if given else line["state"]
+        return flags.flagged_bytes_of({"version": version, "state": state})
     except RecursionError:
         raise ConfigError("the state is nested too deeply") from None
     except ValueError:

@@ -1,15 +1,14 @@
 """`Versions`: notices rows that a newer release has written, without a scan.
 
-Hosts keep a *pointer* in the store for each kind and each version above 1: the key of a row
+Hosts keep a *hint* in the store for each kind and each version above 1: the key of a row
 that was lately seen with that version. A host reports only what it has read in a row itself,
-so an outdated pointer raises no alarm. A pointer may be missing, or its row may be deleted.
+so an outdated hint raises no alarm. A hint may be missing, or its row may be deleted.
 So a host also reads the first rows of a kind, and it learns from each load.
 """
 
 from __future__ import annotations
 
 import logging
-import re
 from contextlib import suppress
 from functools import partial
 from math import inf
@@ -18,8 +17,9 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.actors.durable import DurableEntity, state_codec
-from clusterkit.errors import NewerState, StoreError
+from clusterkit.errors import StoreError
 from clusterkit.logs import log
+from clusterkit.wire.state.row import version_of
 
 if TYPE_CHECKING:
     from clusterkit.entities.host import EntityHost
@@ -28,16 +28,15 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.entities")
 
 INTERVAL: Final = 10.0
-"""Least seconds between two writes of a pointer, and between two looks at the store. It is
+"""Least seconds between two writes of a hint, and between two looks at the store. It is
 less than `directory.RESTART`, so a look follows the end of each newer host."""
 
 SAMPLE: Final = 100
-"""Rows of a kind that a look reads beside those of the pointers."""
+"""Rows of a kind that a look reads beside those of the hints."""
 
-_HEAD: Final = re.compile(rb'\{"version":(\d{1,9}),')
 _HEADS: Final = "select key, substr(value, 1, 24) from ck_state where kind = :kind"
-_POINTERS: Final = "select value from ck_state where kind = '_version:' || :kind"
-_POINT: Final = """
+_HINTS: Final = "select value from ck_state where kind = '_version:' || :kind"
+_WRITE_HINT: Final = """
 insert into ck_state (kind, key, version, stamp, value)
 values ('_version:' || :kind, :version, 1, 0, :key)
 on conflict (kind, key) do update set value = excluded.value"""
@@ -54,16 +53,17 @@ class Versions:
     """
 
     def __init__(self, host: EntityHost) -> None:
-        self.own = {
-            name: state_codec(kind.cls).version
+        self._codecs = {
+            name: state_codec(kind.cls)
             for name, kind in host.kinds.items()
             if issubclass(kind.cls, DurableEntity)
         }
+        self.own = {name: codec.version for name, codec in self._codecs.items()}
         self._host = host
         self._database = host.store.database()
-        self._unread = set(self.own)
+        self._due = set(self.own)
         self._newer: dict[str, int] = {}
-        self._pointed_at: dict[tuple[str, int], float] = {}
+        self._hinted_at: dict[tuple[str, int], float] = {}
 
     def __repr__(self) -> str:
         return f"<Versions {self.own} newer={self._newer}>"
@@ -75,31 +75,29 @@ class Versions:
 
     def check_loaded(self, kind: str, key: str, row: bytes | None) -> None:
         """Note a loaded row; raise a final `NewerState` if no host can read it."""
-        if (version := _version_of(row)) <= self.own[kind]:
+        if (version := version_of(row)) <= self.own[kind]:
             return
         self.note_stored(kind, key, row)
         self._report(kind, key, version)
         if not self._host.directory.may_read(kind, version):
-            error = NewerState(
-                f"the stored state has version {version}, and "
-                f"{self._host.kinds[kind].cls.__name__} on this host has version "
-                f"{self.own[kind]}; no host can read it, so deploy the newer release"
+            error = self._codecs[kind].newer(
+                version, "no host can read it, so deploy the newer release"
             )
             error.is_final = True
             raise error
 
     def note_stored(self, kind: str, key: str, row: bytes | None) -> None:
-        """Point to a row that the store has, unless this host has done so lately."""
-        if (version := _version_of(row)) > 1:
+        """Write a hint for a row that the store has, unless this host has done so lately."""
+        if (version := version_of(row)) > 1:
             now = self._host.runtime.now()
-            if now >= self._pointed_at.get((kind, version), -inf) + INTERVAL:
-                self._pointed_at[kind, version] = now
-                self._database.spawn_awaited(self._point, kind, key, version)
+            if now >= self._hinted_at.get((kind, version), -inf) + INTERVAL:
+                self._hinted_at[kind, version] = now
+                self._database.spawn_awaited(self._write_hint, kind, key, version)
 
-    async def _point(self, kind: str, key: str, version: int) -> None:
+    async def _write_hint(self, kind: str, key: str, version: int) -> None:
         fields = {"kind": kind, "version": str(version), "key": key.encode()}
         try:
-            await self._database.transact(lambda t: t.execute(_POINT, **fields))
+            await self._database.transact(lambda t: t.execute(_WRITE_HINT, **fields))
         except StoreError as error:  # a later row tries again
             log(logger, logging.INFO, "version_not_noted", kind=kind, error=error)
 
@@ -108,10 +106,10 @@ class Versions:
         while True:
             await trio.sleep(INTERVAL)
             may_read = self._host.directory.may_read
-            self._unread.update(
+            self._due.update(
                 self._newer, (k for k, own in self.own.items() if may_read(k, own + 1))
             )
-            with suppress(StoreError):  # the kinds stay unread
+            with suppress(StoreError):  # the kinds stay due
                 await self.look()
 
     async def look(self) -> None:
@@ -120,11 +118,11 @@ class Versions:
         Raises:
             StoreError: The store does not answer, or refuses.
         """
-        for kind in sorted(self._unread):
+        for kind in sorted(self._due):
             (version, key), _ = await self._database.request(
                 partial(_newest, kind), "read"
             )
-            self._unread.remove(kind)
+            self._due.remove(kind)
             if version > self.own[kind]:
                 self._report(kind, key, version)
                 self._newer[kind] = version
@@ -145,16 +143,10 @@ class Versions:
             )
 
 
-def _version_of(row: bytes | None) -> int:
-    """Return the version of the class that wrote a row; 0 if the row names none."""
-    head = _HEAD.match(row or b"")
-    return int(head[1]) if head else 0
-
-
 def _newest(kind: str, transaction: Transaction) -> tuple[int, str]:
     """Return the highest version among some rows of a kind, and the key of its row."""
     execute = partial(transaction.execute, kind=kind)
     rows = execute(f"{_HEADS} order by key limit :size", size=SAMPLE)
-    for (key,) in execute(_POINTERS):
+    for (key,) in execute(_HINTS):
         rows += execute(f"{_HEADS} and key = :key", key=key.decode())
-    return max(((_version_of(head), key) for key, head in rows), default=(0, ""))
+    return max(((version_of(head), key) for key, head in rows), default=(0, ""))

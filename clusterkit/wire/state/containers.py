@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.wire.marks import marks_of, without_marks
+from clusterkit.wire.state.flags import flags_of, without_flags
 from clusterkit.wire.state.form import ALL_KINDS, Form, Misfit, shown, too_deep
 from clusterkit.wire.state.leaves import BOOL, INT, NONE, STR, Float
 from clusterkit.wire.subclasses import as_base
@@ -177,7 +177,7 @@ class Map(Form):
     def read(self, plain: Any, reading: Reading) -> Any:
         value = self._cls()
         for name, item in self._pairs(plain):
-            key = str(name) if reading.has_marks and marks_of(name) else name
+            key = str(name) if reading.has_flags and flags_of(name) else name
             try:
                 is_number = self._has_numbers and type(key) is str
                 found = self._key.read(_number(key) if is_number else key, reading)
@@ -205,14 +205,14 @@ def _number(text: str) -> int | str:
         return text  # the form of the key names the problem
 
 
-class _MarkedName(Form):
+class _FlaggedName(Form):
     def __init__(self) -> None:
         self.name = "str"
         self.types = self.kinds = (str,)
 
     def write(self, value: Any, room: int, unknown: Unknown) -> str:
-        marks = marks_of(value)
-        return STR.write(str(value) if marks else value, room, unknown) + marks
+        flags = flags_of(value)
+        return STR.write(str(value) if flags else value, room, unknown) + flags
 
     def read(self, plain: Any, reading: Reading) -> Any:
         return plain
@@ -245,11 +245,11 @@ class _Anything(Form):
         return form.write(value, room, unknown)
 
     def read(self, plain: Any, reading: Reading) -> Any:
-        return without_marks(plain) if reading.has_marks else plain
+        return without_flags(plain) if reading.has_flags else plain
 
 
 ANY: Final = _Anything(STR)
 
-MARKED_NAME: Final = _MarkedName()
-AS_STORED: Final = _Anything(MARKED_NAME)
-"""Writes plain data with its marks."""
+FLAGGED_NAME: Final = _FlaggedName()
+AS_STORED: Final = _Anything(FLAGGED_NAME)
+"""Writes plain data with its flags."""

@@ -10,7 +10,6 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.wire.class_codecs import MISSING, Reader
-from clusterkit.wire.marks import marked_plain_of
 from clusterkit.wire.registration import (
     record_parts,
     record_whole,
@@ -18,6 +17,7 @@ from clusterkit.wire.registration import (
     registered_name,
 )
 from clusterkit.wire.state.containers import ANY, Items, Map
+from clusterkit.wire.state.flags import flagged_plain_of
 from clusterkit.wire.state.form import (
     ALL_KINDS,
     Form,
@@ -79,7 +79,7 @@ class Converted(Form):
     def write(self, value: Any, room: int, unknown: Unknown) -> str:
         try:
             text = self._content.write(self._take(value), room, unknown)
-            back = self.read(marked_plain_of(bytes_of(text)), Reading(has_marks=True))
+            back = self.read(flagged_plain_of(bytes_of(text)), Reading(has_flags=True))
             again = self._content.write(self._take(back), room, unknown)
         except Misfit:
             raise

@@ -91,16 +91,16 @@ class Reading:
     Attributes:
         unknown: The unknown fields.
         has_defaults: Whether a field was missing, and has got its default.
-        has_marks: Whether names in the plain data may have marks.
+        has_flags: Whether names in the plain data may have flags.
         retired: The unknown fields that are no sign of a rename.
     """
 
-    __slots__ = ("has_defaults", "has_marks", "retired", "unknown")
+    __slots__ = ("has_defaults", "has_flags", "retired", "unknown")
 
     def __init__(
-        self, *, has_marks: bool = False, retired: Retired | None = None
+        self, *, has_flags: bool = False, retired: Retired | None = None
     ) -> None:
-        self.has_marks = has_marks
+        self.has_flags = has_flags
         self.retired = retired or {}
         self.unknown: Unknown = {}
         self.has_defaults = False

@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.wire.class_codecs import MISSING
 from clusterkit.wire.class_fields import is_model, is_named_tuple
 from clusterkit.wire.declared_types import is_typed_dict
-from clusterkit.wire.marks import UNSET, marked, marks_of
-from clusterkit.wire.state.containers import ANY, AS_STORED, MARKED_NAME
+from clusterkit.wire.state.containers import ANY, AS_STORED, FLAGGED_NAME
+from clusterkit.wire.state.flags import UNSET, flagged, flags_of
 from clusterkit.wire.state.form import (
     Form,
     Misfit,
@@ -87,7 +87,7 @@ class Object(Form):
                     continue
                 raise Misfit("the field has no value").inside(f".{name}") from None
             try:
-                label = quoted(name) + self._marks(value, name)
+                label = quoted(name) + self._flags(value, name)
                 texts.append(f"{label}:{form.write(item, room, unknown)}")
             except Misfit as misfit:
                 misfit.inside(f".{name}")
@@ -123,8 +123,8 @@ class Object(Form):
     def _instance(self, values: dict[str, Any]) -> Any:
         """Return an instance with these attributes."""
 
-    def _marks(self, value: Any, name: str) -> str:
-        """Return the marks of an attribute of an instance."""
+    def _flags(self, value: Any, name: str) -> str:
+        """Return the flags of an attribute of an instance."""
         return ""
 
     def _undeclared(
@@ -136,7 +136,7 @@ class Object(Form):
             problem = f"{self.name} has no such field, so it would be lost; declare it"
             raise Misfit(problem).inside(f".{names[0]}")
         names = [
-            marked(n, self._marks(value, n)) if type(n) is str else n for n in names
+            flagged(n, self._flags(value, n)) if type(n) is str else n for n in names
         ]
         return _members(values, names, self.extra or ANY, room, unknown)
 
@@ -152,8 +152,10 @@ class Object(Form):
         """Return the instance for data that another version of the class has written."""
         others = [name for name in plain if name not in self.forms]
         lacking = [n for n in self.forms if n not in plain and n not in self.optional]
-        if self.extra is None:
-            refuse_rename(self._cls, others, lacking, reading.retired)
+        if self.extra is None and (
+            rename := describe_rename(self._cls, others, lacking, reading.retired)
+        ):
+            raise Misfit(rename)
         for name in lacking:
             values[name] = self._default(name, values)
             reading.has_defaults = True
@@ -179,10 +181,10 @@ class Object(Form):
         return field.factory(dict(values)) if field.takes else field.factory()
 
 
-def refuse_rename(
+def describe_rename(
     cls: type, unknown: list[str], lacking: list[str], retired: Retired
-) -> None:
-    """Raise a `Misfit` if a class has both lost and gained a field since a write.
+) -> str:
+    """Describe a field that a class has lost and one that it has gained, or return "".
 
     Args:
         cls: The class.
@@ -191,11 +193,12 @@ def refuse_rename(
         retired: The fields that do not count.
     """
     dropped = [name for name in unknown if name not in retired.get(cls, ())]
-    if dropped and lacking:
-        raise Misfit(
-            f"the row lacks {lacking[0]!r}, and has {dropped[0]!r:.60}, which "
-            f"{cls.__name__} does not declare, as after a rename"
-        )
+    if not (dropped and lacking):
+        return ""
+    return (
+        f"the row lacks {lacking[0]!r}, and has {dropped[0]!r:.60}, which "
+        f"{cls.__name__} does not declare, as after a rename"
+    )
 
 
 def _members(
@@ -208,7 +211,7 @@ def _members(
     texts = []
     for name in names:
         try:
-            label = MARKED_NAME.write(name, room, unknown)
+            label = FLAGGED_NAME.write(name, room, unknown)
             texts.append(f"{label}:{form.write(values[name], room, unknown)}")
         except Misfit as misfit:
             misfit.inside(f".{name}")
@@ -293,14 +296,14 @@ class _Model(Object):
 
     def read(self, plain: Any, reading: Reading) -> Any:
         model = super().read(plain, reading)
-        if model is not plain and (reading.has_marks or reading.has_defaults):
-            given = {name for name in plain if UNSET not in marks_of(name)}
+        if model is not plain and (reading.has_flags or reading.has_defaults):
+            given = {name for name in plain if UNSET not in flags_of(name)}
             model.__pydantic_fields_set__.difference_update(
                 model.__pydantic_fields_set__ - given
             )
         return model
 
-    def _marks(self, value: Any, name: str) -> str:
+    def _flags(self, value: Any, name: str) -> str:
         return "" if name in value.__pydantic_fields_set__ else UNSET
 
     def _values(self, value: Any) -> dict[str, Any]:
@@ -337,7 +340,7 @@ def _generic_origin(cls: type) -> type:
 class RootModel(_Model):
     """A `RootModel` of pydantic, which is written as its `root`.
 
-    That has no name to mark, so it loads as unset if it is equal to its default.
+    That has no name to flag, so it loads as unset if it is equal to its default.
     """
 
     def finish(self) -> None:

@@ -6,6 +6,7 @@ and has version 0. A load migrates in memory only, so a rollback still reads the
 
 from __future__ import annotations
 
+import re
 from contextlib import nullcontext, suppress
 from functools import cached_property
 from types import NoneType
@@ -13,8 +14,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import ConfigError, DecodeError, EncodeError, NewerState
 from clusterkit.wire.class_codecs import Findings
-from clusterkit.wire.marks import has_marks, marked_plain_of
 from clusterkit.wire.state.builder import form_of
+from clusterkit.wire.state.flags import flagged_plain_of, has_flags, migrated
 from clusterkit.wire.state.form import (
     Misfit,
     Reading,
@@ -39,6 +40,8 @@ if TYPE_CHECKING:
 
 MAX_ROW: Final = 16 * 1024 * 1024
 """Bytes to which a row may grow. Every turn encodes all of it, and the node waits."""
+
+_HEAD: Final = re.compile(rb'\{"version":(\d{1,9}),')
 
 
 class StateCodec:
@@ -172,10 +175,10 @@ class StateCodec:
         return bytes_of(f"{self._head}{text}}}")
 
     def read(
-        self, plain: Any, *, has_marks: bool = False, retired: Retired | None = None
+        self, plain: Any, *, has_flags: bool = False, retired: Retired | None = None
     ) -> tuple[Any, Reading]:
         """Return the value for plain data of this version, and what was noticed."""
-        reading = Reading(has_marks=has_marks, retired=retired)
+        reading = Reading(has_flags=has_flags, retired=retired)
         return self._form.read(plain, reading), reading
 
     def _load_once(
@@ -189,30 +192,35 @@ class StateCodec:
         if row is None:
             return State(self, initial(), {}), True
         version, plain = opened(row, codec)
-        self._refuse_newer(version)
-        plain = self._migrated(plain, version)
+        if version > self.version:
+            raise self.newer(version, "deploy the newer release here")
+        plain = self._migrated(plain, version, has_flags=version > 0 and has_flags(row))
         try:
-            value, reading = self.read(plain, has_marks=has_marks(row), retired=retired)
+            value, reading = self.read(plain, has_flags=has_flags(row), retired=retired)
             state = State(self, value, reading.unknown)
         except Exception as error:  # noqa: BLE001 - also that of a default's factory
             cause = error if isinstance(error, EncodeError) else stand_in(error)
             raise self._unreadable(version, cause) from cause
         return state, reading.has_defaults or version < self.version
 
-    def _refuse_newer(self, version: int) -> None:
-        if version > self.version:
-            raise NewerState(
-                f"the stored state has version {version}, and {self._owner.__name__} on "
-                f"this host has version {self.version}; deploy the newer release here"
-            )
+    def newer(self, version: int, remedy: str) -> NewerState:
+        """Return the error for a row of a higher version."""
+        return NewerState(
+            f"the stored state has version {version}, and {self._owner.__name__} on "
+            f"this host has version {self.version}; {remedy}"
+        )
 
-    def _migrated(self, plain: Any, version: int) -> Any:
+    def _migrated(self, plain: Any, version: int, *, has_flags: bool) -> Any:
         if self._migrate is None or (plain is None and NoneType in self._form.types):
             return plain
         for step in range(version, self.version):
             call = f"{self._owner.__name__}.migrate(old, {step})"
             try:
-                new = self._migrate(plain, step)
+                new = (
+                    migrated(plain, self._migrate, step)
+                    if has_flags
+                    else self._migrate(plain, step)
+                )
             except Exception as error:  # noqa: BLE001 - raised as its stand-in
                 cause = stand_in(error)
                 raise DecodeError(f"{call} raised {_text(cause)}") from cause
@@ -235,6 +243,12 @@ class StateCodec:
         )
 
 
+def version_of(row: bytes | None) -> int:
+    """Return the version of the class that wrote a row; 0 if its head names none."""
+    head = _HEAD.match(row or b"")
+    return int(head[1]) if head else 0
+
+
 def opened(row: bytes, codec: Codec) -> tuple[int, Any]:
     """Return the version and the plain data of a row."""
     if not row.startswith(b"{") or len(row) == 1:  # in msgpack, `{` alone is 123
@@ -243,7 +257,7 @@ def opened(row: bytes, codec: Codec) -> tuple[int, Any]:
             raise DecodeError(f"what dump has stored cannot be decoded: {value.reason}")
         return 0, value
     try:
-        plain = marked_plain_of(row)
+        plain = flagged_plain_of(row)
     except (ValueError, RecursionError) as error:
         raise DecodeError(f"the stored state is damaged: {error}") from None
     version = plain.get("version")
@@ -328,8 +342,8 @@ class State:
         self._read(self._codec.write((initial or self._codec.initial)(), {}))
 
     def _read(self, row: bytes) -> None:
-        plain = marked_plain_of(row)["state"]
-        value, reading = self._codec.read(plain, has_marks=has_marks(row))
+        plain = flagged_plain_of(row)["state"]
+        value, reading = self._codec.read(plain, has_flags=has_flags(row))
         self._take(value, reading.unknown)
 
     def _take(self, value: Any, unknown: Unknown) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from json.encoder import encode_basestring as quoted
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.wire.marks import UNSET
+from clusterkit.wire.state.flags import UNSET
 from clusterkit.wire.state.form import Misfit
 from clusterkit.wire.state.leaves import INT, NONE, STR
 

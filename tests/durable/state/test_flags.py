@@ -10,14 +10,14 @@ from pydantic import BaseModel, RootModel, Secret
 
 from clusterkit.cli.entity.row_lines import entry_of, line_of
 from clusterkit.errors import ConfigError
-from clusterkit.inspection.stored_state import _kept_marks
-from clusterkit.wire.marks import UNSET, marked_plain_of
+from clusterkit.inspection.stored_state import _kept_flags
+from clusterkit.wire.state.flags import UNSET, flagged_plain_of
 from tests.durable.state.rows import assert_comes_back, loaded, plain, saved
 
 ROWS = {
     name: text.encode()
     for name, text in json.loads(
-        Path(__file__).with_name("marked_rows.json").read_text()
+        Path(__file__).with_name("flagged_rows.json").read_text()
     ).items()
 }
 
@@ -92,7 +92,7 @@ def test_a_change_of_the_set_alone_counts_and_is_undone():
     assert state.value.model_fields_set == set()
 
 
-def test_a_row_without_marks_has_its_fields_set_and_a_new_field_is_unset():
+def test_a_row_without_flags_has_its_fields_set_and_a_new_field_is_unset():
     assert loaded(Patch, {"name": None}).value.model_fields_set == {"name"}
 
 
@@ -103,7 +103,7 @@ def test_the_set_follows_a_model_that_migrate_moves():
 
 
 @pytest.mark.parametrize("annotation", [Any, dict[str, Any], Open])
-def test_no_marked_name_reaches_a_state(annotation):
+def test_no_flagged_name_reaches_a_state(annotation):
     value = dict(loaded(annotation, ROWS["unknown"]).value)
     assert {type(name) for name in (*value, *value["plan"])} == {str}
 
@@ -122,7 +122,30 @@ def test_an_import_refuses_a_list_that_has_no_paths():
 
 
 def test_an_edit_sets_only_the_fields_that_it_changes():
-    old = marked_plain_of(saved(Patch, Patch()))["state"]
-    assert _kept_marks(old, {"name": "Anna", "email": None}) == {
+    old = flagged_plain_of(saved(Patch, Patch()))["state"]
+    assert _kept_flags(old, {"name": "Anna", "email": None}) == {
         "/email": UNSET,
     }
+
+
+class Renamed(BaseModel):
+    name: str | None = None
+    mail: str | None = None
+
+
+def in_place(old):
+    old["mail"] = old.pop("email")
+    return old
+
+
+@pytest.mark.parametrize(
+    "rename", [in_place, lambda old: {"name": old["name"], "mail": old["email"]}]
+)
+@pytest.mark.parametrize(
+    ("patch", "expected"),
+    [(Patch(), set()), (Patch(name=None), {"name"}), (Patch(email=None), {"mail"})],
+)
+def test_a_field_that_migrate_renames_stays_set_or_unset(rename, patch, expected):
+    options = {"version": 2, "migrate": lambda old, _: [*map(rename, old)]}
+    [model] = loaded(list[Renamed], saved(list[Patch], [patch]), **options).value
+    assert model.model_fields_set == expected

@@ -1,0 +1,147 @@
+"""Flags: what a row says about a member of an object, beside its name and its value.
+
+A flag is white space between the name and the colon. So each reader of JSON sees the plain
+state, and a turn writes a flag for the price of one character. In plain data the name
+carries its flags, which therefore follow their member through a `migrate`.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import TYPE_CHECKING, Any, Final
+from uuid import uuid4
+
+from clusterkit.wire.state.json_text import bytes_of, plain_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+UNSET: Final = "\t"
+"""The field is not in the `model_fields_set` of its model."""
+
+_FLAGS: Final = re.compile(rb'"(\t):')  # a text of JSON has no tab
+_SEPARATOR: Final = f"~{uuid4().hex}"  # no name has it
+
+
+class _Name(str):  # noqa: SLOT000 - a `str` can have no further slot
+    flags: str
+
+
+def flagged(name: str, flags: str) -> str:
+    """Return a name with these flags and no others."""
+    if not flags:
+        return str(name)
+    name = _Name(name)
+    name.flags = flags
+    return name
+
+
+def flags_of(name: object) -> str:
+    """Return the flags of a name."""
+    return name.flags if type(name) is _Name else ""
+
+
+def has_flags(data: bytes) -> bool:
+    """Return whether JSON may have a flag."""
+    return b"\t" in data
+
+
+def flagged_plain_of(data: bytes) -> Any:
+    """Return what `plain_of` does, with the flags on the names."""
+    if not has_flags(data):
+        return plain_of(data)
+    ending = _SEPARATOR.encode() + b'%s":'
+    data = _FLAGS.sub(lambda found: ending % found[1].hex().encode(), data)
+    return _renamed(plain_of(data), _split)
+
+
+def without_flags(plain: Any) -> Any:
+    """Return a copy of plain data whose names are usual text."""
+    return _renamed(plain, lambda name: str(name) if flags_of(name) else name)
+
+
+def _split(text: str) -> str:
+    name, _, flags = text.partition(_SEPARATOR)
+    return flagged(name, bytes.fromhex(flags).decode())
+
+
+def _renamed(plain: Any, rename: Any) -> Any:
+    if type(plain) is dict:
+        return {rename(name): _renamed(item, rename) for name, item in plain.items()}
+    return [_renamed(item, rename) for item in plain] if type(plain) is list else plain
+
+
+def members_of(plain: Any, path: str = "") -> Iterator[tuple[str, Any, Any]]:
+    """Yield the JSON Pointer, the name and the value of each member, at any depth."""
+    for key, item, inner in _children(plain, path):
+        yield inner, key, item
+        yield from members_of(item, inner)
+
+
+def with_flags(plain: Any, flags: dict[str, str], path: str = "") -> Any:
+    """Return a copy of plain data with the flags that are given by JSON Pointer."""
+    pairs = [
+        (flagged(key, flags.get(inner, "")), with_flags(item, flags, inner))
+        for key, item, inner in _children(plain, path)
+    ]
+    if type(plain) is dict:
+        return dict(pairs)
+    return [item for _, item in pairs] if type(plain) is list else plain
+
+
+def migrated(plain: Any, migrate: Callable[[Any, int], Any], version: int) -> Any:
+    """Return what `migrate` makes of plain data; a member that it renames stays unset.
+
+    An object is known by its identity, or else by its path. A name in the result is unset
+    if it has the value of an unset member that it replaces, and of no set one.
+    """
+    before = [("", plain), *((path, item) for path, _, item in members_of(plain))]
+    olds: dict[int | str, dict[Any, Any]] = {}
+    for path, item in before:  # the list keeps each `id` in use
+        if type(item) is dict:
+            olds[id(item)] = olds[path] = item.copy()
+    new = migrate(plain, version)
+    for path, _, item in [("", "", new), *members_of(new)]:
+        if type(item) is dict and any(
+            map(flags_of, old := olds.get(id(item), olds.get(path, {})))
+        ):
+            names = [flagged(n, UNSET) if _was_unset(n, old, item) else n for n in item]
+            values = [*item.values()]
+            item.clear()
+            item.update(zip(names, values, strict=True))
+    return new
+
+
+def _was_unset(name: Any, old: dict[Any, Any], new: dict[Any, Any]) -> bool:
+    if type(name) is not str:
+        return False
+    replaced = [n for n in old if (n == name if name in old else n not in new)]
+    return {flags_of(n) for n in replaced if old[n] == new[name]} == {UNSET}
+
+
+def _children(plain: Any, path: str) -> Iterator[tuple[Any, Any, str]]:
+    if type(plain) in (dict, list):
+        for key, item in plain.items() if type(plain) is dict else enumerate(plain):
+            yield key, item, f"{path}/{str(key).replace('~', '~0').replace('/', '~1')}"
+
+
+def flagged_bytes_of(plain: Any) -> bytes:
+    """Return the JSON for plain data, with its flags.
+
+    Raises:
+        ValueError: A number is not finite.
+    """
+
+    def joined(name: str) -> str:
+        flags = flags_of(name)
+        return f"{name}{_SEPARATOR}{flags.encode().hex()}" if flags else name
+
+    text = json.dumps(
+        _renamed(plain, joined),
+        ensure_ascii=False,
+        allow_nan=False,
+        separators=(",", ":"),
+    )
+    ending = f'{_SEPARATOR}(\\w+)"'
+    return bytes_of(re.sub(ending, lambda m: f'"{bytes.fromhex(m[1]).decode()}', text))
