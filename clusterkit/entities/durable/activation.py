@@ -218,8 +218,8 @@ class DurableActivation(Activation):
 
     def begin(self, record: Record | None = None, origin: Any = None) -> Turn:
         """Begin a turn in the entity's task; `end` must follow."""
-        if self.withheld is not None and origin is not None:
-            creation.release_for_message(self)
+        if self.withheld and origin is not None and not self.gate.is_deleted:
+            creation.release(self)
         turn = self.turn = Turn(self, record, origin)
         self.current_caller = None
         self.mailbox.on_post = partial(store_beside_turn, self)
@@ -363,7 +363,7 @@ class DurableActivation(Activation):
             if all(isinstance(one, NotSaved) for one in errors):
                 return "stale"
         if isinstance(error, (NewerState, DecodeError)) and not hasattr(self, "kept"):
-            # Callers repeat this until their deadline, so it is logged seldom.
+            # Callers may repeat this, so it is logged seldom.
             self.host.report_failure(self.kind, self.name, error)
             return type(error).__name__
         return super().report_crash(error, record, origin)

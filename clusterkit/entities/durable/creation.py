@@ -25,18 +25,12 @@ def withhold(activation: DurableActivation, first: Turn) -> None:
         activation.gate.add(rest)
 
 
-def release_for_message(activation: DurableActivation) -> None:
-    """Commit the first turn, since a message has come; unless the key is deleted."""
-    if not activation.gate.is_deleted:
-        _release(activation)
-
-
 def release_for_change(activation: DurableActivation, turn: Turn) -> None:
     """Commit the first turn with one that has ended, if that builds on it."""
     if turn.deleted is not None:  # its posts would outlast the deletion
         discard(activation)
     elif turn.changes_value or activation.tasks in turn.sources or _reminds(turn):
-        _release(activation)
+        release(activation)
 
 
 def _reminds(turn: Turn) -> bool:
@@ -54,7 +48,8 @@ def discard(activation: DurableActivation) -> None:
         activation.tasks.forget(first)
 
 
-def _release(activation: DurableActivation) -> None:
+def release(activation: DurableActivation) -> None:
+    """Pass the first turn to the gate."""
     first, activation.withheld = activation.withheld, None
     if first is not None:
         activation.gate.add(first)

@@ -255,9 +255,7 @@ class _Builder:
                 is_optional and "Required" not in qualifiers
             ):
                 form.optional.add(name)
-        if has_tag(
-            form
-        ):  # often a library's class, to which a program can add no field
+        if has_tag(form):  # a program cannot declare these fields on a library's class
             for name in sorted(_set_after_init(cls) - fields.keys()):
                 form.forms[name] = ANY
                 form.optional.add(name)

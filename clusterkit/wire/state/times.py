@@ -78,7 +78,7 @@ def _datetime_of_text(text: str) -> datetime:
 
 
 def _local(moment: datetime, zone: tzinfo) -> datetime:
-    """Return the time that the clocks of a zone show so. An offset must agree."""
+    """Return a local time in a zone. Its offset, if any, must match the zone."""
     first, second = (moment.replace(tzinfo=zone, fold=fold) for fold in (0, 1))
     is_one = first.utcoffset() == second.utcoffset()
     if is_one and moment.tzinfo is None:

@@ -3,8 +3,8 @@
 A row does not name types, so the members of a union must differ in JSON: by their kind
 of plain data, or as classes with a `Literal` field that has other values in each.
 
-The exception is a dataclass with such a tag, where the tag cannot tell: an instance of a
-subclass, or one that stands beside a `dict` or `Any`. Its object names the class.
+The object of a tagged dataclass names its class in `$class` if it is of a subclass, or if
+the union also has a `dict` or `Any`.
 """
 
 from __future__ import annotations
@@ -169,7 +169,7 @@ class _Tagged(Form):
 
     Attributes:
         bases: The classes whose subclasses it takes.
-        kinds: Empty if another form has the objects that name no class.
+        kinds: Empty if a `dict` or `Any` reads the objects without `$class`.
     """
 
     def __init__(
@@ -250,7 +250,7 @@ def has_tag(form: Form) -> bool:
 
 
 def _told_apart(classes: list[Object], tag: str) -> list[Object]:
-    """Return the classes, less subclasses with the tag of a base; none if it is no tag."""
+    """Return the classes that this field tells apart; empty if it is no tag."""
     plains = {
         member: {(type(plain), plain) for _, plain in _constants_of(member, tag).pairs}
         for member in classes
