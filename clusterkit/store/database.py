@@ -26,7 +26,7 @@ from clusterkit.core.backoff import Backoff
 from clusterkit.core.histogram import Histogram
 from clusterkit.errors import StoreDown, StoreError, StoreReadOnly
 from clusterkit.logs import LogThrottle, log
-from clusterkit.store.engine import Attempt, Mode, ReadOnly, Unavailable
+from clusterkit.store.engine import READS, Attempt, Mode, ReadOnly, Unavailable
 from clusterkit.store.schema import prepare
 
 if TYPE_CHECKING:
@@ -140,6 +140,16 @@ class Database:
         )
         return rows
 
+    async def read_in_background(
+        self, work: Callable[[Transaction], R], timeout: float | None = None
+    ) -> R:
+        """Return the result of a read, on a connection that no call waits for.
+
+        If only this read is too slow, the store does not count as down. See `transact`.
+        """
+        result, _ = await self.request(work, "background", timeout)
+        return result
+
     async def read_replicated(self, work: Callable[[Transaction], R]) -> R:
         """Return the result of a read, once the synchronous standby has what it shows.
 
@@ -180,7 +190,8 @@ class Database:
         seconds = self.timeout if timeout is None else max(0.0, timeout)
         backoff = Backoff(0.01, 0.25, inf, 0.25)
         attempt = Attempt(follows_doubt=follows_doubt)
-        in_doubt, failure = False, Unavailable("no answer")
+        failure = silence = Unavailable("no answer")
+        in_doubt = False
         while True:
             began = trio.current_time()
             with trio.move_on_after(seconds) as scope:
@@ -209,15 +220,16 @@ class Database:
                     self.durations[mode].add(trio.current_time() - began)
             if (
                 timeout is not None
-                or mode == "read"
+                or mode in READS
                 or not await self._was_held_by_build()
             ):
                 break
             in_doubt = in_doubt or attempt.in_doubt
             attempt = Attempt(follows_doubt=in_doubt)
-        if self.id and not self._is_probing:
-            self._is_probing = True
-            self.spawn(self._probe_while_down, mode)
+        if mode == "background" and failure is silence and await self._is_up(began):
+            text = f"a read in the store {self.location} took over {seconds:g} s"
+            raise StoreDown(text, "not done")
+        self._begin_probes("read" if mode in READS else mode)
         raise self._given_up(seconds, failure, in_doubt=in_doubt or attempt.in_doubt)
 
     async def run_alone(self, work: Callable[[Transaction], object]) -> None:
@@ -345,6 +357,15 @@ class Database:
         finally:
             self._awaited -= 1
             self._drained.unpark_all()
+
+    async def _is_up(self, since: float) -> bool:
+        """Return whether the store has answered a request since a time, or does so now."""
+        return self.answered_at > since or await self.probe()
+
+    def _begin_probes(self, mode: Mode) -> None:
+        if self.id and not self._is_probing:
+            self._is_probing = True
+            self.spawn(self._probe_while_down, mode)
 
     async def _probe_while_down(self, mode: Mode) -> None:
         """Probe in the mode that has failed: a locked SQLite file still answers reads."""

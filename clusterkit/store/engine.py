@@ -6,7 +6,7 @@ An engine makes one attempt at a piece of work. Time limits and retries are in
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, TypeAlias, TypeVar
 
 from clusterkit.errors import ConfigError, not_installed
 from clusterkit.store.dialect import Dialect
@@ -21,13 +21,16 @@ R = TypeVar("R")
 Row: TypeAlias = "tuple[Any, ...]"
 _Execute: TypeAlias = "Callable[[str, dict[str, Any]], list[Row]]"
 
-Mode: TypeAlias = Literal["read", "save", "transaction"]
+Mode: TypeAlias = Literal["read", "background", "save", "transaction"]
 """How work runs. Each mode has its own connections, so that none holds up another.
 
-`read` only reads, and each statement sees the latest commit. `transaction` is one
-transaction. `save` is one too, but on PostgreSQL it must be a single statement: without
-a pooler that takes one round trip, and holds no lock while the server waits for this node.
+`read` only reads, and each statement sees the latest commit. `background` is a read that
+no call waits for. `transaction` is one transaction. `save` is one too, but on PostgreSQL it
+must be a single statement: without a pooler that takes one round trip, and holds no lock
+while the server waits for this node.
 """
+
+READS: Final = ("read", "background")
 
 
 class Unavailable(Exception):

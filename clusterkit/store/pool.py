@@ -12,6 +12,7 @@ from __future__ import annotations
 import os
 import threading
 import time
+from math import inf
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 import trio
@@ -28,6 +29,10 @@ R = TypeVar("R")
 SPARE: Final = 1.0
 """Seconds after which an idle connection closes, unless it is the last one. It is well
 below `Config.store_timeout`, so that a node which finds the server full gets a place."""
+
+STEADY: Final = 600.0
+"""Seconds for which all idle connections stay as long as the last one. They begin when a
+node has to replace a connection that it has just closed."""
 
 
 class Connection(Protocol):
@@ -51,7 +56,7 @@ class Pool:
 
     Args:
         connection: Returns a connection that is not open yet.
-        transactions: Number of transactions at a time, besides one read and one save.
+        transactions: Number of transactions at a time, besides one of each other mode.
         linger: Returns the seconds after which the last idle connection closes. Without
             it, all connections stay open.
     """
@@ -62,7 +67,7 @@ class Pool:
         transactions: int,
         linger: Callable[[], float] | None = None,
     ) -> None:
-        sizes = {"read": 1, "save": 1, "transaction": transactions}
+        sizes = {"read": 1, "background": 1, "save": 1, "transaction": transactions}
         # trio before 0.32 has no limiter of size 0.
         self._limiters = {m: trio.CapacityLimiter(n) for m, n in sizes.items() if n}
         self._new = connection
@@ -73,6 +78,7 @@ class Pool:
         self._reaper: threading.Thread | None = None
         self._closing = threading.Event()
         self._process = os.getpid()
+        self._missed_until = self._steady_until = -inf
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {len(self._busy)} busy>"
@@ -111,6 +117,8 @@ class Pool:
     def _run(self, work: Callable[[Transaction], R], mode: Mode, attempt: Attempt) -> R:
         with self._changed:
             self._start_reaper()
+            if not self._idle and (now := time.monotonic()) < self._missed_until:
+                self._steady_until = now + STEADY
             connection = self._idle.pop()[0] if self._idle else self._new()
             self._busy[attempt] = connection
         has_failed = False
@@ -146,11 +154,14 @@ class Pool:
                     self._reaper = None
                     return
                 now, last = time.monotonic(), len(self._idle) - 1
+                spare = linger() if now < self._steady_until else SPARE
                 expired = [
                     connection
                     for n, (connection, used) in enumerate(self._idle)
-                    if now - used > (linger() if n == last else SPARE)
+                    if now - used > (linger() if n == last else spare)
                 ]
+                if expired and last:
+                    self._missed_until = now + linger()
                 self._idle = [each for each in self._idle if each[0] not in expired]
             for connection in expired:
                 connection.close()

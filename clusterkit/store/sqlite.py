@@ -29,7 +29,7 @@ import trio
 from clusterkit.errors import ConfigError, StoreError, StoreFull, StoreReadOnly
 from clusterkit.net.fork_safety import Descriptor, keep_from_children
 from clusterkit.store.dialect import Dialect
-from clusterkit.store.engine import Attempt, Transaction, Unavailable
+from clusterkit.store.engine import READS, Attempt, Transaction, Unavailable
 from clusterkit.store.lease_clock import MachineClock
 from clusterkit.store.pool import Pool
 
@@ -99,7 +99,7 @@ def run_work(
     transaction = Transaction(
         dialect, lambda text, values: connection.execute(text, values).fetchall()
     )
-    if mode == "read":
+    if mode in READS:
         return work(transaction)
     connection.execute("begin immediate")
     try:
@@ -209,14 +209,14 @@ class _Connection:
 
     def run(self, work: Callable[[Transaction], R], mode: Mode, attempt: Attempt) -> R:
         try:
-            with nullcontext() if mode == "read" else self._in_turn():
+            with nullcontext() if mode in READS else self._in_turn():
                 attempt.check()
                 self._file.check()
                 with self.in_use:
                     self._open = self._open or self._connect()
                     self._clock.now()  # here, SQLite does not hide an error's cause
                     result = run_work(self._open, self._dialect, work, mode, attempt)
-            if mode != "read":
+            if mode not in READS:
                 self._file.check()  # a commit to a file that is gone does not count
         except (sqlite3.Error, OSError) as error:
             raise self._translated(error, attempt) from error

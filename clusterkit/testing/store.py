@@ -17,7 +17,7 @@ import trio
 from clusterkit.errors import ConfigError, StoreError, StoreFull
 from clusterkit.names import Duration, to_seconds
 from clusterkit.store.dialect import Dialect
-from clusterkit.store.engine import Attempt, Unavailable
+from clusterkit.store.engine import READS, Attempt, Unavailable
 from clusterkit.store.sqlite import run_work
 
 if TYPE_CHECKING:
@@ -171,7 +171,7 @@ class MemoryStore:
         try:
             await self._travel()
         except trio.Cancelled:
-            attempt.in_doubt = mode != "read"
+            attempt.in_doubt = mode not in READS
             if attempt.in_doubt and self._rng.random() < 0.5:
                 self._commit_unseen(engine, work, mode)
             raise

@@ -12,7 +12,7 @@ import trio
 
 from clusterkit.errors import StoreError, StoreFull, StoreReadOnly
 from clusterkit.store.dialect import Dialect
-from clusterkit.store.engine import Attempt, ReadOnly, Transaction, Unavailable
+from clusterkit.store.engine import READS, Attempt, ReadOnly, Transaction, Unavailable
 from clusterkit.store.pool import Pool
 from clusterkit.store.postgres.primary import Primary
 from clusterkit.store.postgres.session import reason_of
@@ -27,9 +27,10 @@ if TYPE_CHECKING:
 R = TypeVar("R")
 
 TRANSACTIONS: Final = 3
-"""Connections for transactions. Reads, saves, notices and probes have one more each."""
+"""Connections for transactions. Reads, background reads, saves, notices and probes have one
+more each."""
 
-MOST_CONNECTIONS: Final = TRANSACTIONS + 4
+MOST_CONNECTIONS: Final = TRANSACTIONS + 5
 """Most connections of a node."""
 
 LINGER: Final = 60.0
@@ -236,7 +237,7 @@ def _transact(
         if mode == "transaction" and session.attempt.follows_doubt:
             for statement in _WRITE_NOTHING:
                 transaction.execute(statement, name=f"\n{session.mark}")
-        if mode != "read":
+        if mode not in READS:
             session.attempt.before_commit()
     except BaseException:
         with suppress(psycopg.Error):  # a broken connection rolls back, too

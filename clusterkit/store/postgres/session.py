@@ -20,7 +20,12 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import psycopg
 import trio
 from psycopg.pq import TransactionStatus
-from psycopg.types.numeric import Int8BinaryDumper, Int8Dumper, IntLoader
+from psycopg.types.numeric import (
+    Int8BinaryDumper,
+    Int8Dumper,
+    IntLoader,
+    NumericBinaryLoader,
+)
 from psycopg.waiting import Ready, Wait
 
 from clusterkit.net.fork_safety import Descriptor, keep_from_children
@@ -32,7 +37,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from psycopg import Cursor
-    from psycopg.abc import PQGen
+    from psycopg.abc import Buffer, PQGen
 
     from clusterkit.store.engine import Row
 
@@ -73,6 +78,11 @@ where locktype = 'advisory' and classid = {_MARKS} and state not like 'idle%'"""
 def reason_of(error: psycopg.Error) -> str:
     """Return the message of an error in one line."""
     return " ".join((error.diag.message_primary or str(error)).split())
+
+
+class _WholeNumber(NumericBinaryLoader):
+    def load(self, data: Buffer) -> Any:
+        return int(super().load(data))
 
 
 class Session(psycopg.Connection["Row"]):
@@ -242,8 +252,9 @@ class Session(psycopg.Connection["Row"]):
     def _start(self, text: str, parameters: dict[str, Any] | None) -> Cursor[Row]:
         plans = self._plans
         if plans and parameters and (prepared := plans.to_prepare(text, parameters)):
-            return self.execute(prepared, parameters, prepare=True)
-        return self.execute(text, parameters)
+            return self.execute(prepared, parameters, prepare=True, binary=True)
+        # As text a value has twice its bytes. Only a single statement can be binary.
+        return self.execute(text, parameters, binary=bool(parameters))
 
     def _greet(self, timeout: float) -> None:
         # A duplicate, because libpq may close its descriptor at any time.
@@ -256,6 +267,7 @@ class Session(psycopg.Connection["Row"]):
         self.adapters.register_dumper(int, Int8BinaryDumper)
         self.adapters.register_dumper(tuple, ColumnDumper)
         self.adapters.register_loader("numeric", IntLoader)
+        self.adapters.register_loader("numeric", _WholeNumber)
         self.add_notice_handler(self._note_warning)
         self.pgconn.notify_handler = None  # psycopg would keep those of shared backends
         self._idle_ms = max(1, int(timeout * 1000 / 2))
