@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from functools import partial
+from functools import cached_property, partial
 from math import inf
 from typing import TYPE_CHECKING, Final
 
@@ -21,6 +21,7 @@ from clusterkit.entities.holds import Holds
 from clusterkit.entities.host_discovery import HostDiscovery
 from clusterkit.entities.kind import Kind
 from clusterkit.entities.passivation import Passivation
+from clusterkit.entities.poll import Poll
 from clusterkit.entities.rebalancer import rebalance
 from clusterkit.entities.reminders.reminders import Reminders
 from clusterkit.entities.revalidation import revalidate
@@ -127,6 +128,11 @@ class EntityHost:
 
     def __repr__(self) -> str:
         return f"<EntityHost {list(self.kinds)} active={self._count}>"
+
+    @cached_property
+    def poll(self) -> Poll:
+        """Shares the periodic reads of all kinds; only a host with a store has one."""
+        return Poll(self.store.database())
 
     async def start(self) -> None:
         """Announce the kinds, and accept messages. They wait for the discovery of hosts."""

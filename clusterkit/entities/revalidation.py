@@ -16,6 +16,8 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.errors import StoreError
+from clusterkit.store import snapshots
+from clusterkit.store.compare_and_set import holds
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -59,7 +61,7 @@ async def revalidate(
     directory = host.directory
     seen = directory.changes
     while True:
-        with trio.move_on_after(INTERVAL):
+        with trio.move_on_at(host.poll.next_time(INTERVAL)):
             if directory.changes == seen:
                 await directory.changed()
         before, seen = seen, directory.changes
@@ -94,11 +96,27 @@ async def close_stale(host: EntityHost, kind: Kind) -> None:
 async def _compare(host: EntityHost, kind: Kind, batch: list[Activation]) -> None:
     before = {a.key: (a, a.stored, a.stored.saves) for a in batch if a.stored}
     work = partial(read_versions, kind.name, list(before))
-    versions, _ = await host.store.database().request(work, "read")
+    versions = await host.poll.read(work, len(before))
     for key, (activation, stored, saves) in before.items():
         is_same = activation.stored is stored and stored.saves == saves
         if is_same and not stored.is_saving and versions.get(key, 0) != stored.version:
             activation.close("stale")
+
+
+async def are_current(
+    host: EntityHost, kind: Kind, versions: dict[str, int]
+) -> list[bool]:
+    """Return for each key whether its row still has this version."""
+    if not versions:
+        return []
+    if kind.is_durable:
+        keys = [(kind.name, key) for key in versions]
+        rows = await host.poll.read(partial(snapshots.read_versions, keys), len(keys))
+        pairs = zip(versions.values(), rows, strict=True)
+        return [holds(version, stored, now) for version, (now, stored) in pairs]
+    work = partial(read_versions, kind.name, list(versions))
+    found = await host.poll.read(work, len(versions))
+    return [found.get(key, 0) == version for key, version in versions.items()]
 
 
 def read_versions(

@@ -5,10 +5,9 @@ A host compares only the entities that run, and a watched key may be idle. The t
 
 from __future__ import annotations
 
-from functools import partial
 from typing import TYPE_CHECKING
 
-from clusterkit.entities.revalidation import BATCH, read_versions
+from clusterkit.entities.revalidation import BATCH, are_current
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -28,7 +27,7 @@ async def renew_stale(
         batch = watched[start : start + BATCH]
         shown = {s: v for s in batch if (v := _shown(s, kind)) is not None}
         versions = {s.name.removeprefix(prefix): v for s, v in shown.items()}
-        current = await _are_current(host, kind, versions) if shown else []
+        current = await are_current(host, kind, versions)
         for (source, version), is_current in zip(shown.items(), current, strict=True):
             if is_current or _shown(source, kind) != version:
                 continue
@@ -46,14 +45,3 @@ def _shown(source: Source, kind: Kind) -> int | None:
     if source.row is None or (activation is not None and activation.last_save):
         return None
     return source.row.version
-
-
-async def _are_current(
-    host: EntityHost, kind: Kind, versions: dict[str, int]
-) -> list[bool]:
-    if host.durables is not None and kind.is_durable:
-        expected = [(kind.name, key, version) for key, version in versions.items()]
-        return await host.durables.tables.check(expected)
-    work = partial(read_versions, kind.name, list(versions))
-    found, _ = await host.store.database().request(work, "read")
-    return [found.get(key, 0) == version for key, version in versions.items()]

@@ -6,7 +6,6 @@ The host imports it, and with it this package, only if it has a durable kind.
 from __future__ import annotations
 
 from contextlib import suppress
-from functools import partial
 from typing import TYPE_CHECKING
 
 from clusterkit.entities.durable.activation import DurableActivation
@@ -86,9 +85,7 @@ class DurableHost:
             runtime.spawn(finder.run)
         for kind in self.host.kinds.values():
             if kind.is_durable:
-                runtime.spawn(
-                    revalidate, self.host, kind, partial(end_stale, self.tables)
-                )
+                runtime.spawn(revalidate, self.host, kind, end_stale)
 
     async def refund_attempts(self) -> None:
         """Let the shutdown of this host use up no attempt of the tasks that run now."""

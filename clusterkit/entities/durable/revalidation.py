@@ -9,15 +9,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from clusterkit.entities.durable.activation import DurableActivation
-from clusterkit.entities.revalidation import BATCH
+from clusterkit.entities.revalidation import BATCH, are_current
 
 if TYPE_CHECKING:
-    from clusterkit.entities.durable.tables import Tables
     from clusterkit.entities.host import EntityHost
     from clusterkit.entities.kind import Kind
 
 
-async def end_stale(tables: Tables, _: EntityHost, kind: Kind) -> None:
+async def end_stale(host: EntityHost, kind: Kind) -> None:
     """Compare the revisions of the running entities of a kind with those in the store."""
     active = list(kind.activations.values())
     for start in range(0, len(active), BATCH):
@@ -27,8 +26,8 @@ async def end_stale(tables: Tables, _: EntityHost, kind: Kind) -> None:
             for a in active[start : start + BATCH]
             if isinstance(a, DurableActivation) and a.is_loaded and not a.gate.is_busy
         }
-        expected = [(kind.name, g.activation.key, v) for g, v in gates.items()]
-        current = await tables.check(expected) if expected else []
+        versions = {gate.activation.key: version for gate, version in gates.items()}
+        current = await are_current(host, kind, versions)
         for (gate, version), is_current in zip(gates.items(), current, strict=True):
             is_same = gate.activation.is_loaded and gate.activation.gate is gate
             if (

@@ -1,7 +1,7 @@
 """`ClockWatch`: brings back the reminders that a clock which was ahead has sent far away.
 
-Finding them reads all reminders of a kind. So a host looks only after its start, and after
-it has seen the time jump.
+Finding them reads all reminders of a kind, a page at a time. So a host looks only after its
+start, and after it has seen the time jump.
 
 The store's clock alone cannot tell whether it was ahead or is behind now, and in the
 second case a correction would make reminders early. So the host's clock has to agree.
@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.entities.reminders import sql
+from clusterkit.entities.reminders.repairs import row_kinds
 from clusterkit.entities.reminders.schedule import SECOND, corrected
 from clusterkit.errors import StoreError
 from clusterkit.logs import log
@@ -24,6 +25,7 @@ from clusterkit.store.batch import BATCH
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable
 
+    from clusterkit.entities.reminders.rows import Id
     from clusterkit.entities.reminders.schedule import Schedule
     from clusterkit.store.database import Database
 
@@ -78,7 +80,8 @@ class ClockWatch:
             if self._has_jumped:
                 self._has_jumped = False
                 try:
-                    await self._correct()
+                    for kind in row_kinds(self._kind):
+                        await self._correct(kind)
                 except StoreError as error:
                     self._has_jumped = True
                     fields = {"kind": self._kind, "error": error}
@@ -87,16 +90,16 @@ class ClockWatch:
     def _later_of(self, now: int) -> int:
         return max(now, int(self._database.wall_clock() * SECOND))
 
-    async def _correct(self) -> None:
-        last = None
-        while True:
-            [(now,)] = await self._database.read("select {wall}")
+    async def _correct(self, kind: str) -> None:
+        after: Id | None = "", ""
+        read = self._database.read_in_background
+        while after is not None:
+            [(now,)] = await read(lambda t: t.execute("select {wall}"))
             latest = self._later_of(now) + TOLERANCE
-            work = partial(sql.ahead, self._kind, latest, BATCH)
-            ids, _ = await self._database.request(work, "read")
-            if not ids or ids == last:  # the same again if this host lacks their zone
-                return
-            change, last = partial(corrected, latest), ids
+            ids, after = await read(partial(sql.ahead, kind, after, latest, BATCH))
+            if not ids:
+                continue
+            change = partial(corrected, latest)
             await self._change_all([sql.Request(which, change) for which in ids])
             log(
                 logger,

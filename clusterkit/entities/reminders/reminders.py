@@ -16,6 +16,7 @@ from clusterkit.entities.reminders.schedule import (
     restored,
 )
 from clusterkit.entities.reminders.scheduler import Scheduler
+from clusterkit.entities.reminders.sql import next_claims
 from clusterkit.entities.reminders.unsaved import Unsaved
 from clusterkit.errors import (
     BadArguments,
@@ -27,6 +28,7 @@ from clusterkit.errors import (
 from clusterkit.logs import log
 from clusterkit.names import is_key
 from clusterkit.runtime.faults import describe
+from clusterkit.store.batch import BatchQueue
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -65,12 +67,16 @@ class Reminders:
     def start(self) -> None:
         """Start a scheduler for each kind that can have reminders."""
         host = self._host
-        for kind in host.kinds.values():
-            if self.are_kept_for(kind.name):
-                scheduler = Scheduler(host, kind.name)
-                self._tables[kind.name] = scheduler.table
-                self._schedulers.append(scheduler)
-                host.runtime.spawn(scheduler.run)
+        if kinds := [*filter(self.are_kept_for, host.kinds)]:
+            looks = BatchQueue(host.store.database(), self._look)
+            self._schedulers = [Scheduler(host, kind, looks) for kind in kinds]
+        for kind, scheduler in zip(kinds, self._schedulers, strict=True):
+            self._tables[kind] = scheduler.table
+            host.runtime.spawn(scheduler.run)
+
+    async def _look(self, kinds: list[str]) -> list[tuple[int | None, int]]:
+        database = self._host.store.database()
+        return await database.read_in_background(partial(next_claims, kinds))
 
     def refund_tries(self) -> None:
         """Begin to take back the counts of the tries that run, since the host shuts down."""

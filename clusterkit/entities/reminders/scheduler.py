@@ -10,7 +10,8 @@ overloaded. So their pauses are random, and retries pass a narrower gate than fi
 A hook may end its process. So each try but the first is counted before it runs, with the
 pause that follows it. A lost race, an outage or a shutdown takes that count back.
 
-A look at the store reads two index entries, however many reminders wait.
+A look at the store reads two index entries, however many reminders wait. The looks of all
+kinds on a host share one statement.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ from clusterkit.entities.reminders.schedule import (
     postponed,
     renewed,
 )
-from clusterkit.entities.reminders.sql import Request, next_claim
+from clusterkit.entities.reminders.sql import Request, next_claims
 from clusterkit.entities.reminders.table import ReminderTable
 from clusterkit.entities.retry_pause import retry_pause
 from clusterkit.errors import (
@@ -54,6 +55,7 @@ if TYPE_CHECKING:
     from clusterkit.entities.reminders.rows import Id
     from clusterkit.entities.reminders.schedule import Schedule
     from clusterkit.entities.reminders.sql import Change
+    from clusterkit.entities.reminders.table import Looks
     from clusterkit.store.engine import Transaction
 
 logger = logging.getLogger("clusterkit.entities")
@@ -94,14 +96,15 @@ class Scheduler:
     Args:
         host: The host; its node has a store.
         kind: A kind whose class handles reminders.
+        looks: The queue that the looks of all kinds share.
 
     Attributes:
         table: The reminders of the kind.
     """
 
-    def __init__(self, host: EntityHost, kind: str) -> None:
+    def __init__(self, host: EntityHost, kind: str, looks: Looks) -> None:
         database = host.store.database()
-        self.table = ReminderTable(database, kind, self._expect)
+        self.table = ReminderTable(database, kind, looks, self._expect)
         self._host = host
         self._kind = kind
         self._runtime = host.runtime
@@ -133,7 +136,7 @@ class Scheduler:
             self._runtime.spawn(run)
         while True:
             await self._host.discovery.complete.wait()
-            self._sleep = trio.CancelScope(deadline=self._runtime.now() + POLL)
+            self._sleep = trio.CancelScope(deadline=self._host.poll.next_time(POLL))
             self._share = self._rng.random()
             try:
                 await self._look()
@@ -146,7 +149,7 @@ class Scheduler:
         """Return the seconds until it has a reminder to deliver; see `ClockUser`."""
         if self._count or self._is_claiming:
             return 0.0
-        first, now = next_claim(self._kind, transaction)
+        [(first, now)] = next_claims([self._kind], transaction)
         return inf if first is None or not self._is_host() else (first - now) / SECOND
 
     def clock_skipped(self, seconds: float) -> None:

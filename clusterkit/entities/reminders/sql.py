@@ -1,6 +1,6 @@
 """The statements for the table `ck_reminder`. Each takes many rows.
 
-All but `ahead` use an index. SQLite gets and returns the rows as one JSON value;
+All use an index. SQLite gets and returns the rows as one JSON value;
 `store.compare_and_set` says why.
 """
 
@@ -41,6 +41,20 @@ _LOOK_UP: Final = {
     "postgresql": """select one.* from wanted,
         lateral (select * from ck_reminder kept where {} order by name) one""",
 }
+_FIRST_RETRY: Final = (
+    "(select retry from ck_reminder where kind = wanted.kind order by retry limit 1)"
+)
+_AS_OBJECT: Final = {
+    "sqlite": "json_group_object(kind, {})",
+    "postgresql": "json_object_agg(kind, {})::text",
+}
+_AHEAD: Final = f"""
+select * from (
+  select *, stamp < :stamp or (:has_retry and retry > due and retry > :retry) as is_ahead,
+    row_number() over (order by key, name) = :most as is_last
+  from ({_SELECT} where kind = :kind and (key, name) > (:key, :name)
+    order by key, name limit :most) page
+) marked where is_ahead or is_last"""
 
 
 class Request(NamedTuple):
@@ -71,12 +85,22 @@ class Result(NamedTuple):
     is_done: bool
 
 
-def next_claim(kind: str, transaction: Transaction) -> tuple[int | None, int]:
-    """Return when a reminder can be claimed, or None without any; and the time."""
-    first = "(select retry from ck_reminder where kind = :{} order by retry limit 1)"
-    query = f"select {{wall}}, {first.format('kind')}, {first.format('cron')}"
-    [(now, *times)] = transaction.execute(query, kind=kind, cron=kind + CRON)
-    return min((time for time in times if time is not None), default=None), now
+def next_claims(
+    kinds: Sequence[str], transaction: Transaction
+) -> list[tuple[int | None, int]]:
+    """Return for each kind when a reminder can be claimed, or None; and the time."""
+    wanted = [(kind + part,) for kind in kinds for part in ("", CRON)]
+    given, values = _given(transaction, ("kind",), wanted)
+    [(now, text)] = transaction.execute(
+        f"with wanted (kind) as ({given}) select {{wall}}, "
+        f"{_AS_OBJECT[transaction.dialect.engine].format(_FIRST_RETRY)} from wanted",
+        **values,
+    )
+    first = {kind: time for kind, time in json.loads(text).items() if time is not None}
+    return [
+        (min((first[k] for k in (kind, kind + CRON) if k in first), default=None), now)
+        for kind in kinds
+    ]
 
 
 def claim(kind: str, most: int, transaction: Transaction) -> dict[Id, Schedule]:
@@ -108,9 +132,11 @@ def of_key(
     return {name: one for (_, name), one in kept if one}, _now(transaction)
 
 
-def of_id(kind: str, id: Id, transaction: Transaction) -> tuple[Schedule | None, int]:
-    """Return one reminder, and the time."""
-    return of_ids(kind, [id], transaction)[id], _now(transaction)
+def of_ids_now(
+    kind: str, ids: Sequence[Id], transaction: Transaction
+) -> tuple[dict[Id, Schedule | None], int]:
+    """Return these reminders, and the time."""
+    return of_ids(kind, ids, transaction), _now(transaction)
 
 
 def of_ids(
@@ -121,15 +147,21 @@ def of_ids(
     return {which: schedule_of(kind, rows) for which, rows in found.items()}
 
 
-def ahead(kind: str, latest: int, most: int, transaction: Transaction) -> list[Id]:
-    """Return reminders that were written at a time after `latest`."""
-    query = (
-        f"{_SELECT} where kind in (:kind, :cron, :next) and (stamp < :stamp or "
-        "(kind <> :next and retry > due and retry > :retry)) limit :most"
-    )
+def ahead(
+    kind: str, after: Id, latest: int, most: int, transaction: Transaction
+) -> tuple[list[Id], Id | None]:
+    """Search `most` rows of one of the `row_kinds`, from after a key and a name.
+
+    Returns:
+        The reminders that were written at a time after `latest`, and the last row's key
+        and name if more may follow.
+    """
+    page = {"kind": kind, "key": after[0], "name": after[1], "most": most}
     bounds = {"stamp": -latest * COUNTS, "retry": latest + LONGEST_PAUSE * SECOND}
-    rows = _select(transaction, query, **_kinds(kind), **bounds, most=most)
-    return [row.id for row in rows]
+    has_retry = not kind.endswith(NEXT)
+    rows = transaction.execute_by_index(_AHEAD, **page, **bounds, has_retry=has_retry)
+    ids = [Row(*row).id for *row, is_ahead, _ in rows if is_ahead]
+    return ids, next(((row[1], row[2]) for row in rows if row[-1]), None)
 
 
 def change_all(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 import trio
 
@@ -20,6 +20,8 @@ if TYPE_CHECKING:
     from clusterkit.entities.reminders.schedule import Schedule
     from clusterkit.store.database import Database
 
+Looks: TypeAlias = "BatchQueue[str, tuple[int | None, int]]"
+
 FRESH: Final = 2.0
 """Seconds for which a reading of the store's clock serves. The scheduler makes one each
 second."""
@@ -31,6 +33,7 @@ class ReminderTable:
     Args:
         database: The node's.
         kind: The kind of the entities.
+        looks: The host's queue for `sql.next_claims`.
         expect: Called after changes, with the seconds until the first of these
             reminders can be claimed.
 
@@ -39,13 +42,19 @@ class ReminderTable:
     """
 
     def __init__(
-        self, database: Database, kind: str, expect: Callable[[float], None]
+        self,
+        database: Database,
+        kind: str,
+        looks: Looks,
+        expect: Callable[[float], None],
     ) -> None:
         self.clock = ClockWatch(database, kind, self.change_all)
         self._database = database
         self._kind = kind
         self._expect = expect
         self._changes = BatchQueue(database, self.change_all)
+        self._reads = BatchQueue(database, self._read_all)
+        self._looks = looks
         self._asked_at, self._told = -inf, 0
 
     def __repr__(self) -> str:
@@ -72,7 +81,7 @@ class ReminderTable:
     async def now(self) -> int:
         """Return the store's time, or one that is a little later; mostly without a read."""
         if trio.current_time() > self._asked_at + FRESH:
-            await self.next_claim()
+            await self._reads.submit(None)
         return self.estimate()
 
     def estimate(self) -> int:
@@ -85,9 +94,22 @@ class ReminderTable:
 
     async def of_id(self, id: Id) -> tuple[Schedule | None, int]:
         """Return one reminder, and the store's time. It locks nothing."""
-        work = partial(sql.of_id, self._kind, id)
-        found, _ = await self._database.request(work, "read")
-        return found
+        return await self._reads.submit(id)
+
+    async def _read_all(
+        self, ids: list[Id | None]
+    ) -> list[tuple[Schedule | None, int]]:
+        """Read the store's time, and the reminders; None asks for the time alone."""
+        work = partial(sql.of_ids_now, self._kind, [*filter(None, dict.fromkeys(ids))])
+        asked_at = trio.current_time()
+        (found, now), _ = await self._database.request(work, "read")
+        self._set_clock(asked_at, now)
+        return [(None if at is None else found[at], now) for at in ids]
+
+    def _set_clock(self, asked_at: float, now: int) -> None:
+        if asked_at >= self._asked_at:  # a look may have waited for its connection
+            self._asked_at, self._told = asked_at, now
+            self.clock.see(now)
 
     async def of_key(self, key: str) -> tuple[dict[str, Schedule], int]:
         """Return the reminders of an entity by name, and the store's time."""
@@ -97,10 +119,9 @@ class ReminderTable:
 
     async def next_claim(self) -> float:
         """Return the seconds until a reminder can be claimed."""
-        work, asked_at = partial(sql.next_claim, self._kind), trio.current_time()
-        (first, now), _ = await self._database.request(work, "read")
-        self._asked_at, self._told = asked_at, now
-        self.clock.see(now)
+        asked_at = trio.current_time()
+        first, now = await self._looks.submit(self._kind)
+        self._set_clock(asked_at, now)
         return inf if first is None else (first - now) / SECOND
 
     async def claim(self, most: int) -> dict[Id, Schedule]:

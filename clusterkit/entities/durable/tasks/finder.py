@@ -67,6 +67,7 @@ class Finder:
         self._starter = Starter(durables.host, self._report_wait)
         self._held: dict[tuple[str, int], int] = {}  # with the last sweep that saw each
         self._sweeps = 0
+        self._rows = PAGE  # expected in the next page
         self._wanted: dict[str, None] = {}
         self.unrecorded: dict[str, set[int]] = {}
         self.pauses = Pauses(durables.host)
@@ -183,12 +184,16 @@ class Finder:
         # A lone host owns all keys, and would start every task of the others again.
         await self._durables.host.discovery.wait_until_joined()
         self._hosts_changed.set()
+        poll = self._durables.host.poll
         while True:
             if hurries := self._hosts_changed.is_set():
                 self._hosts_changed = trio.Event()
             has_marks = await self._sweep(hurries=hurries)
-            # A host that is gone may have had a commit under way.
-            with trio.move_on_after(PAUSE if has_marks or hurries else IDLE_PAUSE):
+            if hurries:  # a host that is gone may have had a commit under way
+                until = trio.current_time() + PAUSE
+            else:
+                until = poll.next_time(PAUSE if has_marks else IDLE_PAUSE)
+            with trio.move_on_at(until):
                 await self._hosts_changed.wait()
 
     async def _follow_hosts(self) -> None:
@@ -210,9 +215,9 @@ class Finder:
         has_marks = bool(page)
         self._compare(page)
         while len(page) == PAGE:
-            with trio.move_on_after(0 if hurries else PAUSE):
-                await self._hosts_changed.wait()
-                if not hurries:
+            if not hurries:
+                with trio.move_on_at(self._durables.host.poll.next_time(PAUSE)):
+                    await self._hosts_changed.wait()
                     return True
             page = await self._read(page[-1][:2])
             self._compare(page)
@@ -220,14 +225,16 @@ class Finder:
         return has_marks
 
     async def _read(self, after: Row) -> list[Row]:
-        database = self._durables.host.store.database()
         query = partial(_page, self._kind.name, after)
         while True:
             try:
                 await self._durables.tables.prepare()
-                return (await database.request(query, "read"))[0]
+                page = await self._durables.host.poll.read(query, self._rows)
             except StoreError as error:
                 self._report("tasks_not_read", error=describe(error))
+            else:
+                self._rows = len(page) if after == _FIRST else PAGE
+                return page
             await trio.sleep(RETRY)
 
     def _compare(self, page: list[Row]) -> None:

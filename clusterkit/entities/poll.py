@@ -1,0 +1,56 @@
+"""`Poll`: lets the periodic reads of all kinds on a host share one request.
+
+Each kind has its own task. Tasks with the same period wake together, so their reads join
+one batch.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+import trio
+
+from clusterkit.store.batch import BATCH_BYTES, BatchQueue
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.store.database import Database
+    from clusterkit.store.engine import Transaction
+
+R = TypeVar("R")
+
+ROWS: Final = 2000
+"""Rows after which a batch takes no further read. The loop handles them all at once."""
+
+
+class Poll:
+    """The times and the queue of one host's periodic reads.
+
+    Args:
+        database: The node's.
+    """
+
+    def __init__(self, database: Database) -> None:
+        self._database = database
+        self._times: dict[float, float] = {}  # the next one of each period
+        self._reads = BatchQueue(database, self._read_all)
+
+    def __repr__(self) -> str:
+        return f"<Poll waiting={self._reads.waiting}>"
+
+    def next_time(self, period: float) -> float:
+        """Return when the tasks with this period wake next; at most a period from now."""
+        now = trio.current_time()
+        if now >= self._times.get(period, -inf):
+            self._times[period] = now + period
+        return self._times[period]
+
+    async def read(self, work: Callable[[Transaction], R], rows: int) -> R:
+        """Return the result of a read of about so many rows, or raise `StoreError`."""
+        result: R = await self._reads.submit(work, rows * BATCH_BYTES // ROWS)
+        return result
+
+    async def _read_all(self, works: list[Callable[[Transaction], Any]]) -> list[Any]:
+        return await self._database.read_in_background(lambda t: [w(t) for w in works])
