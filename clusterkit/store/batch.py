@@ -2,10 +2,12 @@
 
 A batch has one time limit. If it finds no answer, the requests that have been queued for
 that long fail with it. So in an outage no caller waits for more than twice the limit.
+The next batches are smaller then, in case the size was the cause.
 """
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from copy import copy
 from itertools import islice, takewhile
 from typing import TYPE_CHECKING, Final, Generic, TypeVar
@@ -29,11 +31,45 @@ BATCH: Final = 1_000
 BATCH_BYTES: Final = 8 * MIB
 """Bytes after which a batch takes no further request."""
 
+LOAD_BYTES: Final = MIB
+"""Bytes of values that a batch loads. The node decodes them without a pause."""
+
+LEAST_SHARE: Final = 1 / 256
+"""The part of those limits that is left after several timeouts."""
+
 QUEUE: Final = 200_000
 """Most requests that wait; enough for every actor of a full node at once."""
 
 QUEUE_BYTES: Final = 256 * MIB
 """Bytes that wait, from which on further requests are refused."""
+
+
+class BatchLimit:
+    """The size of the next batch. A slow one quarters it, and a quick one doubles it."""
+
+    def __init__(self, database: Database) -> None:
+        self._database = database
+        self._share = 1.0
+
+    def __repr__(self) -> str:
+        return f"<BatchLimit {self._share:g}>"
+
+    def of(self, most: int) -> int:
+        """Return what is left of a limit."""
+        return max(1, int(most * self._share))
+
+    @property
+    def room(self) -> int:
+        """Bytes of values that a batch may load."""
+        return self.of(LOAD_BYTES)
+
+    def note(self, began: float) -> None:
+        """Take note of a batch that has ended just now, in whatever way."""
+        took = (trio.current_time() - began) / self._database.timeout
+        if took > 3 / 4:
+            self._share = max(self._share / 4, LEAST_SHARE)
+        elif took < 1 / 4:
+            self._share = min(self._share * 2, 1.0)
 
 
 class _Job(Generic[Q, A]):
@@ -53,9 +89,11 @@ class BatchQueue(Generic[Q, A]):
 
     Args:
         database: Runs the task.
-        run: Returns an answer or an error for each request of a batch, in order.
+        run: Returns an answer or an error for each request of a batch, in order. It may
+            stop after the first; the others then begin the next batch.
 
     Attributes:
+        limit: The size of its batches.
         batches: Number of batches so far.
         answered: Number of requests that got an answer.
         failed: Number of requests that got an error.
@@ -69,7 +107,9 @@ class BatchQueue(Generic[Q, A]):
         self.batches = self.answered = self.failed = 0
         self._database = database
         self._run = run
-        self._queue: dict[_Job[Q, A], None] = {}
+        self.limit = BatchLimit(database)
+        self._fitting = BATCH  # more than `run` has lately answered
+        self._queue: OrderedDict[_Job[Q, A], None] = OrderedDict()
         self._bytes = 0
         self._idle = trio.lowlevel.ParkingLot()
         database.spawn(self._serve)
@@ -120,11 +160,12 @@ class BatchQueue(Generic[Q, A]):
             while True:
                 while not self._queue:
                     await self._idle.park()
-                batch = self._take()
+                batch, began = self._take(), trio.current_time()
                 try:
                     await self._answer(batch)
                 except (StoreDown, StoreReadOnly) as error:
                     self._fail_overdue(batch, error)
+                self.limit.note(began)
                 batch = []
         finally:
             self._fail(batch, self._database.closed_error(in_doubt=True))
@@ -132,11 +173,12 @@ class BatchQueue(Generic[Q, A]):
 
     def _take(self) -> list[_Job[Q, A]]:
         batch, size = [], 0
-        for job in list(islice(self._queue, BATCH)):
+        most = min(self.limit.of(BATCH), self._fitting)
+        for job in list(islice(self._queue, most)):
             self._remove(job)
             batch.append(job)
             size += job.size
-            if size >= BATCH_BYTES:
+            if size >= self.limit.of(BATCH_BYTES):
                 break
         return batch
 
@@ -151,11 +193,20 @@ class BatchQueue(Generic[Q, A]):
                 self._fail(batch, error)
                 return
         else:
-            for job, answer in zip(batch, answers, strict=True):
+            for job, answer in zip(batch, answers, strict=False):
                 self._finish(job, answer)
+            self._put_back(batch[len(answers) :])
+            fitted = len(answers) if len(answers) < len(batch) else self._fitting
+            self._fitting = min(2 * fitted, BATCH)
             return
         for job in batch:  # one by one, so that only the request at fault fails
             await self._answer([job])
+
+    def _put_back(self, jobs: list[_Job[Q, A]]) -> None:
+        for job in reversed(jobs):
+            self._queue[job] = None
+            self._queue.move_to_end(job, last=False)
+            self._bytes += job.size
 
     def _fail_overdue(self, batch: list[_Job[Q, A]], error: StoreError) -> None:
         self._fail(batch, error)

@@ -1,4 +1,4 @@
-"""The statements that load and save a batch of rows of `ck_state`.
+"""The statements that save a batch of rows of `ck_state`.
 
 A save takes effect if the row has the expected version, where 0 means that there is no
 row. If the row has the save's stamp, an earlier attempt has written it, with its parts.
@@ -55,11 +55,6 @@ class Save(NamedTuple):
     parts: Mapping[Part, Sequence[Row]] | None = None
 
 
-_POSTGRES_LOAD: Final = """
-select n - 1, version, value
-from unnest(:kinds::text[], :keys::text[]) with ordinality wanted (kind, key, n)
-join ck_state found on found.kind = wanted.kind and found.key = wanted.key"""
-
 # One pass locks the rows in the order of their keys, so two batches do not deadlock. It
 # also locks the row of a retry: only a commit that has written waits for the standby.
 _POSTGRES_SAVE: Final = f"""
@@ -92,16 +87,6 @@ from json_each(:keys) wanted cross join ck_state found
 on found.kind = json_extract(wanted.value, '$[0]')
 and found.key = json_extract(wanted.value, '$[1]')"""
 
-# A large value is marked by 0 and read by itself, which is cheaper than hexadecimal.
-_SQLITE_LOAD: Final = f"""
-select json_group_array(json_array(wanted.key, version, case
-  when length(found.value) > 32768 then 0
-  when found.value is not null then hex(found.value) end)) {_SQLITE_WANTED}"""
-
-_LOAD_ONE: Final = (
-    "select version, value from ck_state where kind = :kind and key = :key"
-)
-
 _SAVED: Final = """
 select version from ck_state where kind = :kind and key = :key and stamp = :stamp"""
 
@@ -127,30 +112,6 @@ on conflict (kind, key) do update set version = excluded.version, stamp = exclud
 def stamp_for(bits: int, data: bytes | None) -> int:
     """Return the stamp of a save that replaces the value, from 62 random bits."""
     return bits | DELETED if data is None else bits
-
-
-def load_all(
-    keys: Sequence[tuple[str, str]], transaction: Transaction
-) -> list[Versioned]:
-    """Return the version and data for each kind and key; (0, None) without a row."""
-    if len(keys) == 1:
-        return [_load_one(*keys[0], transaction)]
-    found: list[Versioned] = [(0, None)] * len(keys)
-    if transaction.dialect.engine == "postgresql":
-        kinds, names = zip(*keys, strict=True)
-        for n, version, data in transaction.execute(
-            _POSTGRES_LOAD, kinds=kinds, keys=names
-        ):
-            found[n] = version, data
-        return found
-    [(rows,)] = transaction.execute(_SQLITE_LOAD, keys=to_json(keys))
-    for n, version, text in json.loads(rows):
-        if text == 0:
-            kind, key = keys[n]
-            found[n] = _load_one(kind, key, transaction)
-        else:
-            found[n] = version, None if text is None else bytes.fromhex(text)
-    return found
 
 
 def holds(expected: int, found: int | None, now: int) -> bool:
@@ -208,11 +169,6 @@ def save_with(
         return find_saved([save], transaction).get(stamp)
     also(transaction)
     return version
-
-
-def _load_one(kind: str, key: str, transaction: Transaction) -> Versioned:
-    rows = transaction.execute(_LOAD_ONE, kind=kind, key=key)
-    return rows[0] if rows else (0, None)
 
 
 def _rows_by_part(saves: Iterable[tuple[Save, Row]]) -> dict[Part, list[Row]]:

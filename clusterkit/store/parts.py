@@ -111,9 +111,17 @@ class Branch:
         sql: The template of the query. `wanted.kind` and `wanted.key` name the row that
             is loaded, and `wanted.now` is the store's time. The rows come back in any
             order.
+
+    Attributes:
+        size: A term that adds the bytes of its rows to a sum; empty if it has no bytes.
     """
 
     def __init__(self, columns: Mapping[str, type], sql: str) -> None:
+        self.size = "".join(
+            f" + (select coalesce(sum(length({name})), 0) from ({sql}) branch)"  # noqa: S608
+            for name, cls in columns.items()
+            if cls is bytes
+        )
         self._blobs = [n for n, cls in enumerate(columns.values()) if cls is bytes]
 
         def fields(as_hex: str) -> str:

@@ -16,11 +16,11 @@ from clusterkit.store.batch import BatchQueue
 from clusterkit.store.compare_and_set import (
     Save,
     find_saved,
-    load_all,
     save_all,
     save_with,
     stamp_for,
 )
+from clusterkit.store.snapshots import read_snapshots
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -115,8 +115,9 @@ class Rows:
         return saved
 
     async def _load_batch(self, keys: list[tuple[str, str]]) -> list[Versioned]:
-        found, _ = await self._database.request(partial(load_all, keys), "read")
-        return found
+        work = partial(read_snapshots, keys, (), self.loads.limit.room)
+        found, _ = await self._database.request(work, "read")
+        return [(one.version or 0, one.data) for one in found]
 
     async def save_batch(self, saves: list[Save]) -> list[int | StoreError]:
         """Run saves as one transaction; return the new version or the refusal of each."""

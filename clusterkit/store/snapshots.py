@@ -15,27 +15,40 @@ if TYPE_CHECKING:
     from clusterkit.store.engine import Row, Transaction
     from clusterkit.store.parts import Branch
 
+_WANTED: Final = {
+    "postgresql": """select now, kind, key, n - 1 as n
+from clock, unnest(:kinds::text[], :keys::text[]) with ordinality given (kind, key, n)""",
+    "sqlite": """select now, json_extract(value, '$[0]') as kind,
+json_extract(value, '$[1]') as key, given.key as n from clock, json_each(:keys) given""",
+}
+
+# Both engines know the length of a value without reading it.
+_WITHIN_ROOM: Final = """select * from (select *, sum(coalesce(
+  (select length(value) from ck_state where kind = wanted.kind and key = wanted.key), 0)
+  {sizes}) over (order by n) as total from ({wanted}) wanted) sized
+where total <= :room or n = 0"""
+
 # `offset 0` keeps a look-up for each key; a join may scan a table that has grown.
-_POSTGRES: Final = """
+_QUERY: Final = {
+    "postgresql": """
 with clock as materialized (select {{wall}} as now)
-select now, version{columns}
-from (select * from clock, unnest(:kinds::text[], :keys::text[])
-  with ordinality given (kind, key, n)) wanted
+select now, version{columns} from ({wanted}) wanted
 left join lateral (select version, stamp, value from ck_state
   where kind = wanted.kind and key = wanted.key offset 0) found on true
-order by n"""
-
-_SQLITE: Final = """
+order by n""",
+    "sqlite": """
 with clock as materialized (select {{wall}} as now)
-select json_group_array(json_array(n, now, version{columns}))
-from (select now, given.key as n, json_extract(value, '$[0]') as kind,
-  json_extract(value, '$[1]') as key from clock, json_each(:keys) given) wanted
-left join ck_state found on found.kind = wanted.kind and found.key = wanted.key"""
+select json_group_array(json_array(n, now, version{columns})){first} from ({wanted}) wanted
+left join ck_state found on found.kind = wanted.kind and found.key = wanted.key""",
+}
 
+# SQLite returns one row; `compare_and_set` says why. Only the first value of a load can
+# exceed its room, so that one stands beside the JSON, as bytes.
 _VALUE: Final = {
     "postgresql": "value",
-    "sqlite": "case when value is not null then hex(value) end",
+    "sqlite": "case when n > 0 and value is not null then hex(value) end",
 }
+_FIRST_VALUE: Final = ", (select value from ck_state where kind = :kind and key = :key)"
 
 
 class Snapshot(NamedTuple):
@@ -59,21 +72,21 @@ class Snapshot(NamedTuple):
 def read_snapshots(
     keys: Sequence[tuple[str, str]],
     branches: tuple[Branch, ...],
+    room: int,
     transaction: Transaction,
 ) -> list[Snapshot]:
-    """Return a snapshot for each kind and key."""
+    """Return a snapshot for the first kind and key, and those that fit into `room` bytes."""
     engine = transaction.dialect.engine
-    columns = (
-        "stamp",
-        _VALUE[engine],
-        *(branch.as_json[engine] for branch in branches),
-    )
-    snapshots = []
-    for now, version, stamp, value, *found in _select(keys, columns, transaction):
+    columns = ("stamp", _VALUE[engine], *(one.as_json[engine] for one in branches))
+    sizes = "".join(one.size for one in branches) if len(keys) > 1 else None
+    query = _query(engine, columns, sizes, is_load=True)
+    first, listed_rows = _select(query, keys, transaction, room=room)
+    snapshots: list[Snapshot] = []
+    for now, version, stamp, value, *found in listed_rows:
+        data = value
         if engine == "sqlite":
             data = None if value is None else bytes.fromhex(value)
-        else:
-            data = value
+            data = data if snapshots else first
         rows = {b: _rows(b, listed) for b, listed in zip(branches, found, strict=True)}
         is_deleted = data is None and (stamp or 0) >= DELETED
         snapshots.append(Snapshot(now, version, data, rows, is_deleted))
@@ -84,8 +97,9 @@ def read_branch(
     keys: Sequence[tuple[str, str]], branch: Branch, transaction: Transaction
 ) -> list[list[Row]]:
     """Return the rows of one branch for each kind and key."""
-    column = branch.as_json[transaction.dialect.engine]
-    return [_rows(branch, row[2]) for row in _select(keys, (column,), transaction)]
+    engine = transaction.dialect.engine
+    _, found = _select(_query(engine, (branch.as_json[engine],)), keys, transaction)
+    return [_rows(branch, row[2]) for row in found]
 
 
 def _rows(branch: Branch, found: str | list[list[Any]] | None) -> list[Row]:
@@ -97,19 +111,36 @@ def read_versions(
     keys: Sequence[tuple[str, str]], transaction: Transaction
 ) -> list[Row]:
     """Return the `now` and the `version` of a snapshot for each kind and key."""
-    return _select(keys, (), transaction)
+    return _select(_query(transaction.dialect.engine, ()), keys, transaction)[1]
 
 
 def _select(
-    keys: Sequence[tuple[str, str]], columns: tuple[str, ...], transaction: Transaction
-) -> list[Row]:
+    query: str, keys: Sequence[tuple[str, str]], transaction: Transaction, **more: int
+) -> tuple[bytes | None, list[Row]]:
+    """Return SQLite's first value if the query has it, and a row for each key."""
     if transaction.dialect.engine == "postgresql":
         kinds, names = zip(*keys, strict=True)
-        return transaction.execute(_query(_POSTGRES, columns), kinds=kinds, keys=names)
-    [(found,)] = transaction.execute(_query(_SQLITE, columns), keys=to_json(keys))
-    return [tuple(row[1:]) for row in sorted(json.loads(found))]
+        return None, transaction.execute(query, kinds=kinds, keys=names, **more)
+    kind, key = keys[0]
+    [(found, *first)] = transaction.execute(
+        query, keys=to_json(keys), kind=kind, key=key, **more
+    )
+    rows = [tuple(row[1:]) for row in sorted(json.loads(found))]
+    return first[0] if first else None, rows
 
 
 @lru_cache(maxsize=64)
-def _query(template: str, columns: tuple[str, ...]) -> str:
-    return template.format(columns="".join(f", {column}" for column in columns))
+def _query(
+    engine: str,
+    columns: tuple[str, ...],
+    sizes: str | None = None,
+    *,
+    is_load: bool = False,
+) -> str:
+    """Return a template; with the `sizes` of branches, one that ends where the room does."""
+    wanted = _WANTED[engine]
+    if sizes is not None:
+        wanted = _WITHIN_ROOM.format(sizes=sizes, wanted=wanted)
+    listed = "".join(f", {column}" for column in columns)
+    first = _FIRST_VALUE if is_load else ""
+    return _QUERY[engine].format(columns=listed, wanted=wanted, first=first)

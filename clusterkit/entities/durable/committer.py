@@ -14,7 +14,7 @@ import trio
 
 from clusterkit.entities.durable.tables import KEEP, Commit
 from clusterkit.errors import StoreDown, StoreError, StoreReadOnly
-from clusterkit.store.batch import BATCH, BATCH_BYTES
+from clusterkit.store.batch import BATCH, BATCH_BYTES, BatchLimit
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.gate import Gate, Group
@@ -33,11 +33,11 @@ class _Lane:
         if self._idle:
             self._idle.unpark()
 
-    async def next_gates(self) -> list[Gate]:
+    async def next_gates(self, most: int) -> list[Gate]:
         """Wait for gates, and return those that fit into a batch; they stay listed."""
         while not self.gates:
             await self._idle.park()
-        return list(islice(self.gates, BATCH))
+        return list(islice(self.gates, most))
 
 
 class Committer:
@@ -48,6 +48,7 @@ class Committer:
     """
 
     def __init__(self, tables: Tables) -> None:
+        self._limit = BatchLimit(tables.database)
         self._tables = tables
         self._commits, self._checks = _Lane(), _Lane()
 
@@ -70,12 +71,16 @@ class Committer:
     async def run_commits(self) -> None:
         """Commit until cancelled."""
         while True:
-            await self._commit(self._take_commits(await self._commits.next_gates()))
+            gates = await self._commits.next_gates(self._limit.of(BATCH))
+            began = trio.current_time()
+            await self._commit(self._take_commits(gates))
+            self._limit.note(began)
+            del gates  # or the last entities would stay in memory
 
     async def run_checks(self) -> None:
         """Check until cancelled."""
         while True:
-            await self._check(await self._checks.next_gates())
+            await self._check(await self._checks.next_gates(BATCH))
 
     def _take_commits(self, gates: list[Gate]) -> dict[Gate, Commit]:
         batch, size = {}, 0
@@ -86,7 +91,7 @@ class Committer:
             value = group.value if group.changes_value or gate.is_deleted else KEEP
             batch[gate] = commit = Commit(*_row_of(gate), value, group.rows())
             size += commit.size
-            if size >= BATCH_BYTES:
+            if size >= self._limit.of(BATCH_BYTES):
                 break
         return batch
 

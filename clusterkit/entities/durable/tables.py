@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
     from random import Random
 
-    from clusterkit.store.engine import Row, Transaction
+    from clusterkit.store.engine import Mode, Row, Transaction
     from clusterkit.store.parts import Branch, Part
     from clusterkit.store.store import Store
 
@@ -129,10 +129,13 @@ class Tables:
     Args:
         store: The node's store.
         has_tasks: Whether a kind of the host has durable tasks, which have a further table.
+
+    Attributes:
+        database: That of the store.
     """
 
     def __init__(self, store: Store, *, has_tasks: bool = False) -> None:
-        self._database = database = store.database()
+        self.database = database = store.database()
         self._rows = store.rows()
         self._additions = (DURABLE, TASKS) if has_tasks else (DURABLE,)
         self._branches = (*_BRANCHES, MARKS) if has_tasks else _BRANCHES
@@ -145,7 +148,7 @@ class Tables:
         database.add_clock_user(self)
 
     def __repr__(self) -> str:
-        return f"<Tables of {self._database.location}>"
+        return f"<Tables of {self.database.location}>"
 
     async def prepare(self) -> None:
         """Create or check the tables, and begin to prune them; once is enough.
@@ -154,7 +157,7 @@ class Tables:
             StoreError: The store is down, or this user cannot create or write the tables.
         """
         if not self._is_prepared:
-            database = self._database
+            database = self.database
             for addition in self._additions:
                 await database.transact(
                     partial(_prepare, addition, str(database.location))
@@ -192,7 +195,7 @@ class Tables:
         """
         if branch not in self._reads:
             run = partial(self._read_batch, branch)
-            self._reads[branch] = BatchQueue(self._database, run)
+            self._reads[branch] = BatchQueue(self.database, run)
         return await self._reads[branch].submit((kind, key))
 
     async def commit(self, commits: Sequence[Commit]) -> list[int | StoreError]:
@@ -209,7 +212,7 @@ class Tables:
         Cancellation:
             They may still take effect.
         """
-        stamps = _stamps(self._database.rng, len(commits))
+        stamps = _stamps(self.database.rng, len(commits))
         return await self._rows.save_batch([
             Save(kind, key, version, stamp, None, keeps=True, parts=rows)
             if value is KEEP
@@ -217,14 +220,16 @@ class Tables:
             for (kind, key, version, value, rows), stamp in zip(commits, stamps, strict=True)
         ])  # fmt: skip
 
-    async def check(self, expected: Sequence[tuple[str, str, int]]) -> list[bool]:
+    async def check(
+        self, expected: Sequence[tuple[str, str, int]], mode: Mode = "read"
+    ) -> list[bool]:
         """Return for each kind, key and version whether the row still has that version.
 
         Raises:
             StoreError: As for `load`.
         """
         work = partial(read_versions, [one[:2] for one in expected])
-        found, _ = await self._database.request(work, "read")
+        found, _ = await self.database.request(work, mode)
         self._set_clock(found[0][0])
         return [
             holds(one[2], version, now)
@@ -242,7 +247,7 @@ class Tables:
 
     async def prune(self) -> None:
         """Remove the answers that have expired, except those that a commit has locked."""
-        database, after = self._database, ("", "", "")
+        database, after = self.database, ("", "", "")
         while True:
             # A read, so that the search holds up no writer of SQLite.
             work = partial(_next_expired, after)
@@ -255,15 +260,15 @@ class Tables:
 
     async def _prune_regularly(self) -> None:
         while True:
-            await trio.sleep(PRUNE_INTERVAL * self._database.rng.uniform(0.9, 1.1))
+            await trio.sleep(PRUNE_INTERVAL * self.database.rng.uniform(0.9, 1.1))
             try:
                 await self.prune()
             except StoreError as error:
                 log(logger, logging.WARNING, "store_not_swept", error=error)
 
     async def _load_batch(self, keys: list[tuple[str, str]]) -> list[Loaded]:
-        work = partial(read_snapshots, keys, self._branches)
-        found = await self._database.read_replicated(work)
+        work = partial(read_snapshots, keys, self._branches, self._loads.limit.room)
+        found = await self.database.read_replicated(work)
         self._set_clock(found[0].now)
         return [
             Loaded(-now if version is None else version, data, rows, now, is_deleted)
@@ -274,14 +279,14 @@ class Tables:
         self, branch: Branch, keys: list[tuple[str, str]]
     ) -> list[list[Row]]:
         work = partial(read_branch, keys, branch)
-        return (await self._database.request(work, "read"))[0]
+        return (await self.database.request(work, "read"))[0]
 
     async def _look_up_batch(
         self, requests: list[list[tuple[str, str, str]]]
     ) -> list[list[Row]]:
         owners = [n for n, wanted in enumerate(requests) for _ in wanted]
         work = partial(_execute_for, _ANSWERS, [one for r in requests for one in r])
-        rows, _ = await self._database.request(work, "read")
+        rows, _ = await self.database.request(work, "read")
         answers: list[list[Row]] = [[] for _ in requests]
         for row in rows:
             answers[owners[row[0]]].append(row[1:])
