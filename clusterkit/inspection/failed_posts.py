@@ -28,6 +28,6 @@ async def failed_posts(request: Request, key: object) -> dict[str, Any]:
         return {"posts": [], "more": False}
     which = repairs.Selection(request.kind_name, key, None, None, AT_ONCE + 1)
     work = partial(repairs.select, which, MAX_POSTS + 1)
-    found, _ = await request.store.database().request(work, "read")
+    found = await request.store.database().read_in_background(work)
     request.admit(dict.fromkeys(post["key"] for post in found[:MAX_POSTS]))
     return {"posts": found[:MAX_POSTS], "more": len(found) > MAX_POSTS}

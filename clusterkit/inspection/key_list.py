@@ -32,7 +32,7 @@ async def list_keys(
         after=None if after is None else check_text(after, "--after"),
         limit=limit,
     )
-    page, _ = await request.store.database().request(work, "read")
+    page = await request.store.database().read_in_background(work)
     if not (page.rows or prefix or after):
         request.hosted_kind()  # the kind is probably misspelt
     request.admit(row.key for row in page.rows)

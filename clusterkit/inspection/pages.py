@@ -102,7 +102,7 @@ async def page(
     history = None
     if after is None:
         read = partial(read_history, request.kind_name)
-        history, _ = await request.store.database().request(read, "read")
+        history = await request.store.database().read_in_background(read)
     limit = min(room, config.max_message)
     room = limit - ENVELOPE - len(history or b"")
     rows, failures, after = await _admitted(request, TABLES[table], after, room)
@@ -160,7 +160,7 @@ async def _admitted(
             raise BadArguments(f"{after!r:.100} is not the end of a page")
         position = dict(zip(position, after, strict=True))
     read = partial(_read, table, {"kind": request.kind_name, **position}, room)
-    rows, _ = await request.store.database().request(read, "read")
+    rows = await request.store.database().read_in_background(read)
     refused = await admit(request, [*{row[0]: None for row in rows}])
     return (
         [row for row in rows if row[0] not in refused],

@@ -173,7 +173,7 @@ class _Report:
                 self._read_row(row, "as it is stored")
             if has_reminders:
                 work = partial(sql.of_key, request.kind_name, request.key)
-                (found, _), _ = await request.store.database().request(work, "read")
+                found, _ = await request.store.database().read_in_background(work)
                 self._add("reminders", _reminders(found))
 
     def _add(self, name: str, rows: Rows) -> None:

@@ -108,10 +108,9 @@ def _reset(job: _Job, now: int) -> Progress:
 async def _page(
     store: Store, prefix: str, last: str, limit: int
 ) -> tuple[list[StoredJob], int]:
-    page, _ = await store.database().request(
-        lambda transaction: job_page(prefix, last, limit, transaction), "read"
+    return await store.database().read_in_background(
+        lambda transaction: job_page(prefix, last, limit, transaction)
     )
-    return page
 
 
 async def _one(store: Store, name: str) -> tuple[StoredJob, int]:

@@ -119,8 +119,8 @@ class Versions:
             StoreError: The store does not answer, or refuses.
         """
         for kind in sorted(self._due):
-            (version, key), _ = await self._database.request(
-                partial(_newest, kind), "read"
+            version, key = await self._database.read_in_background(
+                partial(_newest, kind)
             )
             self._due.remove(kind)
             if version > self.own[kind]:

@@ -47,7 +47,7 @@ async def _kinds(runtime: Runtime, store: Store, prefix: str) -> list[str]:
     """Return the kinds that have a host or rows, for completion."""
     kinds = set(runtime.router.placement.kinds)
     if store.is_configured:
-        kinds.update((await store.database().request(read_kinds, "read"))[0])
+        kinds.update(await store.database().read_in_background(read_kinds))
     return sorted(kind for kind in kinds if kind.startswith(prefix))
 
 

@@ -25,7 +25,7 @@ async def run_locks(database: Database, values: Mapping[str, Any]) -> dict[str, 
     """
     limit, last = limit_in(values), "/".join(cursor_in(values, 2))
     work = partial(lock_page, prefix_in(values), last, limit + 1, MAX_CLAIMS)
-    found, _ = await database.request(work, "read")
+    found = await database.read_in_background(work)
     locks = [
         {
             "type": queue.type,

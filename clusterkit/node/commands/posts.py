@@ -47,12 +47,12 @@ async def run_posts(
         raise ConfigError(f"expected list, retry or drop, not {action!r:.100}")
     which = _selection(action, values)
     limit = limit_in(values)
-    found, _ = await database.request(partial(repairs.select, which, limit + 1), "read")
+    found = await database.read_in_background(partial(repairs.select, which, limit + 1))
     posts, after = found[:limit], found[limit - 1]["id"] if found[limit:] else None
     if action == "list":
         return {"action": action, "posts": posts, "after": after}
     count = partial(repairs.count_left, action, which)
-    retrying, _ = await database.request(count, "read")
+    retrying = await database.read_in_background(count)
     posts = [post for post in posts if not repairs.is_under_way(post)]
     if which.id is not None and not posts:
         raise ConfigError(

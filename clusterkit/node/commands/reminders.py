@@ -93,7 +93,7 @@ class RemindersCommand:
     async def _list(self) -> dict[str, Any]:
         start, limit = Place(*cursor_in(self._values, 3)), limit_in(self._values)
         work = partial(repairs.select, self._which, start, limit)
-        (found, last, now), _ = await self._database.request(work, "read")
+        found, last, now = await self._database.read_in_background(work)
         keys: dict[str, set[str]] = {}
         for place in found:
             keys.setdefault(place.kind, set()).add(place.key)
@@ -152,8 +152,7 @@ class RemindersCommand:
 
     async def _next_step(self, last: Place) -> list[tuple[str, str]]:
         work = partial(repairs.ids_after, self._which, last, STEP)
-        step, _ = await self._database.request(work, "read")
-        return step
+        return await self._database.read_in_background(work)
 
     async def _require_gone(self, kind: str) -> None:
         """Ask each member: a node that has just joined has not heard of all hosts yet."""
