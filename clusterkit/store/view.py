@@ -6,7 +6,7 @@ from typing import Final
 
 # Indexes hold what these two functions have returned, so a change needs new names.
 _JSON: Final = """\
-create or replace function ck_json(value bytea) returns jsonb
+create function ck_json(value bytea) returns jsonb
 language plpgsql immutable strict cost 1000 as $$
 begin
   if substring(value for 2) <> decode('7b22', 'hex') then return null; end if;
@@ -16,7 +16,7 @@ exception when data_exception or program_limit_exceeded or feature_not_supported
 end $$"""
 
 _POSITION: Final = """\
-create or replace function ck_position(stored jsonb, key text, fields text[], widths int[])
+create function ck_position(stored jsonb, key text, fields text[], widths int[])
 returns bytea language plpgsql immutable cost 1000 as $$
 declare
   codes bytea = '';
@@ -47,13 +47,13 @@ end $$"""
 # A view on the table itself would keep the restore of a backup from dropping the table.
 # The planner puts the query in the place of the function.
 _ROWS: Final = """\
-create or replace function ck_values()
+create function ck_values()
 returns table (kind text, key text, revision bigint, value bytea) language sql stable as $$
   select kind, key, version, value from ck_state
   where value is not null and left(kind, 1) <> '_' $$"""
 
 _POSTGRES_VIEW: Final = """\
-create or replace view ck_entity as
+create view ck_entity as
   select kind collate "C", key collate "C", revision,
     case when stored ->> 'version' ~ '^[0-9]+$' then (stored ->> 'version')::numeric end
       as version, stored -> 'state' as state
@@ -88,5 +88,15 @@ from pg_namespace home join pg_class state on state.relnamespace = home.oid
 where state.oid = :table::regclass"""
 """The store's schema, whether this user may create in it, and the names that it has."""
 
-STATEMENTS: Final = {"sqlite": (_SQLITE_VIEW,), "postgresql": tuple(OBJECTS.values())}
-"""The templates that add the view and the functions, by engine."""
+# Not "or replace": a host may have created the object, and only its owner may replace it.
+_UNLESS_PRESENT: Final = """\
+do $add$ begin
+{};
+exception when duplicate_function or duplicate_table then null;
+end $add$"""
+
+STATEMENTS: Final = {
+    "sqlite": (_SQLITE_VIEW,),
+    "postgresql": tuple(map(_UNLESS_PRESENT.format, OBJECTS.values())),
+}
+"""The templates that add the view and the functions if they are missing, by engine."""

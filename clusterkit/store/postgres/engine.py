@@ -45,6 +45,12 @@ _DISK_FULL: Final = "53100"
 _READ_ONLY: Final = "25006"
 _NO_PRIVILEGE: Final = "42501"
 _OVER_LIMIT: Final = "54"
+_TIMED_OUT: Final = ("57014", "55P03", "25P04")  # a statement, a lock, a transaction
+
+# `transaction_timeout` came with PostgreSQL 17.
+_NO_TIME_LIMITS: Final = """
+select set_config(name, '0', false) from pg_settings
+where name in ('lock_timeout', 'statement_timeout', 'transaction_timeout')"""
 
 # Only a commit that has written something waits for the standby. No lock has such a name.
 _WRITE_NOTHING: Final = (
@@ -208,10 +214,16 @@ class _LoneConnection(_Connection):
         session.attempt = attempt
         try:
             if not session.is_pooled:  # there it would stay with the backend
-                session.execute("set lock_timeout = 0; set statement_timeout = 0")
+                session.execute(_NO_TIME_LIMITS)
             return work(Transaction(self._dialect, partial(_execute, session)))
         except psycopg.Error as error:
             failure = self._translated(error, session)
+            if session.is_pooled and error.sqlstate in _TIMED_OUT:
+                failure = StoreError(
+                    f"{reason_of(error)}; behind a pooler a node cannot lift the time "
+                    "limits of its role, so raise them, or start one host that connects "
+                    "to the server itself"
+                )
         finally:
             self.close()
         raise failure
