@@ -22,7 +22,7 @@ from clusterkit.store.schema import add_view
 if TYPE_CHECKING:
     from clusterkit.store.database import Database
     from clusterkit.store.engine import Transaction
-    from clusterkit.store.indexes import StoredIndex
+    from clusterkit.store.indexes import TableIndex
 
 logger = logging.getLogger("clusterkit.store")
 
@@ -49,7 +49,7 @@ returning 1"""
 _END_TURN: Final = "delete from ck_state where kind = '_index' and stamp = :stamp"
 
 
-async def build(index: StoredIndex, database: Database) -> None:
+async def build(index: TableIndex, database: Database) -> None:
     """Return when the store has a valid index; outlast outages and other builders.
 
     Raises:
@@ -80,7 +80,7 @@ async def build(index: StoredIndex, database: Database) -> None:
         pause = min(pause * 2, LONGEST_PAUSE)
 
 
-async def _try(index: StoredIndex, database: Database, stamp: int) -> bool:
+async def _try(index: TableIndex, database: Database, stamp: int) -> bool:
     """Return whether the index was built; False if it is another host's turn."""
     began = trio.current_time()
     plan = await database.transact(partial(_plan, index, stamp))
@@ -97,14 +97,14 @@ async def _try(index: StoredIndex, database: Database, stamp: int) -> bool:
     return bool(is_valid)
 
 
-def _plan(index: StoredIndex, stamp: int, transaction: Transaction) -> list[str] | None:
+def _plan(index: TableIndex, stamp: int, transaction: Transaction) -> list[str] | None:
     """Return the statements that are left to run; None if it is another host's turn."""
     dialect = transaction.dialect
-    create, table = index.create(dialect.engine), dialect.qualified("state")
+    create, table = index.create(dialect.engine), dialect.qualified(index.table)
     if dialect.engine == "sqlite":
         return [] if index.is_valid(transaction) else [create]
     [(may_build,)] = transaction.execute(_MAY_BUILD, table=table)
-    if not (may_build and add_view(transaction)):
+    if not (may_build and (index.table != "state" or add_view(transaction))):
         raise StoreReadOnly(
             f"this user does not own {table}, or may not create in its schema"
         )

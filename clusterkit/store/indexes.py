@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 from clusterkit.store.view import STATEMENTS
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Mapping
 
     from clusterkit.store.dialect import Dialect
     from clusterkit.store.engine import Transaction
@@ -39,7 +39,41 @@ where relname = :name and indrelid = :table::regclass""",
 }
 
 
-class StoredIndex:
+class TableIndex:
+    """An index that can be added to a table in use. All its SQL is templates.
+
+    Args:
+        table: The table's name without the prefix.
+        name: Its own name without the prefix.
+        columns: What follows the table in its definition, by engine.
+    """
+
+    def __init__(self, table: str, name: str, columns: Mapping[str, str]) -> None:
+        self.table = table
+        self.name = name
+        self._columns = columns
+
+    def __str__(self) -> str:
+        return self.name
+
+    def create(self, engine: str) -> str:
+        """Return the statement that builds it; on PostgreSQL not in a transaction."""
+        how = "concurrently " * (engine == "postgresql")
+        on = f"ck_{self.table}{self._columns[engine]}"
+        return f"create index {how}if not exists ck_{self.name} on {on}"
+
+    def is_valid(self, transaction: Transaction) -> bool | None:
+        """Return whether its build has ended well; None if the store lacks it."""
+        dialect = transaction.dialect
+        found = transaction.execute(
+            _IS_VALID[dialect.engine],
+            name=dialect.qualified(self.name),
+            table=dialect.qualified(self.table),
+        )
+        return bool(found[0][0]) if found else None
+
+
+class StoredIndex(TableIndex):
     """An index of one kind. All its SQL is templates; see `dialect`.
 
     Attributes:
@@ -54,35 +88,22 @@ class StoredIndex:
         self.kind = kind
         self.index = index
         words = [kind, *(f"{field.name}:{field.width}" for field in index.fields)]
-        self.name = f"find_{hashlib.sha256(' '.join(words).encode()).hexdigest()[:16]}"
+        name = f"find_{hashlib.sha256(' '.join(words).encode()).hexdigest()[:16]}"
         # Not `kind = …`: SQLite would then plan each statement anew for each kind, and
         # PostgreSQL could mistake this index and the primary key for each other.
         self.rows = f"kind || '' = {_literal(kind)} and value is not null"
         self.position = {"sqlite": _in_sqlite(index), "postgresql": _in_postgres(index)}
+        columns = {
+            engine: f"\n  (({position}))\n  where {self.rows}"
+            for engine, position in self.position.items()
+        }
+        super().__init__("state", name, columns)
 
     def __repr__(self) -> str:
         return f"<StoredIndex {self}>"
 
     def __str__(self) -> str:
         return f"{self.kind}({', '.join(self.index.names)})"
-
-    def create(self, engine: str) -> str:
-        """Return the statement that builds it; on PostgreSQL not in a transaction."""
-        how = "concurrently " * (engine == "postgresql")
-        return (
-            f"create index {how}if not exists ck_{self.name} on ck_state\n"
-            f"  (({self.position[engine]}))\n  where {self.rows}"
-        )
-
-    def is_valid(self, transaction: Transaction) -> bool | None:
-        """Return whether its build has ended well; None if the store lacks it."""
-        dialect = transaction.dialect
-        found = transaction.execute(
-            _IS_VALID[dialect.engine],
-            name=dialect.qualified(self.name),
-            table=dialect.qualified("state"),
-        )
-        return bool(found[0][0]) if found else None
 
 
 def index_script(dialect: Dialect, indexes: Iterable[StoredIndex]) -> str:

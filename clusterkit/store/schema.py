@@ -56,8 +56,13 @@ create table ck_reminder (
 ){strict};
 create index ck_reminder_retry on ck_reminder (kind, retry)"""
 
-# An index on `expires` would keep PostgreSQL from updating a caller's row in place. That
-# on `due` is an expression, so that only a query that asks for it uses it.
+EXPIRING: Final = f"expires < {1 << 62}"
+"""The condition for the rows in the index of `ck_answer`. The others never expire. Only a
+query that has this condition can use the index."""
+
+_CREATE_EXPIRES: Final = f"create index if not exists ck_answer_expires on ck_answer (expires) where {EXPIRING}"
+
+# The index on `due` is an expression, so that only a query that asks for it uses it.
 _CREATE_DURABLE: Final = """\
 create table ck_answer (
   kind {t} not null,
@@ -197,6 +202,10 @@ def script(dialect: Dialect) -> str:
         transaction(*schema, *map(dialect.render, _statements(dialect))),
         f"-- For durable entities; an older store needs only this part.\n{added(DURABLE)}",
         f"-- For their durable tasks; a store that has the rest needs only this part.\n{added(TASKS)}",
+        (
+            "-- For expired answers; in a PostgreSQL store that is in use, write `create "
+            f"index concurrently`.\n{dialect.render(_CREATE_EXPIRES)};"
+        ),
     )
     return "\n\n".join(parts)
 
@@ -294,7 +303,6 @@ def _statements(dialect: Dialect) -> list[str]:
     statements = _CREATE.split(";\n")
     if dialect.engine == "postgresql":
         # An index that depends on `value` would make each save write to all indexes.
-        # SQLite needs it, because a sweep that scans the table holds up all writers.
         statements = [text for text in statements if "ck_state_deleted" not in text]
     row = f"({FORMAT}, {_RANDOM_ID[dialect.engine]})"
     return [*statements, f"insert into ck_format (version, id) values {row}"]  # noqa: S608
@@ -313,10 +321,16 @@ def _add(addition: Addition, transaction: Transaction, store: str) -> None:
     if all(found):  # another node was first
         return
     if any(found):  # new tables would hide that their rows are lost
+        drop = "; ".join(
+            f"drop table if exists {dialect.qualified(name)}"
+            for name in addition.tables
+        )
+        older = f"; if the backup is older than they are, run `{drop}`"
         raise StoreError(
             f"in the store {store}, {dialect.prefix}state does not belong to {tables}, as "
             f"after a backup that left tables out; restore them together, or run {part} to "
             f"go on with the {addition.contents} that are there"
+            f"{'' if found[-1] else older}"
         )
     if dialect.engine == "postgresql":
         [(may_create,)] = transaction.execute(_MAY_CREATE, schema=dialect.schema)
@@ -328,6 +342,8 @@ def _add(addition: Addition, transaction: Transaction, store: str) -> None:
             )
     for statement in addition.statements():
         transaction.execute(statement)
+    if addition is DURABLE:
+        transaction.execute(_CREATE_EXPIRES)
 
 
 def _create(transaction: Transaction) -> None:

@@ -2,13 +2,18 @@
 
 Versions and tokens start at the engine's clock. So a row that is made again after a day
 has a higher one than the row that was removed.
+
+An index of these rows would keep PostgreSQL from updating the others in place. So a sweep
+reads a table in steps, and stops when they find little. The next sweep of any node goes on
+from there. Its cost thus depends on what it removes, and not on the size of the table.
 """
 
 from __future__ import annotations
 
+import json
 import logging
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import trio
 
@@ -19,7 +24,7 @@ from clusterkit.store.lease_clock import adopt_clock
 
 if TYPE_CHECKING:
     from clusterkit.store.database import Database
-    from clusterkit.store.engine import Transaction
+    from clusterkit.store.engine import Row, Transaction
 
 logger = logging.getLogger("clusterkit.store")
 
@@ -27,32 +32,77 @@ INTERVAL: Final = 3_600.0
 """Seconds between two sweeps of a node."""
 
 STEP: Final = 1_000
-"""Most rows that one transaction removes, so that it holds up no save for long."""
+"""Most rows that one transaction examines, so that it holds up no save for long."""
+
+IDLE_STEPS: Final = 20
+"""A sweep leaves a table after so many steps that removed at most 1 % of their rows."""
 
 TIMEOUT: Final = 60.0
-"""Seconds for one transaction; PostgreSQL may have to read the whole table."""
+"""Seconds for one step."""
 
-# The condition stands twice: PostgreSQL checks only the outer one again if another
-# transaction has changed the row meanwhile.
-_STATEMENTS: Final = tuple(
-    f"delete from {table} where {unused} and ({key}) in "  # noqa: S608 - constants
-    f"(select {key} from {table} where {unused} limit :step) returning 1"
-    for table, key, unused in (
-        ("ck_claim", "name, ticket", "{dead}"),
-        (
-            "ck_state",
-            "kind, key",
-            "value is null and version < (select {wall}) - :kept",
-        ),
-        (
-            "ck_lock",
-            "name",
-            (
-                "last < (select {wall}) - :kept and not exists "
-                "(select 1 from ck_claim where ck_claim.name = ck_lock.name)"
-            ),
-        ),
-    )
+# The condition stands twice, because a row may change before it is locked. A commit locks
+# its rows in another order, so a wait for one could deadlock.
+_REMOVE: Final = {
+    "postgresql": """
+delete from {table} where ctid = any(array(select ctid from {table} where ctid = any(array(
+  select ctid from (select ctid, {unused} as is_unused {rows} limit :step) step
+  where is_unused)) and {unused} for update skip locked)) returning 1""",
+    "sqlite": """
+delete from {table} where ({key}) in (
+  select {key} from (select {key}, {unused} as is_unused {rows} limit :step)
+  where is_unused) returning 1""",
+}
+
+_PLACE: Final = "from ck_state where kind = '_sweep' and key = :name"
+_KEEP_PLACE: Final = """
+insert into ck_state (kind, key, version, stamp, value)
+values ('_sweep', :name, {wall}, 0, :place)
+on conflict (kind, key) do update set version = excluded.version, value = excluded.value"""
+
+
+class Garbage(NamedTuple):
+    """The rows of a table that are no longer needed.
+
+    Attributes:
+        name: The table's name without the prefix.
+        first: The columns of its primary key, each with a value that no row is below.
+        unused: The condition for those rows.
+        sqlite_index: The condition of a partial index on SQLite that has all of them.
+    """
+
+    name: str
+    first: dict[str, Any]
+    unused: str
+    sqlite_index: str = "true"
+
+    def remove(self, rows: str, transaction: Transaction, **parameters: Any) -> int:
+        """Remove those among the first `STEP` of some rows; return how many they were.
+
+        Args:
+            rows: A query of the table from `from` on, in the order of an index.
+            transaction: Runs the statement.
+            parameters: Those of the query.
+        """
+        statement = _REMOVE[transaction.dialect.engine].format(
+            table=f"ck_{self.name}",
+            key=", ".join(self.first),
+            unused=f"({self.unused})",
+            rows=rows,
+        )
+        return len(transaction.execute_by_index(statement, step=STEP, **parameters))
+
+
+_OLD: Final = f"< (select {{wall}}) - {KEPT_US}"
+_UNCLAIMED: Final = "(select 1 from ck_claim where name = ck_lock.name limit 1) is null"
+_GARBAGE: Final = (
+    Garbage("claim", {"name": "", "ticket": 0}, "{dead}"),
+    Garbage(
+        "state",
+        {"kind": "", "key": ""},
+        f"value is null and version {_OLD}",
+        "value is null",
+    ),
+    Garbage("lock", {"name": ""}, f"last {_OLD} and {_UNCLAIMED}"),
 )
 
 
@@ -68,13 +118,37 @@ async def sweep_hourly(database: Database) -> None:
 
 
 async def sweep(database: Database) -> None:
-    """Remove all rows that are no longer needed."""
-    for statement in _STATEMENTS:
-        work, removed = partial(_remove, statement), STEP
-        while removed == STEP:
-            removed = await database.transact(work, timeout=TIMEOUT)
+    """Remove claims, tombstones and locks that are no longer needed."""
+    for garbage in _GARBAGE:
+        await sweep_table(garbage, database)
 
 
-def _remove(statement: str, transaction: Transaction) -> int:
+async def sweep_table(garbage: Garbage, database: Database) -> None:
+    """Go on from where the last sweep has stopped, at most to the end of the table."""
+    name, idle = garbage.name, 0
+    kept = await database.read(f"select value {_PLACE}", name=name)
+    place = json.loads(kept[0][0]) if kept else garbage.first.values()
+    while place and idle < IDLE_STEPS:
+        work = partial(_step, garbage, tuple(place))
+        removed, place = await database.transact(work, timeout=TIMEOUT)
+        idle += removed <= STEP // 100
+    if place:
+        data = json.dumps(place).encode()
+        await database.transact(lambda t: t.execute(_KEEP_PLACE, name=name, place=data))
+    elif kept:
+        await database.transact(lambda t: t.execute(f"delete {_PLACE}", name=name))
+
+
+def _step(garbage: Garbage, place: Row, transaction: Transaction) -> tuple[int, Row]:
+    """Return how many rows it has removed, and the next place; () at the end."""
     adopt_clock(transaction)
-    return len(transaction.execute(statement, step=STEP, kept=KEPT_US))
+    key, given = ", ".join(garbage.first), dict(zip(garbage.first, place, strict=True))
+    among = garbage.sqlite_index if transaction.dialect.engine == "sqlite" else "true"
+    rows = (
+        f"from ck_{garbage.name} where {among} "
+        f"and ({key}) >= (:{', :'.join(given)}) order by {key}"
+    )
+    following = transaction.execute_by_index(
+        f"select {key} {rows} limit 1 offset :step", step=STEP, **given
+    )
+    return garbage.remove(rows, transaction, **given), following[0] if following else ()

@@ -12,6 +12,7 @@ import trio
 from clusterkit import Config, Middleware, create_client
 from clusterkit.entities.durable.answers import keys
 from clusterkit.entities.durable.answers.callers import ROW_BYTES
+from clusterkit.entities.durable.answers.pruning import prune
 from clusterkit.entities.durable.parts import KNOWN_KEYS
 from clusterkit.entities.durable.tables import Tables
 from clusterkit.errors import (
@@ -149,7 +150,7 @@ async def test_a_call_past_its_end_is_refused_and_its_row_is_pruned(sim):
     answers = shop.activation.answers
     shop.store.set_clock(400)
     await shop.send(2, "read")
-    await shop.activation.durables.tables.prune()
+    await prune(shop.activation.durables.tables._database)
     assert shop.rows() == []
     for _ in range(2):
         refusal = await shop.send(1, "add", end=end)
@@ -324,7 +325,7 @@ async def test_a_key_counts_for_a_day_and_then_is_pruned(sim):
     for hours, expected in ((24, 1), (25, 2)):
         shop.store.set_clock(hours * HOUR)
         await shop.ref.call(shop.Till.read)
-        await shop.activation.durables.tables.prune()
+        await prune(shop.activation.durables.tables._database)
         assert len(shop.rows("k")) == 2 - expected
         assert await keyed.call(shop.Till.add) == expected
 

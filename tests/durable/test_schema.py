@@ -69,7 +69,7 @@ async def test_an_administrator_adds_the_tables_for_a_user_without_the_right(pos
     async with node_with(f"{postgres.url()}&schema={name}&prefix=p_"):
         postgres.execute(f"create role {name} login")
         postgres.execute(f"grant usage on schema {name} to {name}; {grant}")
-    _, second_part, _ = script(Dialect("postgresql", "p_", name)).split("\n\n")
+    _, second_part, *_ = script(Dialect("postgresql", "p_", name)).split("\n\n")
     for text, remedy in {
         "p_answer and p_post.*may not create.*second part of.*store sql": second_part,
         "permission denied for table p_answer.*store sql": grant,

@@ -6,7 +6,6 @@ from operator import methodcaller
 
 import pytest
 
-from clusterkit.entities.durable import tables as module
 from clusterkit.entities.durable.parts import (
     ANSWERED,
     CALLERS,
@@ -109,17 +108,6 @@ async def test_a_load_has_the_answers_that_have_not_expired(store_url):
             tables, "a", rows={FORGOTTEN: [("c1",)], ANSWERED: [("c2", LATER, b"y")]}
         )
         assert (await tables.load("k", "a")).rows[CALLERS] == [("c2", LATER, b"y")]
-
-
-async def test_pruning_removes_only_expired_answers(store_url, monkeypatch):
-    monkeypatch.setattr(module, "STEP", 3)
-    async with opened(store_url) as (tables, database):
-        rows = [(f"k{n}", 1 if n % 4 else LATER, b"") for n in range(8)]
-        for key in "", "a":
-            await commit(tables, key, rows={ANSWERED: rows})
-        await tables.prune()
-        left = await database.read("select key, id from ck_answer order by 1, 2")
-        assert left == [("", "k0"), ("", "k4"), ("a", "k0"), ("a", "k4")]
 
 
 def lose_one_answer(database, monkeypatch, meanwhile=None):

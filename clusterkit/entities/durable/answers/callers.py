@@ -22,6 +22,10 @@ if TYPE_CHECKING:
 ROW_BYTES: Final = 1024
 """Bytes of answers that a caller's row holds. PostgreSQL keeps 2 kB of a row in place."""
 
+EXPIRY_GRAIN: Final = 300_000_000
+"""Microseconds to which a caller's row rounds its `expires` up. That column has an index,
+and PostgreSQL updates a row in place only while its indexed columns stay the same."""
+
 _ENTRY_BYTES: Final = 8
 """About what an answer takes beside its own bytes."""
 
@@ -135,7 +139,8 @@ class CallerRow:
             answers = {}
         self.answers = answers
         data = pack((self.floor, answers))
-        written.append((f"c{caller.hex()}", self.expires, data))
+        expires = self.expires + -self.expires % EXPIRY_GRAIN
+        written.append((f"c{caller.hex()}", expires, data))
         return written, self.pages.remove_below(self.floor) if self.pages else []
 
 

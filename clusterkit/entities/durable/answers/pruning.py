@@ -1,0 +1,91 @@
+"""Removes the answers that have expired.
+
+An index finds them, so a host pays only for the rows that it removes. A store of 0.2.0
+lacks that index. Until it is built, the answers are swept like tombstones.
+"""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.errors import StoreError
+from clusterkit.logs import log
+from clusterkit.store.dialect import Dialect
+from clusterkit.store.index_build import build
+from clusterkit.store.indexes import TableIndex
+from clusterkit.store.schema import EXPIRING
+from clusterkit.store.sweep import STEP, TIMEOUT, Garbage, sweep_table
+
+if TYPE_CHECKING:
+    from clusterkit.store.database import Database
+    from clusterkit.store.engine import Transaction
+
+logger = logging.getLogger("clusterkit.store")
+
+SQLITE_BUILD_ROWS: Final = 100_000
+"""Most answers that a host indexes on SQLite, where commits wait for a build."""
+
+_INDEX: Final = TableIndex(
+    "answer",
+    "answer_expires",
+    dict.fromkeys(("sqlite", "postgresql"), f" (expires) where {EXPIRING}"),
+)
+_EXPIRED: Final = Garbage(
+    "answer", {"kind": "", "key": "", "id": ""}, "expires <= (select {wall})"
+)
+_OLDEST: Final = (
+    f"from ck_answer where {EXPIRING} and {_EXPIRED.unused} order by expires"
+)
+
+
+async def prune_regularly(database: Database, interval: float) -> None:
+    """Prune about every `interval` seconds until cancelled, and add the index."""
+    is_first = True
+    while True:
+        await trio.sleep(interval * database.rng.uniform(0.9, 1.1))
+        try:
+            if not await prune(database) and is_first:
+                is_first = False
+                database.spawn(add_index, database)
+        except StoreError as error:
+            log(logger, logging.WARNING, "store_not_swept", error=error)
+
+
+async def prune(database: Database) -> bool:
+    """Remove expired answers that no commit has locked; return whether they are indexed."""
+    if not await database.read_in_background(_INDEX.is_valid):
+        await sweep_table(_EXPIRED, database)
+        return False
+    work, removed = partial(_EXPIRED.remove, _OLDEST), STEP
+    while removed > STEP // 100:  # answers expire all the time
+        removed = await database.transact(work, timeout=TIMEOUT)
+    return True
+
+
+async def add_index(database: Database) -> None:
+    """Build the index, or log what an administrator should run."""
+    location = database.location
+    try:
+        if not await database.read_in_background(_would_block):
+            await build(_INDEX, database)
+            return
+        reason = "commits would wait for the build"
+    except StoreError as error:
+        reason = str(error)
+    dialect = Dialect(location.engine, location.prefix, location.schema)
+    text = (
+        f"the index {_INDEX} is not built, so expired answers stay longer: {reason}; "
+        f"let an administrator run `{dialect.render(_INDEX.create(location.engine))}`"
+    )
+    log(logger, logging.WARNING, "index_not_built", error=text)
+
+
+def _would_block(transaction: Transaction) -> bool:
+    beyond = "select 1 from ck_answer limit 1 offset :n"
+    return transaction.dialect.engine == "sqlite" and bool(
+        transaction.execute(beyond, n=SQLITE_BUILD_ROWS)
+    )
