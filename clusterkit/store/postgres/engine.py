@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 
     from clusterkit.store.engine import Mode, Row
     from clusterkit.store.location import StoreLocation
+    from clusterkit.store.postgres.exchange import Exchange
     from clusterkit.store.postgres.session import Session
 
 R = TypeVar("R")
@@ -147,6 +148,14 @@ class _Connection:
         if session.closed or isinstance(failure, ReadOnly):
             self.close()  # the address may lead to a new primary
         raise failure
+
+    def begin(
+        self, work: Callable[[Transaction], object], mode: Mode, attempt: Attempt
+    ) -> Exchange | None:
+        """Prepare the one statement of some work for the loop; see `Pool.run`."""
+        if self._open is None:
+            return None
+        return self._open.exchange(self._dialect, work, mode, attempt)
 
     def subscribe(self, transaction: Transaction) -> bool:
         """Listen unless the backend is shared; return whether notices will come."""
