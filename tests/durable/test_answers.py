@@ -150,7 +150,7 @@ async def test_a_call_past_its_end_is_refused_and_its_row_is_pruned(sim):
     answers = shop.activation.answers
     shop.store.set_clock(400)
     await shop.send(2, "read")
-    await prune(shop.activation.durables.tables._database)
+    await prune(shop.activation.durables.tables.database)
     assert shop.rows() == []
     for _ in range(2):
         refusal = await shop.send(1, "add", end=end)
@@ -325,7 +325,7 @@ async def test_a_key_counts_for_a_day_and_then_is_pruned(sim):
     for hours, expected in ((24, 1), (25, 2)):
         shop.store.set_clock(hours * HOUR)
         await shop.ref.call(shop.Till.read)
-        await prune(shop.activation.durables.tables._database)
+        await prune(shop.activation.durables.tables.database)
         assert len(shop.rows("k")) == 2 - expected
         assert await keyed.call(shop.Till.add) == expected
 
