@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from enum import Enum
 from functools import partial
 from math import inf
@@ -11,27 +10,24 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 import trio
 
+from clusterkit.entities.durable.answers.pruning import prune_regularly
 from clusterkit.entities.durable.parts import CALLERS, KEYS, PAGES
 from clusterkit.entities.durable.tasks.parts import MARKS
-from clusterkit.errors import StoreError
-from clusterkit.logs import log
 from clusterkit.store.batch import BatchQueue
 from clusterkit.store.compare_and_set import Save, holds, stamp_for
 from clusterkit.store.parts import to_json
 from clusterkit.store.rows import MAX_KIND, check_text
 from clusterkit.store.schema import DURABLE, TASKS, Addition, add_view, prepare_addition
 from clusterkit.store.snapshots import read_branch, read_snapshots, read_versions
-from clusterkit.store.sweep import STEP, TIMEOUT
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
     from random import Random
 
+    from clusterkit.errors import StoreError
     from clusterkit.store.engine import Mode, Row, Transaction
     from clusterkit.store.parts import Branch, Part
     from clusterkit.store.store import Store
-
-logger = logging.getLogger("clusterkit.store")
 
 PRUNE_INTERVAL: Final = 300.0
 """Seconds between two removals of expired answers by a host."""
@@ -49,25 +45,6 @@ lateral (select id, expires, data from ck_answer
 select wanted.key, found.id, expires, data from json_each(:wanted) wanted
 cross join ck_answer found on found.kind = json_extract(value, '$[0]')
 and found.key = json_extract(value, '$[1]') and found.id = json_extract(value, '$[2]')""",
-}
-
-# Each step goes on after the last one: without an index on `expires`, steps from the
-# beginning would read the rows that stay again and again.
-_NEXT_EXPIRED: Final = """
-select kind, key, id from ck_answer where (kind, key, id) > (:kind, :key, :id)
-and expires <= (select {wall}) order by kind, key, id limit :step"""
-
-_PRUNE: Final = {
-    "postgresql": """
-delete from ck_answer where ctid = any(array(select found.ctid
-  from unnest(:kinds::text[], :keys::text[], :ids::text[]) wanted (kind, key, id)
-  join ck_answer found using (kind, key, id) where expires <= (select {wall})
-  for update of found skip locked))""",
-    "sqlite": """
-delete from ck_answer where rowid in (select found.rowid from json_each(:wanted)
-cross join ck_answer found on found.kind = json_extract(value, '$[0]')
-and found.key = json_extract(value, '$[1]') and found.id = json_extract(value, '$[2]')
-where expires <= (select {wall}))""",
 }
 
 
@@ -163,7 +140,7 @@ class Tables:
                     partial(_prepare, addition, str(database.location))
                 )
             if not self._is_prepared:
-                database.spawn(self._prune_regularly)
+                database.spawn(prune_regularly, database, PRUNE_INTERVAL)
             self._is_prepared = True
 
     def now(self) -> int:
@@ -245,27 +222,6 @@ class Tables:
         wanted = [(kind, key, one) for one in ids]
         return await self._look_ups.submit(wanted) if wanted else []
 
-    async def prune(self) -> None:
-        """Remove the answers that have expired, except those that a commit has locked."""
-        database, after = self.database, ("", "", "")
-        while True:
-            # A read, so that the search holds up no writer of SQLite.
-            work = partial(_next_expired, after)
-            expired, _ = await database.request(work, "read", TIMEOUT)
-            if expired:
-                await database.transact(partial(_execute_for, _PRUNE, expired))
-            if len(expired) < STEP:
-                return
-            after = expired[-1]
-
-    async def _prune_regularly(self) -> None:
-        while True:
-            await trio.sleep(PRUNE_INTERVAL * self.database.rng.uniform(0.9, 1.1))
-            try:
-                await self.prune()
-            except StoreError as error:
-                log(logger, logging.WARNING, "store_not_swept", error=error)
-
     async def _load_batch(self, keys: list[tuple[str, str]]) -> list[Loaded]:
         work = partial(read_snapshots, keys, self._branches, self._loads.limit.room)
         found = await self.database.read_replicated(work)
@@ -305,11 +261,6 @@ def _prepare(addition: Addition, store: str, transaction: Transaction) -> None:
 def _stamps(rng: Random, n: int) -> list[int]:
     """Return the stamps of saves. They are drawn at once, as each draw is a system call."""
     return [bits >> 2 for bits in unpack(f"<{n}Q", rng.randbytes(8 * n))]
-
-
-def _next_expired(after: Row, transaction: Transaction) -> list[Row]:
-    kind, key, id_ = after
-    return transaction.execute(_NEXT_EXPIRED, kind=kind, key=key, id=id_, step=STEP)
 
 
 def _execute_for(
