@@ -285,6 +285,7 @@ RULES = {
         "once",
         "late_commits",
         "gamble",
+        {"accounts": 12, "seconds": 8},
     ),
     "a call is refused after its end": Rule(
         returns(Answers, "_refuse_past_end"),
