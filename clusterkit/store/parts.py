@@ -150,13 +150,19 @@ def given_ctids(table: str, *columns: str, also: str = "true") -> str:
     """Return PostgreSQL's condition for the entity's rows that match `given` in columns.
 
     `also` is a further condition, on `found` and `given`.
+    """
+    match = " and ".join(f"found.{c} = given.{c}" for c in ("kind", "key", *columns))
+    return matching_ctids(table, f"{match} and {also}")
+
+
+def matching_ctids(table: str, condition: str) -> str:
+    """Return PostgreSQL's condition for the rows `found` that match a row of `given`.
 
     With a join, PostgreSQL often reads the whole table. If another transaction updates a row
     meanwhile, a statement finds it by its old ctid and checks its new one. Only a query that
     locks returns the new one.
     """
-    match = " and ".join(f"found.{c} = given.{c}" for c in ("kind", "key", *columns))
-    ctid = f"select ctid from {table} found where {match} and {also}"  # noqa: S608
+    ctid = f"select ctid from {table} found where {condition}"  # noqa: S608
     both = f"array({ctid}) || array({ctid} for update)"
     return f"ctid = any (array(select unnest({both}) from given))"  # noqa: S608
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from clusterkit.store.parts import Branch, Part
+from clusterkit.store.parts import Branch, Part, matching_ctids
 from clusterkit.store.schema import CRON, NEXT, SEPARATOR, extra_range
 
 if TYPE_CHECKING:
@@ -55,10 +55,12 @@ FORGOTTEN: Final = Part(
 )
 """Removes a row of answers that the same commit does not write."""
 
-# The scheduler locks main rows in this order, and only then writes extra rows.
+# The scheduler locks main rows in this order, and only then writes extra rows. With a
+# join, PostgreSQL may read the whole table.
 _LOCK_REMINDERS: Final = """
-select 1 from ck_reminder kept join won using (kind, key)
-order by kind, key, name for update of kept"""
+select 1 from (select kind, key from won order by kind, key) saved, lateral (
+  select 1 from ck_reminder where kind = saved.kind and key = saved.key
+  order by name for update) kept"""
 
 REMINDED: Final = Part(
     "reminded",
@@ -75,14 +77,19 @@ REMINDED: Final = Part(
 
 _SPARED, _NAMED, _ALL = range(3)
 
+_IS_CANCELLED: Final = f"""
+found.kind = given.row_kind and found.key between given.low and given.high
+and (given.which = {_ALL} or (given.which = {_NAMED} and found.name = given.name))
+and (found.kind, found.key, found.name) not in
+  (select row_kind, low, name from given spared where which = {_SPARED})"""  # noqa: S608
+
 CANCELLED: Final = Part(
     "cancelled",
     {"which": int, "row_kind": str, "low": str, "high": str, "name": str},
-    f"""delete from ck_reminder where (kind, key, name) in (
-    select kept.kind, kept.key, kept.name from given cross join ck_reminder kept
-    where kept.kind = row_kind and kept.key between low and high
-    and (which = {_ALL} or (which = {_NAMED} and kept.name = given.name))
-    except select row_kind, low, name from given where which = {_SPARED})""",  # noqa: S608
+    f"delete from ck_reminder where {matching_ctids('ck_reminder', _IS_CANCELLED)}",  # noqa: S608
+    sqlite=f"""delete from ck_reminder where (kind, key, name) in (
+    select found.kind, found.key, found.name from given cross join ck_reminder found
+    where {_IS_CANCELLED})""",  # noqa: S608
     lock=_LOCK_REMINDERS,
 )
 """Removes ranges of rows of `ck_reminder`, but not those that `REMINDED` writes."""
