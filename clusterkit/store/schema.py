@@ -56,9 +56,10 @@ create table ck_reminder (
 ){strict};
 create index ck_reminder_retry on ck_reminder (kind, retry)"""
 
-EXPIRING: Final = f"expires < {1 << 62}"
+EXPIRING: Final = f"expires + 0 < {1 << 62}"
 """The condition for the rows in the index of `ck_answer`. The others never expire. Only a
-query that has this condition can use the index."""
+query that has this condition can use the index. Without `+ 0`, SQLite would take it for the
+end of the range to read."""
 
 _CREATE_EXPIRES: Final = f"create index if not exists ck_answer_expires on ck_answer (expires) where {EXPIRING}"
 

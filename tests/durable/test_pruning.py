@@ -1,6 +1,8 @@
 """Expired answers go, with their index and in a store that lacks it."""
 
 import re
+import sqlite3
+from contextlib import closing
 
 import pytest
 import trio
@@ -11,6 +13,7 @@ from clusterkit.entities.durable.answers.pruning import add_index, prune
 from clusterkit.entities.durable.parts import ANSWERED
 from clusterkit.store import sweep
 from clusterkit.store.dialect import Dialect
+from clusterkit.store.engine import Transaction
 from clusterkit.store.schema import script
 from tests.durable.test_tables import commit, opened
 
@@ -93,3 +96,16 @@ def test_the_indexed_column_of_a_caller_seldom_changes():
         [(_, expires, _)], _ = row.rows(b"a")
         stored.append(expires)
     assert stored == [EXPIRY_GRAIN, EXPIRY_GRAIN, 2 * EXPIRY_GRAIN]
+
+
+def test_sqlite_reads_no_live_answer_to_find_the_expired():
+    dialect, steps = Dialect("sqlite", "ck_"), []
+    with closing(sqlite3.connect(":memory:")) as file:
+        file.create_function("wall_clock", 0, lambda: 10)
+        file.executescript(script(dialect))
+        insert = "insert into ck_answer values ('k', 'a', ?1, ?1, x'00')"
+        file.executemany(insert, [(n,) for n in range(1, 5_000)])
+        file.set_progress_handler(lambda: steps.append(1), 100)
+        transaction = Transaction(dialect, lambda *a: file.execute(*a).fetchall())
+        assert pruning._EXPIRED.remove(pruning._OLDEST, transaction) == 10
+    assert len(steps) < 50
