@@ -255,7 +255,7 @@ class ActorRef(Generic[S_co]):
             )
             # At once: a turn that forgets the `await` must not commit without its post.
             if post.join():
-                return _joined()
+                return _joined(post)
             if post.needs_view:
                 return self._post_with_view(post, event, args, kwargs, terms)
         return self._call(event, args, kwargs, terms)
@@ -441,8 +441,9 @@ class ActorRef(Generic[S_co]):
         return self.node == OWNER and self._runtime.durable.is_durable(self.name)
 
 
-async def _joined() -> None:
-    """Do nothing; it is what the sender of a post awaits in a turn."""
+async def _joined(post: TurnPost) -> None:
+    """Be what the sender of a post awaits in a turn."""
+    await post.give_way()
 
 
 # Python names a coroutine that is never awaited as its function is named.

@@ -253,11 +253,11 @@ async def test_a_post_that_is_hurried_after_it_was_read_runs_once(
 ):
     count_try = delivery.Delivery._count_try
 
-    async def hurry_first(self):
+    async def hurry_first(self, with_count):
         sql = f"update ck_post set due = {HURRIED} where due > 0"
         database = self._activation.host.store.database()
         await database.request(lambda t: t.execute(sql), "transaction")
-        return await count_try(self)
+        return await count_try(self, with_count)
 
     monkeypatch.setattr(delivery.Delivery, "_count_try", hurry_first)
     await send(foo, "to", ["a", "b"], {"a": "crash"})

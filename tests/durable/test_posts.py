@@ -159,7 +159,7 @@ def lose_wake_ups(monkeypatch):
 
 @once
 async def test_posts_keep_their_order_and_need_no_look(sim, monkeypatch):
-    monkeypatch.setattr(reads, "backlogs", lambda *_, **__: [])
+    monkeypatch.setattr(office.PostOffice, "look", staticmethod(trio.sleep_forever))
     a, _ = await start(sim, "ab")
     sim.store(STORE).latency(0.002, spread=0.002)
     for to in (key_at(a, "a"), key_at(a, "b")):
@@ -213,7 +213,7 @@ async def test_arguments_are_checked_and_encoded_when_they_are_posted(sim):
 async def test_a_look_finds_a_post_for_an_idle_host(sim, monkeypatch, lost):
     a, b = await start(sim, "ab")
     to = key_at(a, "b")
-    await trio.sleep(2.2 * office.IDLE_LOOK)
+    await trio.sleep(60)
     with monkeypatch.context() as patch:
         lose_wake_ups(patch)
         await send(a, key_at(a, "a"), [1], to=to)
@@ -221,17 +221,6 @@ async def test_a_look_finds_a_post_for_an_idle_host(sim, monkeypatch, lost):
         await sim.crash("a")
     await drained(sim, 12 if lost == "sender" else 2.5)
     assert await items(b, to) == [1]
-
-
-@once
-async def test_an_idle_host_seldom_looks(sim, monkeypatch):
-    await start(sim)
-    looks, backlogs = [], reads.backlogs
-    monkeypatch.setattr(
-        reads, "backlogs", lambda *a, **k: looks.append(1) or backlogs(*a, **k)
-    )
-    await trio.sleep(200)
-    assert 6 < len(looks) < 12
 
 
 @pytest.mark.long

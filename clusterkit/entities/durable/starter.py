@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from math import inf
 from typing import TYPE_CHECKING, Final
 
@@ -38,12 +39,18 @@ class Starter:
         self._host = host
         self._runtime = host.runtime
         self._report = report
-        self._queue: dict[str, None] = {}
+        # A plain dict finds its first key ever more slowly.
+        self._queue: OrderedDict[str, None] = OrderedDict()
         self._starting: set[str] = set()
         self._rests: dict[str, tuple[float, float]] = {}  # until when, and how long
 
     def __repr__(self) -> str:
         return f"<Starter starting={len(self._starting)} queued={len(self._queue)}>"
+
+    @property
+    def queued(self) -> int:
+        """Number of entities that wait for their start."""
+        return len(self._queue)
 
     def start(self, name: str) -> None:
         """Start `kind/key` soon, unless it is another host's, or rests after a failure."""
@@ -73,8 +80,7 @@ class Starter:
 
     def _start_next(self) -> None:
         while self._queue and len(self._starting) < MAX_STARTING:
-            name = next(iter(self._queue))
-            del self._queue[name]
+            name, _ = self._queue.popitem(last=False)
             if self._may_start(name):
                 self._starting.add(name)
                 self._runtime.spawn(self._start, name)

@@ -5,7 +5,10 @@ from __future__ import annotations
 import logging
 from concurrent.futures import Future
 from contextvars import copy_context
-from typing import TYPE_CHECKING, Any
+from types import coroutine
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
 
 from clusterkit.actors.turn import current_turn
 from clusterkit.errors import BadArguments, ConfigError
@@ -13,10 +16,13 @@ from clusterkit.wire.messages import CAST
 from clusterkit.wire.stream_values import decode_value, encode_value
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Generator, Mapping, Sequence
 
     from clusterkit.actors.handlers import Marked
     from clusterkit.runtime.runtime import Runtime
+
+SLICE: Final = 100
+"""Most posts of a turn that are added, or announced, before other tasks may run."""
 
 
 class TurnPost:
@@ -69,6 +75,15 @@ class TurnPost:
         joined = Future[bool]()
         host.durable.token.run_sync_soon(copy_context().run, self._join_for, joined)
         return joined.result(host.config.durable_timeout)
+
+    async def give_way(self) -> None:
+        """Let other tasks run now and then, in a turn with many posts."""
+        if len(self._turn.rows) % SLICE:
+            return
+        if trio.lowlevel.in_trio_task():
+            await trio.lowlevel.cancel_shielded_checkpoint()
+        else:
+            await _bare_yield()
 
     def _is_for_turn(self) -> bool:
         host = self._host
@@ -132,6 +147,12 @@ class TurnPost:
             envelope.end(error)
             raise
         envelope.end(None)
+
+
+@coroutine
+def _bare_yield() -> Generator[None, None, None]:
+    """Suspend the task of a front for one pass of its loop."""
+    yield
 
 
 def _check_arguments(

@@ -91,8 +91,15 @@ class Delivery:
     def __repr__(self) -> str:
         return f"<Delivery of post {self._post.id} to {self._activation.name}>"
 
-    async def run(self, *, counts_first: bool) -> Turn | None:
-        """Return the turn, which the caller ends; None if the entity's run has failed."""
+    async def run(
+        self, *, counts_first: bool, with_count: Callable[[Turn], None]
+    ) -> Turn | None:
+        """Return the turn, which the caller ends; None if the entity's run has failed.
+
+        Args:
+            counts_first: Whether the try is committed as failed before it runs.
+            with_count: Adds to the turn that does so.
+        """
         activation, post = self._activation, self._post
         if post.tries >= MAX_TRIES:
             turn = activation.begin()
@@ -107,7 +114,7 @@ class Delivery:
             turn = activation.begin()
             self._fail(turn, error)
             return turn
-        if counts_first and not await self._count_try():
+        if counts_first and not await self._count_try(with_count):
             self._note_loss()
             return None
         record, origin = self._record(content), LocalPeer(content.node, content.role)
@@ -158,11 +165,12 @@ class Delivery:
             return [m.CAST, *fields, content.metadata]
         return [m.CALL, *fields, 0, None, content.metadata]
 
-    async def _count_try(self) -> bool:
+    async def _count_try(self, with_count: Callable[[Turn], None]) -> bool:
         """Commit the try as failed, before it runs; return whether the store has that."""
         activation, tries = self._activation, self._post.tries + 1
         turn = activation.begin()
         self._postpone(turn, self._next_try(tries), tries, NO_END)
+        with_count(turn)
         activation.end(turn)
         try:
             await activation.committed()

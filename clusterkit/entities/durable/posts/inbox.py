@@ -4,6 +4,10 @@
 
 An inbox exists only while there is work. It reads only when its earlier turns are
 committed, so no read returns a post that it has taken.
+
+A late post may have ended the last host. To count each try first would take a commit for
+each post. So only the first is counted, and that commit marks the others as begun. If the
+host dies then, the next one finds the marks, and counts each of these tries.
 """
 
 from __future__ import annotations
@@ -12,12 +16,14 @@ from collections import deque
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.entities.durable.posts.delivery import Delivery
-from clusterkit.entities.durable.posts.post import AT_ONCE, SECOND
+from clusterkit.entities.durable.posts.parts import POSTPONED
+from clusterkit.entities.durable.posts.post import AT_ONCE, BEGUN, SECOND
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.entities.durable.posts.post import Post
     from clusterkit.entities.durable.posts.reads import Page
+    from clusterkit.entities.durable.turn import Turn
 
 OVERDUE: Final = 1.5 * SECOND
 """A post that is so old in the first read may have ended the last host of its entity."""
@@ -34,8 +40,9 @@ class Inbox:
         self._activation = activation
         self._office = activation.durables.posts
         self._posts: deque[Post] = deque()
-        self._reads = self._steps = 0
-        self._read_at = 0  # on the store's clock
+        self._steps = 0
+        self._has_read = False
+        self._is_late = False  # and the posts are not marked yet
         self._ahead = 0.0  # of the node's clock
         self._may_have_more = False
         self._office.read_for(self)
@@ -69,8 +76,10 @@ class Inbox:
         if self._office.contention.left(self._activation.name):
             self.end()
             return
-        self._reads += 1
-        self._read_at = page.now
+        self._is_late = not self._has_read and any(
+            page.now - post.posted > OVERDUE for post in page.posts
+        )
+        self._has_read = True
         self._ahead = page.now - self._activation.runtime.now() * SECOND
         self._posts.extend(page.posts)
         # A post that has failed comes first, and others may wait behind it.
@@ -100,7 +109,9 @@ class Inbox:
         delivery = Delivery(
             activation, self._office.refunded(activation.name, post), self.now
         )
-        turn = await delivery.run(counts_first=self.is_suspect(post))
+        turn = await delivery.run(
+            counts_first=self.is_suspect(post), with_count=self._mark
+        )
         if turn is None:
             return
         if delivery.comes_again:
@@ -113,8 +124,13 @@ class Inbox:
 
     def is_suspect(self, post: Post) -> bool:
         """Return whether a post may end the process, so that its try must count first."""
-        is_overdue = self._reads == 1 and self._read_at - post.posted > OVERDUE
-        return is_overdue or post.due != AT_ONCE
+        return self._is_late or post.has_begun or post.due != AT_ONCE
+
+    def _mark(self, turn: Turn) -> None:
+        for post in self._posts if self._is_late else ():
+            if post.due == AT_ONCE and not post.has_begun:
+                turn.add(POSTPONED, (AT_ONCE, post.id, AT_ONCE, post.tries, BEGUN))
+        self._is_late = False
 
     def hold_back(self, sender: str) -> None:
         """Leave the later posts of a sender in the store, behind one that has failed."""

@@ -1,38 +1,44 @@
 """`PostOffice`: tells the receivers on one host that the store has posts for them.
 
 A sender's host wakes the receiver after the commit. That may fail, so each host also looks
-at the backlogs in the store, and wakes the keys that it owns. It claims nothing: waking an
+at the store each second, and wakes the keys that it owns. It claims nothing: waking an
 entity twice only costs a read.
+
+A look reads a bounded number of posts. It asks which are due, and takes one step of a scan
+that counts them all. If more may be due, a faster scan runs beside the looks.
 """
 
 from __future__ import annotations
 
 import logging
-from collections import Counter
+from collections import Counter, deque
 from contextlib import contextmanager, suppress
 from functools import partial
+from itertools import islice
 from math import inf
+from operator import add
 from typing import TYPE_CHECKING, Final, cast as typed
 
 import trio
 
 from clusterkit.cluster.reserved_names import ENTITIES
+from clusterkit.config import MIB
 from clusterkit.entities.contention import Contention
-from clusterkit.entities.durable.posts import reads
+from clusterkit.entities.durable.posts import reads, scan
 from clusterkit.entities.durable.starter import Starter
 from clusterkit.entities.handover_protocol import MAX_KEYS
 from clusterkit.errors import ClusterError, MailboxFull, StoreError
 from clusterkit.logs import LogThrottle, log
 from clusterkit.runtime.faults import describe
+from clusterkit.runtime.send.turn_posts import SLICE
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
 
     from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.entities.durable.posts.delivery import Delivery
     from clusterkit.entities.durable.posts.inbox import Inbox
     from clusterkit.entities.durable.posts.post import Post
-    from clusterkit.entities.durable.posts.reads import Backlog
     from clusterkit.entities.durable.tables import Tables
     from clusterkit.entities.host import EntityHost
     from clusterkit.runtime.runtime import Runtime
@@ -41,18 +47,22 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.entities")
 
 LOOK: Final = 1.0
-IDLE_LOOK: Final = 30.0
-"""Seconds between two looks at the store. They double up to the second number while no
-post waits or is sent, and the hosts stay the same."""
+"""Seconds between two looks at the store."""
 
-COUNT_SET_ASIDE: Final = 10.0
-"""Least seconds between two looks that also count the posts that are set aside."""
+SCAN_PAUSE: Final = 0.05
+"""Least seconds between two steps of the scan for due posts."""
+
+MAX_COUNTED: Final = 100
+"""Most backlogs that one look counts anew."""
 
 MAX_BACKLOG: Final = 10_000
 """Posts for one receiver from which on calls cannot add more."""
 
 MAX_READERS: Final = 256
 """Receivers that share one query for their posts."""
+
+READ_BYTES: Final = 2 * MIB
+"""Bytes after which that query takes no further post."""
 
 
 class PostOffice:
@@ -78,19 +88,22 @@ class PostOffice:
         self._database = host.store.database()
         self._readers: list[Inbox] = []
         self._has_readers = trio.lowlevel.ParkingLot()
-        self._backlogs: list[Backlog] = []
-        self._set_aside: list[Backlog] = []
-        self._counted_at = -inf
+        self._census = scan.Scan(skips=False)
+        self._is_scanning = False
+        self._totals: dict[tuple[str, str], float] = {}  # by kind and metric
+        self._next_totals: dict[tuple[str, str], float] = {}
         self._counts: Counter[str] = Counter()
+        self._to_count: dict[str, None] = {}
+        self._depths: dict[str, scan.Depth] = {}  # of the receivers in `_lost`
+        self._to_wake: deque[str] = deque()
         self._overdue: set[str] = set()
         self._unsent: dict[str, dict[str, None]] = {}  # receivers, by their owner
         self._starter = Starter(host, self._report_wait)
-        self._pause = LOOK
         self._sleep = trio.CancelScope()
         self._throttle = LogThrottle(host.runtime.now, silence=10.0)
 
     def __repr__(self) -> str:
-        return f"<PostOffice receivers={len(self._backlogs)}>"
+        return f"<PostOffice readers={len(self._readers)}>"
 
     def read_for(self, inbox: Inbox) -> None:
         """Give an inbox its next posts, from a query that begins after this call."""
@@ -100,24 +113,28 @@ class PostOffice:
 
     async def _serve_reads(self) -> None:
         """The inboxes that ask during one query share the next."""
+        most, size = MAX_READERS, READ_BYTES
         while True:
             if not self._readers:
                 await self._has_readers.park()
-            batch = self._readers[:MAX_READERS]
-            del self._readers[:MAX_READERS]
-            query = partial(reads.pages, [inbox.begin_read() for inbox in batch])
+            batch = self._readers[:most]
+            del self._readers[:most]
+            query = partial(reads.pages, [inbox.begin_read() for inbox in batch], size)
             try:
                 pages, _ = await self._database.request(query, "read")
             except StoreError as error:
                 self._report_unread(error)
+                most, size = max(1, len(batch) // 4), max(1024, size // 4)
                 for inbox in batch:
                     inbox.end()
             else:
-                for inbox, page in zip(batch, pages, strict=True):
+                self._readers[:0] = left_out = batch[len(pages) :]
+                most = min(2 * (len(pages) if left_out else most), MAX_READERS)
+                size = min(2 * size, READ_BYTES)
+                for inbox, page in zip(batch, pages, strict=False):
                     inbox.take(page)
 
     def _report_unread(self, error: StoreError) -> None:
-        self.look_soon()
         self.report("posts_not_read", logging.WARNING, "", error=describe(error))
 
     def expect_room(self, name: str, event: str) -> None:
@@ -132,9 +149,10 @@ class PostOffice:
             )
 
     def count(self, name: str) -> None:
-        """Add a post that a turn has sent to the backlog, until the next look."""
+        """Add a post that a turn has sent to the backlog, until that is counted anew."""
         self._counts[name] += 1
-        self.look_soon()  # also in case its commit lands unconfirmed
+        if _is_long(self._counts[name]):
+            self._to_count[name] = None
 
     def uncount(self, name: str) -> None:
         """Take back `count` for a turn that is undone."""
@@ -142,15 +160,10 @@ class PostOffice:
             self._counts[name] -= 1
 
     def samples(self, kind: str) -> Iterator[tuple[str, float]]:
-        """Yield the metrics of the keys that this host owns, as of the last look."""
-        waiting, set_aside = (
-            [b for b in backlogs if b.kind == kind and self._owns(b.name)]
-            for backlogs in (self._backlogs, self._set_aside)
-        )
+        """Yield the metrics of the keys that this host owns, as of the last count."""
         yield "post_failures_total", self.failures[kind]
-        yield "posts_waiting", sum(b.waiting for b in waiting)
-        yield "posts_set_aside", sum(b.set_aside for b in set_aside)
-        yield "post_oldest_seconds", max((b.age for b in waiting), default=0.0)
+        for metric in ("posts_waiting", "posts_set_aside", "post_oldest_seconds"):
+            yield metric, self._totals.get((kind, metric), 0)
 
     def report(self, event: str, level: int, kind: str, **fields: object) -> None:
         """Log an event, unless the same was just logged for this kind."""
@@ -162,6 +175,7 @@ class PostOffice:
     def note_loss(self, name: str, post: Post) -> None:
         """Remember the tries of a post before a lost race or an outage."""
         self._lost.setdefault(name, {})[post.id] = post.tries
+        self._to_count[name] = None
 
     def note_win(self, name: str, post: Post) -> None:
         """Forget the losses of a post whose try is committed."""
@@ -203,6 +217,18 @@ class PostOffice:
                 self._runtime.spawn(self._send_wake_ups, owner)
             self._unsent[owner][name] = None
 
+    def wake_soon(self, name: str) -> None:
+        """Wake one of many receivers, and let other tasks run between them."""
+        if not self._to_wake:
+            self._runtime.spawn(self._wake_in_slices)
+        self._to_wake.append(name)
+
+    async def _wake_in_slices(self) -> None:
+        while self._to_wake:
+            await trio.lowlevel.checkpoint()
+            for _ in range(min(SLICE, len(self._to_wake))):
+                self.wake(self._to_wake.popleft())
+
     async def _send_wake_ups(self, owner: str) -> None:
         while names := self._unsent[owner]:
             self._unsent[owner] = {}
@@ -211,7 +237,6 @@ class PostOffice:
 
     def wake_here(self, name: str) -> None:
         """Wake a receiver that this host owns; start it if it does not run."""
-        self.look_soon()
         if not self.contention.left(name) and not self._wake_running(name):
             self._starter.start(name)
 
@@ -231,12 +256,6 @@ class PostOffice:
 
     # The look.
 
-    def look_soon(self) -> None:
-        """Look at the store within a second, even if this host was idle."""
-        if self._pause != LOOK:
-            self._pause = LOOK
-            self._sleep.deadline = min(self._sleep.deadline, self._runtime.now() + LOOK)
-
     def until_due(self, transaction: Transaction) -> float:
         """Return the seconds until a receiver here can take a post; see `ClockUser`."""
         tries = reads.next_tries(transaction)
@@ -247,73 +266,116 @@ class PostOffice:
 
     def clock_skipped(self, seconds: float) -> None:
         """Look at the store at once; see `ClockUser`."""
-        self.look_soon()
         self._sleep.cancel()
 
     async def run(self) -> None:
         """Look for due posts, until cancelled."""
         self._database.add_clock_user(self)
         self._runtime.spawn(self._serve_reads)
-        self._runtime.spawn(self._follow_hosts)
         await self._host.discovery.complete.wait()
         while True:
-            self._pause = min(2 * self._pause, IDLE_LOOK)
+            self._sleep = trio.move_on_after(LOOK)
             try:
                 await self.look()
             except StoreError as error:
                 self._report_unread(error)
-            self._sleep = trio.move_on_after(self._pause)
             with self._sleep:
                 await trio.sleep_forever()
 
-    async def _follow_hosts(self) -> None:
-        """A host that is gone may not have woken its receivers, and leaves its keys."""
-        while True:
-            await self._runtime.router.changed()
-            self.look_soon()
-
     async def look(self) -> None:
-        """Count the backlogs, and wake the receivers of due posts that this host owns."""
+        """Wake the receivers of due posts that this host owns, and go on counting."""
         await self._tables.prepare()
-        now = self._runtime.now()
-        counts = now >= self._counted_at + COUNT_SET_ASIDE
-        query = partial(reads.backlogs, counts_set_aside=counts)
-        found, _ = await self._database.request(query, "read")
-        if counts:
-            self._counted_at = now
-            self._set_aside = [b for b in found if b.set_aside]
-        earlier = {b.name: b for b in self._backlogs if b.name in self._lost}
-        self._backlogs = [b for b in found if b.waiting]
-        self._counts = Counter({b.name: b.waiting for b in self._backlogs})
-        self._follow_rivals(earlier)
-        due = [b.name for b in self._backlogs if b.is_due and self._owns(b.name)]
-        self._starter.keep_rests(due)
-        if self._backlogs:
-            self.look_soon()
-        for name in due:
-            self.wake_here(name)
-        self.wake_overdue()
+        census = self._census
+        (due, is_all), rows = await self._database.read_in_background(
+            lambda transaction: (scan.due(transaction), census.read(transaction))
+        )
+        self._add_up(backlogs := census.advance(rows))
+        names = dict.fromkeys([*due, *(b.name for b in backlogs if b.is_due)])
+        if is_all:
+            self._starter.keep_rests(names)
+        elif not self._is_scanning:
+            self._is_scanning = True
+            self._runtime.spawn(self._scan_for_due)
+        self._wake_owned(names)
+        self._wake_overdue([name for name, age in due.items() if age >= LOOK])
+        await self._count_anew()
 
-    def _follow_rivals(self, earlier: dict[str, Backlog]) -> None:
+    async def _scan_for_due(self) -> None:
+        """Wake all receivers of due posts, as fast as this host starts them."""
+        steps = scan.Scan(skips=True)
+        try:
+            while not steps.is_done:
+                rows = await self._database.read_in_background(steps.read)
+                self._wake_owned(b.name for b in steps.advance(rows) if b.is_due)
+                await trio.sleep(SCAN_PAUSE)
+                while self._starter.queued > scan.STEP:  # noqa: ASYNC110
+                    await trio.sleep(SCAN_PAUSE)
+        except StoreError as error:
+            self._report_unread(error)
+        self._is_scanning = False
+
+    def _wake_owned(self, names: Iterable[str]) -> None:
+        for name in filter(self._owns, names):
+            self.wake_here(name)
+
+    def _add_up(self, backlogs: list[scan.Backlog]) -> None:
+        """Add a step of the census to the metrics, which change at its end."""
+        totals = self._next_totals
+        for backlog in backlogs:
+            if _is_long(backlog.waiting):
+                self._to_count[backlog.name] = None
+            if self._owns(backlog.name):
+                kind = backlog.name.partition("/")[0]
+                for metric, value, join in (
+                    ("posts_waiting", backlog.waiting, add),
+                    ("posts_set_aside", backlog.set_aside, add),
+                    ("post_oldest_seconds", backlog.age, max),
+                ):
+                    totals[kind, metric] = join(totals.get((kind, metric), 0), value)
+        if self._census.is_done:
+            self._census = scan.Scan(skips=False)
+            self._totals, self._next_totals = totals, {}
+            long = {name: n for name, n in self._counts.items() if _is_long(n)}
+            self._counts = Counter(long)
+            self._to_count |= dict.fromkeys(long)
+
+    async def _count_anew(self) -> None:
+        """Count the backlogs that are long, and those that a rival may be taking."""
+        if not (names := list(islice(self._to_count, MAX_COUNTED))):
+            return
+        query = partial(scan.depths, names, MAX_BACKLOG)
+        depths = await self._database.read_in_background(query)
+        for name, depth in zip(names, depths, strict=True):
+            del self._to_count[name]
+            self._counts[name] = depth.waiting
+            if name in self._lost:
+                self._follow_rival(name, depth)
+            if name in self._lost or depth.waiting >= MAX_BACKLOG:
+                self._to_count[name] = None
+
+    def _follow_rival(self, name: str, depth: scan.Depth) -> None:
         """Go on backing off while another host takes the posts, until none is left."""
-        for backlog in self._backlogs if earlier else ():
-            if backlog.has_moved_since(earlier.get(backlog.name, backlog)):
-                self.contention.extend(backlog.name)
-        for name in self._lost.keys() - self._counts.keys():
+        if depth.has_moved_since(self._depths.pop(name, depth)):
+            self.contention.extend(name)
+        if depth.waiting:
+            self._depths[name] = depth
+        else:
             del self._lost[name]
             self.contention.win(name)
 
-    def wake_overdue(self) -> None:
-        """Wake once the receivers of other hosts that lag, as their host may be idle."""
-        known = self._overdue
-        overdue = [b.name for b in self._backlogs if b.is_due and b.age >= LOOK]
-        self._overdue = set(overdue)
+    def _wake_overdue(self, overdue: list[str]) -> None:
+        """Wake once the receivers of other hosts that lag; an older release looks seldom."""
+        known, self._overdue = self._overdue, set(overdue)
         for name in overdue:
             if name in known or self._owns(name):
                 continue
             if self._runtime.router.owner(name) is None:
                 self._report_wait(name, "no node hosts its kind")
             self.wake(name)
+
+
+def _is_long(waiting: int) -> bool:
+    return waiting >= MAX_BACKLOG // 10
 
 
 async def send_wake_ups(runtime: Runtime, owner: str, names: list[str]) -> None:

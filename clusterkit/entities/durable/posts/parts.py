@@ -28,12 +28,16 @@ TAKEN: Final = Part(
 )
 """Deletes a post whose handler has returned."""
 
+_POSTPONE: Final = """
+update ck_post as kept set due = given.next, tries = given.tries, error = given.error
+from given where kept.kind = given.kind and kept.key = given.key and kept.id = given.id"""
+
 POSTPONED: Final = Part(
     "postponed",
     {"due": int, "id": int, "next": int, "tries": int, "error": str},
-    f"""update ck_post as kept set due = given.next, tries = given.tries, error = given.error
-    from given where kept.kind = given.kind and kept.key = given.key
-    and kept.due in (given.due, {HURRIED}) and kept.id = given.id""",  # noqa: S608
+    # PostgreSQL turns `in` into a filter, and then reads the whole backlog.
+    f"{_POSTPONE} and kept.due = any (array[given.due, {HURRIED}])",
+    sqlite=f"{_POSTPONE} and kept.due in (given.due, {HURRIED})",
 )
 """Gives a post the time of its next try, or sets it aside. An operator may have hurried
 it since it was read."""

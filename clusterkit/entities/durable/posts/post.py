@@ -30,6 +30,9 @@ HURRIED: Final = 1
 """The time that an operator gives a next try. It has always come, and unlike `AT_ONCE`
 it holds back the later posts of the sender."""
 
+BEGUN: Final = ""
+"""The `error` of a late post that a host has set out to run without counting its try."""
+
 MAX_TRIES: Final = 12
 """Tries after which a post is set aside."""
 
@@ -44,6 +47,7 @@ class Post(NamedTuple):
         posted: When the store has taken it.
         tries: Tries that have failed, or whose end the store has not seen.
         data: Its message.
+        has_begun: Whether its `error` is `BEGUN`.
     """
 
     id: int
@@ -52,6 +56,7 @@ class Post(NamedTuple):
     posted: int
     tries: int
     data: bytes
+    has_begun: bool
 
     @property
     def message_id(self) -> str:

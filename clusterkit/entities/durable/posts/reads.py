@@ -1,4 +1,4 @@
-"""The queries that find posts: those of some receivers, and the backlogs of all.
+"""The queries that read the posts of some receivers.
 
 A post that has failed holds back the other posts of its sender to that receiver. So each
 sender has at most one such post for a receiver, beside those that are set aside.
@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from clusterkit.entities.durable.posts.post import (
+    BEGUN,
     SECOND,
     SET_ASIDE,
     Post,
@@ -16,9 +17,9 @@ from clusterkit.entities.durable.posts.post import (
 from clusterkit.entities.retry_pause import LONGEST_PAUSE
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterable, Sequence
 
-    from clusterkit.store.engine import Transaction
+    from clusterkit.store.engine import Row, Transaction
 
 PAGE: Final = 200
 """Most new posts in one read for a receiver. As many that have failed may join them."""
@@ -26,25 +27,29 @@ PAGE: Final = 200
 PAGE_BYTES: Final = 256 * 1024
 """Bytes after which a read takes no further post for a receiver."""
 
-# A time beyond the longest pause was counted before the store's clock was set back.
-_HAS_COME: Final = (
-    f"not between {{wall}} + 1 and {{wall}} + {2 * LONGEST_PAUSE * SECOND}"
-)
+ROW_BYTES: Final = 512
+"""What a post adds to the size of a query beside its data, so that small ones count."""
+
+FARTHEST: Final = 2 * LONGEST_PAUSE * SECOND
+"""A try that is further ahead was planned before the store's clock was set back."""
+
+_HAS_COME: Final = f"not between {{wall}} + 1 and {{wall}} + {FARTHEST}"
 _OF_KEY: Final = "from ck_post where kind = <kind> and key = <key>"
-_HAS_FAILED: Final = f"due between 1 and {SET_ASIDE - 1}"
-_COLUMNS: Final = "id, due, sender, posted, tries, data"
+HAS_FAILED: Final = f"due between 1 and {SET_ASIDE - 1}"
+_COLUMNS: Final = "id, due, sender, posted, tries, data, error"
 
 # Always from the head: commits land out of the order of ids, so a cursor would skip some.
 # Posts that have failed come first and have a limit of their own, so no backlog starves them.
 _HEAD: Final = f"""
-select {_COLUMNS}, before from (
+select id, due, sender, posted, tries, data,
+  coalesce(error = '{BEGUN}', false) as has_begun, before from (
   select *, sum(length(data)) over (order by due = 0, due, id) - length(data) as before
   from (
-    select * from (select {_COLUMNS} {_OF_KEY} and {_HAS_FAILED} and due {_HAS_COME}
+    select * from (select {_COLUMNS} {_OF_KEY} and {HAS_FAILED} and due {_HAS_COME}
       order by due, id limit {PAGE}) as failed
     union all
     select * from (select {_COLUMNS} {_OF_KEY} and due = 0
-      and sender not in (select sender {_OF_KEY} and {_HAS_FAILED})
+      and sender not in (select sender {_OF_KEY} and {HAS_FAILED})
       order by id limit {PAGE}) as fresh
   ) as head
 ) as sized where before < {PAGE_BYTES}"""  # noqa: S608
@@ -56,25 +61,16 @@ def _head_of(kind: str, key: str) -> str:
 
 _ONE_HEAD: Final = f"""
 select {{wall}}, head.* from ({_head_of(":kind", ":key")}) as head
-order by before"""  # noqa: S608
+order by before, due, id"""  # noqa: S608
 
 _ALL_HEADS: Final = f"""
-select place, {{wall}}, head.*
-from unnest(:kinds::text[], :keys::text[]) with ordinality as wanted (kind, key, place),
-  lateral ({_head_of("wanted.kind", "wanted.key")}) as head
-order by place, before"""  # noqa: S608
-
-_BACKLOGS: Final = f"""
-select kind, key, cast(sum(waiting) as {{i}}), cast(sum(aside) as {{i}}),
-  {{wall}} - min(oldest), count(*) filter (where next {_HAS_COME})
-from (
-  select kind, key,
-    count(*) filter (where due < {SET_ASIDE}) as waiting,
-    count(*) filter (where due = {SET_ASIDE}) as aside,
-    min(posted) filter (where due < {SET_ASIDE}) as oldest,
-    max(due) filter (where due < {SET_ASIDE}) as next
-  from ck_post where due + 0 between 0 and :latest group by kind, key, sender
-) as senders group by kind, key order by kind, key"""  # noqa: S608
+select place, {{wall}}, id, due, sender, posted, tries, data, has_begun, before from (
+  select place, head.*, sum(length(data) + {ROW_BYTES}) over (order by place, before, due, id
+    rows between unbounded preceding and 1 preceding) as total
+  from unnest(:kinds::text[], :keys::text[]) with ordinality as wanted (kind, key, place),
+    lateral ({_head_of("wanted.kind", "wanted.key")}) as head
+) as heads where coalesce(total, 0) < (:size::bigint[])[1]
+order by place, before, due, id"""  # noqa: S608
 
 _NEXT_TRIES: Final = f"""
 select kind, key, max(due) - {{wall}} from ck_post where due < {SET_ASIDE}
@@ -87,76 +83,48 @@ class Page(NamedTuple):
     Attributes:
         posts: Those posts.
         now: The store's time; 0 if there are no posts.
+        is_full: Whether a limit may have left posts out.
     """
 
     posts: list[Post]
     now: int
-
-    @property
-    def is_full(self) -> bool:
-        """Whether a limit may have left posts out."""
-        size = sum(len(post.data) for post in self.posts)
-        return len(self.posts) >= PAGE or size >= PAGE_BYTES
+    is_full: bool
 
 
-class Backlog(NamedTuple):
-    """The posts of one receiver.
+def pages(
+    receivers: Sequence[tuple[str, str]], size: int, transaction: Transaction
+) -> list[Page]:
+    """Return the next posts of each kind and key, until they have `size` bytes together.
 
-    Attributes:
-        kind: The receiver's kind.
-        key: Its key.
-        waiting: Posts that are not set aside.
-        set_aside: The others, if they were counted.
-        age: Seconds since the oldest one that waits was posted.
-        is_due: Whether the receiver can take one now.
+    So the result may end before the last receiver. It has at least the first.
     """
-
-    kind: str
-    key: str
-    waiting: int
-    set_aside: int
-    age: float
-    is_due: bool
-
-    @property
-    def name(self) -> str:
-        """The receiver, as `kind/key`."""
-        return f"{self.kind}/{self.key}"
-
-    def has_moved_since(self, earlier: Backlog) -> bool:
-        """Return whether a host has taken some of its posts."""
-        return self.waiting < earlier.waiting or self.age < earlier.age
-
-
-def pages(receivers: Sequence[tuple[str, str]], transaction: Transaction) -> list[Page]:
-    """Return the next posts of each kind and key."""
+    found: Iterable[list[Row]]
     if transaction.dialect.engine == "sqlite":
-        found = [
+        found = (
             transaction.execute(_ONE_HEAD, kind=kind, key=key)
             for kind, key in receivers
-        ]
+        )
     else:
         kinds, keys = zip(*receivers, strict=True)
-        found = [[] for _ in receivers]
-        for row in transaction.execute_by_index(_ALL_HEADS, kinds=kinds, keys=keys):
-            found[row[0] - 1].append(row[1:])
-    return [
-        Page([Post(*row[1:-1]) for row in rows], rows[0][0] if rows else 0)
-        for rows in found
-    ]
+        heads: list[list[Row]] = [[] for _ in receivers]
+        for row in transaction.execute_by_index(
+            _ALL_HEADS, kinds=kinds, keys=keys, size=(size,)
+        ):
+            heads[row[0] - 1].append(row[1:])
+        found = heads
+    result = []
+    for rows in found:
+        posts = [Post(*row[1:-1]) for row in rows]
+        data = sum(len(post.data) for post in posts)
+        size -= data + ROW_BYTES * len(posts)
+        is_full = len(posts) >= PAGE or data >= PAGE_BYTES or size <= 0
+        result.append(Page(posts, rows[0][0] if rows else 0, is_full))
+        if size <= 0:
+            break
+    return result
 
 
 def next_tries(transaction: Transaction) -> list[tuple[str, float]]:
     """Return receivers, each with the seconds until it can take the post of one sender."""
     rows = transaction.execute(_NEXT_TRIES)
     return [(f"{kind}/{key}", wait / SECOND) for kind, key, wait in rows]
-
-
-def backlogs(transaction: Transaction, *, counts_set_aside: bool) -> list[Backlog]:
-    """Return the backlog of each receiver that has one."""
-    latest = SET_ASIDE if counts_set_aside else SET_ASIDE - 1
-    rows = transaction.execute(_BACKLOGS, latest=latest)
-    return [
-        Backlog(kind, key, waiting, aside, max(0, age or 0) / SECOND, due > 0)
-        for kind, key, waiting, aside, age, due in rows
-    ]

@@ -16,6 +16,7 @@ from clusterkit.entities.durable.outcome import Refusal, keep_answer
 from clusterkit.entities.durable.posts.parts import POSTED
 from clusterkit.entities.durable.posts.post import Content
 from clusterkit.errors import CallError, EncodeError, MessageTooLarge
+from clusterkit.runtime.send.turn_posts import SLICE
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
@@ -75,7 +76,9 @@ def _add(turn: Turn, receiver: str, sender: str, content: Content) -> None:
     turn.add(POSTED, (kind, key, sender, content.encode(activation.host.store)))
     office.count(receiver)
     turn.after_undo(partial(office.uncount, receiver))
-    turn.after_commit(partial(office.wake, receiver))
+    turn.after_commit(
+        partial(office.wake if len(turn.rows) <= SLICE else office.wake_soon, receiver)
+    )
 
 
 def is_bounded(turn: Turn) -> bool:

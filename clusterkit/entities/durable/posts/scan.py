@@ -1,0 +1,163 @@
+"""The queries that find receivers. Each reads a bounded number of posts.
+
+No index tells a blocked post from one that can be taken: both have `due = 0`. So `due` is
+complete only while there are few of either, and a `Scan` takes over from there.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from clusterkit.entities.durable.posts.post import AT_ONCE, SECOND, SET_ASIDE
+from clusterkit.entities.durable.posts.reads import FARTHEST, HAS_FAILED
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from clusterkit.store.engine import Row, Transaction
+
+STEP: Final = 1000
+"""Most posts that one query reads."""
+
+NEWEST: Final = 200
+"""Least posts of a long backlog that a scan reads before it may skip the others."""
+
+_DUE: Final = f"""
+select kind, key, posts, {{wall}} - oldest, latest > 0 or not exists (
+  select 1 from ck_post
+  where kind = senders.kind and key = senders.key and {HAS_FAILED}
+  and sender = senders.sender limit 1 offset 0)
+from (
+  select kind, key, sender, count(*) as posts, min(posted) as oldest, max(due) as latest
+  from (select kind, key, sender, posted, due from ck_post
+    where due + 0 between 0 and (select {{wall}}) order by due + 0 desc limit {STEP}) as head
+  group by kind, key, sender
+) as senders order by kind, key"""  # noqa: S608
+
+# Backward, so that a failed post comes before those that it blocks, and new before old.
+_ROWS: Final = f"""
+select kind, key, due, id, sender, posted, (select {{wall}}) from ck_post <where>
+order by kind desc, key desc, due desc, id desc limit {STEP}"""  # noqa: S608
+_FIRST_ROWS: Final = _ROWS.replace("<where>", "")
+_NEXT_ROWS: Final = _ROWS.replace(
+    "<where>", "where (kind, key, due, id) < (:kind, :key, :due, :id)"
+)
+# SQLite does not seek by a rowid within a row value.
+_NEXT_ROWS_IN_SQLITE: Final = f"""
+select * from ({_ROWS.replace("<where>", "where kind = :kind and key = :key and due = :due and id < :id")})
+union all
+select * from ({_ROWS.replace("<where>", "where (kind, key, due) < (:kind, :key, :due)")})
+limit {STEP}"""  # noqa: S608
+
+_DEPTH: Final = f"""
+select count(*), coalesce(min(id), 0) from (select id from ck_post
+  where kind = :kind and key = :key and due < {SET_ASIDE} order by due, id limit :most
+) as head"""  # noqa: S608
+
+
+class Depth(NamedTuple):
+    """How many posts wait for a receiver, up to a limit, and the lowest id among them."""
+
+    waiting: int
+    first: int
+
+    def has_moved_since(self, earlier: Depth) -> bool:
+        """Return whether a host has taken some of its posts."""
+        return self.waiting < earlier.waiting or self.first > earlier.first
+
+
+@dataclass(slots=True)
+class Backlog:
+    """The posts of one receiver, as far as a scan has read them.
+
+    Attributes:
+        name: The receiver, as `kind/key`.
+        waiting: Posts that are not set aside.
+        set_aside: The others.
+        age: Seconds since the oldest one that waits was posted.
+        is_due: Whether the receiver can take one now.
+        blocked: The senders of the posts that have failed.
+    """
+
+    name: str
+    waiting: int = 0
+    set_aside: int = 0
+    age: float = 0.0
+    is_due: bool = False
+    blocked: set[str] = field(default_factory=set)
+
+
+class Scan:
+    """One pass over the posts of all receivers, a step at a time.
+
+    Args:
+        skips: Whether it reads only the newest posts of a long backlog.
+
+    Attributes:
+        is_done: Whether it has reached the end.
+    """
+
+    def __init__(self, *, skips: bool) -> None:
+        self.is_done = False
+        self._skips = skips
+        self._after: Row | None = None
+        self._open: list[Backlog] = []  # the one that the next step may continue
+
+    def __repr__(self) -> str:
+        return f"<Scan after {self._after}>"
+
+    def read(self, transaction: Transaction) -> list[Row]:
+        """Return the rows of the next step, for `advance`."""
+        if self._after is None:
+            return transaction.execute_by_index(_FIRST_ROWS)
+        is_sqlite = transaction.dialect.engine == "sqlite"
+        after = dict(zip(("kind", "key", "due", "id"), self._after, strict=True))
+        return transaction.execute_by_index(
+            _NEXT_ROWS_IN_SQLITE if is_sqlite else _NEXT_ROWS, **after
+        )
+
+    def advance(self, rows: list[Row]) -> list[Backlog]:
+        """Take the rows of a step, and return the backlogs that are complete now."""
+        found = self._open
+        for kind, key, due, _, sender, posted, now in rows:
+            name = f"{kind}/{key}"
+            if not found or found[-1].name != name:
+                found.append(Backlog(name))
+            backlog = found[-1]
+            if due == SET_ASIDE:
+                backlog.set_aside += 1
+                continue
+            backlog.waiting += 1
+            backlog.age = max(backlog.age, (now - posted) / SECOND)
+            if due == AT_ONCE:
+                backlog.is_due |= sender not in backlog.blocked
+            else:
+                backlog.blocked.add(sender)
+                backlog.is_due |= not now < due <= now + FARTHEST
+        self.is_done = len(rows) < STEP
+        if not self.is_done:
+            last = rows[-1]
+            is_long = self._skips and rows[-NEWEST][:3] == last[:3]
+            self._after = *last[:3], -(1 << 63) if is_long else last[3]
+            self._open = [found.pop()]
+        return found
+
+
+def due(transaction: Transaction) -> tuple[dict[str, float], bool]:
+    """Return receivers that can take a post, with its age; and whether these are all."""
+    rows = transaction.execute_by_index(_DUE)
+    ages: dict[str, float] = {}
+    for kind, key, _, age, is_due in rows:
+        if is_due:
+            name = f"{kind}/{key}"
+            ages[name] = max(ages.get(name, 0.0), age / SECOND)
+    return ages, sum(row[2] for row in rows) < STEP
+
+
+def depths(names: Iterable[str], most: int, transaction: Transaction) -> list[Depth]:
+    """Return the depth of each receiver's backlog, counted up to `most`."""
+    return [
+        Depth(*transaction.execute_by_index(_DEPTH, kind=kind, key=key, most=most)[0])
+        for kind, _, key in (name.partition("/") for name in names)
+    ]
