@@ -30,7 +30,7 @@ _PAGE: Final = """
 select id, kind, key, sender, due, posted, tries, error, substr(data, 1, 1024), {{wall}}
 from ck_post where {} order by id limit :limit"""
 
-_RETRYING: Final = "select count(*) from ck_post where {} and due + 0 < :set_aside"
+_RETRYING: Final = "select count(*) from ck_post where {}"
 
 _ONE_SET_ASIDE: Final = (
     f"where kind = :kind and key = :key and due = {SET_ASIDE} and id = :id returning id"
@@ -73,7 +73,7 @@ _CONDITIONS: Final = {
     "key": "key = :key",
     "id": "id = :id",
     "after": "id > :after",
-    "least_due": "due + 0 >= :least_due",
+    "least_due": "{} >= :least_due",
 }
 
 
@@ -116,7 +116,7 @@ def count_left(action: str, which: Selection, transaction: Transaction) -> int:
     condition, given = _condition(which._replace(least_due=AT_ONCE + 1))
     if action == "retry":
         condition, given["no_end"] = f"{condition} and error = :no_end", NO_END
-    statement = _RETRYING.format(condition)
+    statement = _RETRYING.format(f"{condition} and {_due(which)} < :set_aside")
     return int(transaction.execute(statement, set_aside=SET_ASIDE, **given)[0][0])
 
 
@@ -137,4 +137,9 @@ def change(
 def _condition(which: Selection) -> tuple[str, dict[str, Any]]:
     """Return the SQL for a selection, and its parameters."""
     given = {n: value for n, value in which._asdict().items() if value is not None}
-    return " and ".join(_CONDITIONS[name] for name in given), given
+    return " and ".join(_CONDITIONS[name] for name in given).format(_due(which)), given
+
+
+def _due(which: Selection) -> str:
+    """Return the column as the primary key has it, or else as the other index does."""
+    return "due + 0" if which.key is None else "due"
