@@ -1,0 +1,47 @@
+"""The statements that look at the reminders of many kinds or keys, on both engines."""
+
+from functools import partial
+
+import pytest
+
+from clusterkit.entities.reminders import sql
+from clusterkit.entities.reminders.schedule import SECOND, Schedule
+from clusterkit.store.schema import CRON
+from tests.durable.test_tables import opened
+
+
+@pytest.fixture(params=["sqlite", "postgresql"])
+def url(request, tmp_path):
+    if request.param == "sqlite":
+        return str(tmp_path / "app.db")
+    return request.getfixturevalue("postgres_url")
+
+
+async def store(database, kind, key, kept):
+    request = sql.Request((key, "r"), lambda *_: kept)
+    await database.transact(partial(sql.change_all, kind, [request]))
+
+
+async def test_one_look_finds_the_first_claim_of_each_kind(url):
+    async with opened(url) as (_, database):
+        await store(database, "plain", "a", Schedule(7, 0, 1, 0, 7))
+        await store(database, "plain", "b", Schedule(1, 0, 1, 0, 9))
+        await store(database, "both", "a", Schedule(8, 0, 1, 0, 8))
+        await store(database, "both", "b", Schedule(5, 0, 1, 0, 5, "UTC 0 0 * * *"))
+        look = partial(sql.next_claims, ["both", "none", "plain"])
+        found = await database.read_in_background(look)
+    assert [first for first, _ in found] == [5, None, 7]
+
+
+@pytest.mark.parametrize("cron", ["", "UTC 0 0 * * *"])
+async def test_the_search_after_a_jump_of_the_clock_reads_pages(url, cron):
+    async with opened(url) as (_, database):
+        for key in "abcdefg":
+            stamp = -SECOND if key in "acg" else 1
+            await store(database, "k", key, Schedule(1, 0, stamp, 0, 1, cron))
+        kind, after, pages = "k" + CRON * bool(cron), ("", ""), []
+        while after is not None:
+            search = partial(sql.ahead, kind, after, 0, 3)
+            ids, after = await database.read_in_background(search)
+            pages.append([key for key, _ in ids])
+    assert pages == [["a", "c"], [], ["g"]]
