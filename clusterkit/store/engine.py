@@ -6,6 +6,7 @@ An engine makes one attempt at a piece of work. Time limits and retries are in
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, TypeAlias, TypeVar
 
 from clusterkit.errors import ConfigError, not_installed
@@ -39,6 +40,16 @@ class Unavailable(Exception):
 
 class ReadOnly(Unavailable):
     """The server is set to take no writes, as it may be during a switchover."""
+
+
+class OneStatement(partial[R]):
+    """A read or a save that calls `execute` once on PostgreSQL, and has no other effect.
+
+    The engine may run it in the node's thread, twice: up to its statement, and again
+    when the rows have come. So it must not block.
+    """
+
+    __slots__ = ()
 
 
 class Attempt:

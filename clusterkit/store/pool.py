@@ -1,5 +1,7 @@
 """`Pool`: runs work on blocking connections, in threads.
 
+A single statement that is answered soon needs no thread; see `Exchange`.
+
 A thread that is given up keeps its connection and its place until it ends. So a
 database that hangs costs one thread for each connection, however long it hangs.
 
@@ -12,15 +14,20 @@ from __future__ import annotations
 import os
 import threading
 import time
+from contextlib import suppress
+from contextvars import copy_context
+from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 import trio
 
-from clusterkit.store.engine import Unavailable
+from clusterkit.store.engine import OneStatement, Unavailable
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
+
+    from outcome import Outcome
 
     from clusterkit.store.engine import Attempt, Mode, Transaction
 
@@ -35,8 +42,28 @@ STEADY: Final = 600.0
 node has to replace a connection that it has just closed."""
 
 
+class Exchange(Protocol):
+    """The statement of a `OneStatement`. Its connection's next `run` gets its rows."""
+
+    async def run(self) -> bool:
+        """Send it without blocking; return whether its answer has come soon."""
+        ...
+
+    def finish(self) -> None:
+        """Block until the answer has come."""
+        ...
+
+    def close(self) -> None:
+        """Forget the answer."""
+        ...
+
+
 class Connection(Protocol):
-    """A connection that opens when it is needed; one thread uses it at a time."""
+    """A connection that opens when it is needed; one thread uses it at a time.
+
+    It may have a method `begin`, which takes the arguments of `run` and returns an
+    `Exchange` or None.
+    """
 
     def run(self, work: Callable[[Transaction], R], mode: Mode, attempt: Attempt) -> R:
         """Block for one attempt; see `Engine.run`."""
@@ -86,19 +113,31 @@ class Pool:
     async def run(
         self, work: Callable[[Transaction], R], mode: Mode, attempt: Attempt
     ) -> R:
-        """Make one attempt in a thread; see `Engine.run`."""
+        """Make one attempt; see `Engine.run`."""
+        limiter = self._limiters[mode]
+        await trio.lowlevel.checkpoint_if_cancelled()
         try:
-            return await trio.to_thread.run_sync(
-                self._run,
-                work,
-                mode,
-                attempt,
-                abandon_on_cancel=True,
-                limiter=self._limiters[mode],
-                thread_name="clusterkit store",
-            )
+            limiter.acquire_on_behalf_of_nowait(attempt)
+        except trio.WouldBlock:
+            await limiter.acquire_on_behalf_of(attempt)
+        exchange, thread = None, None
+        try:
+            connection = self._take(attempt)
+            try:
+                if isinstance(work, OneStatement) and hasattr(connection, "begin"):
+                    exchange = connection.begin(work, mode, attempt)
+                if exchange is not None and await exchange.run():
+                    return self._use(work, mode, attempt, exchange)
+            finally:  # also after a cancellation, since the statement is on its way
+                if attempt in self._busy:
+                    thread = self._start_thread(work, mode, attempt, exchange)
+            assert thread is not None  # noqa: S101 - only `_use` ends an attempt
+            result: R = await thread()
+            return result
         finally:
             attempt.given_up = True
+            if thread is None:
+                limiter.release_on_behalf_of(attempt)
             if attempt in self._busy and self._process == os.getpid():
                 self._sever(attempt)
 
@@ -114,26 +153,77 @@ class Pool:
             if attempt in self._busy:
                 self._busy[attempt].sever()
 
-    def _run(self, work: Callable[[Transaction], R], mode: Mode, attempt: Attempt) -> R:
+    def _take(self, attempt: Attempt) -> Connection:
         with self._changed:
             self._start_reaper()
             if not self._idle and (now := time.monotonic()) < self._missed_until:
                 self._steady_until = now + STEADY
             connection = self._idle.pop()[0] if self._idle else self._new()
             self._busy[attempt] = connection
+        return connection
+
+    def _start_thread(
+        self,
+        work: Callable[[Transaction], R],
+        mode: Mode,
+        attempt: Attempt,
+        exchange: Exchange | None,
+    ) -> Callable[[], Awaitable[R]]:
+        """Let a thread end an attempt and free its place; return what awaits its result."""
+        token, ended = trio.lowlevel.current_trio_token(), trio.Event()
+        outcomes: list[Outcome[R]] = []
+
+        def end() -> None:
+            self._limiters[mode].release_on_behalf_of(attempt)
+            ended.set()
+
+        def deliver(outcome: Outcome[R]) -> None:
+            outcomes.append(outcome)
+            with suppress(trio.RunFinishedError):
+                token.run_sync_soon(end)
+
+        async def result() -> R:
+            await ended.wait()
+            return outcomes.pop().unwrap()
+
+        use = partial(copy_context().run, self._use, work, mode, attempt, exchange)
+        try:
+            trio.lowlevel.start_thread_soon(use, deliver, "clusterkit store")
+        except RuntimeError:  # no thread is left
+            if exchange is not None:
+                self._busy[attempt].close()
+            self._give_back(attempt, has_failed=True)
+            raise
+        return result
+
+    def _use(
+        self,
+        work: Callable[[Transaction], R],
+        mode: Mode,
+        attempt: Attempt,
+        exchange: Exchange | None,
+    ) -> R:
         has_failed = False
         try:
-            attempt.check()
-            return connection.run(work, mode, attempt)
+            if exchange is None:
+                attempt.check()
+            else:
+                exchange.finish()
+            return self._busy[attempt].run(work, mode, attempt)
         except Unavailable:
             has_failed = True
             raise
         finally:
-            with self._changed:
-                # If the server is full, the retry has to get a connection that is open.
-                place = 0 if has_failed else len(self._idle)
-                self._idle.insert(place, (self._busy.pop(attempt), time.monotonic()))
-                self._changed.notify()
+            if exchange is not None:
+                exchange.close()
+            self._give_back(attempt, has_failed=has_failed)
+
+    def _give_back(self, attempt: Attempt, *, has_failed: bool) -> None:
+        with self._changed:
+            # If the server is full, the retry has to get a connection that is open.
+            place = 0 if has_failed else len(self._idle)
+            self._idle.insert(place, (self._busy.pop(attempt), time.monotonic()))
+            self._changed.notify()
 
     def _start_reaper(self) -> None:
         if self._reaper is None and self._linger is not None:

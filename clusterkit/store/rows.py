@@ -20,6 +20,7 @@ from clusterkit.store.compare_and_set import (
     save_with,
     stamp_for,
 )
+from clusterkit.store.engine import OneStatement
 from clusterkit.store.snapshots import read_snapshots
 
 if TYPE_CHECKING:
@@ -126,7 +127,9 @@ class Rows:
         for save in saves:
             first.setdefault((save.kind, save.key, max(save.version, 0)), save)
         tried = list(first.values())
-        saved, in_doubt = await self._database.request(partial(save_all, tried), "save")
+        saved, in_doubt = await self._database.request(
+            OneStatement(save_all, tried), "save"
+        )
         doubtful = [save for save in tried if in_doubt and save.stamp not in saved]
         if doubtful:
             with suppress(StoreError):  # they stay in doubt

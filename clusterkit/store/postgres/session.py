@@ -15,7 +15,7 @@ import threading
 import time
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 import psycopg
 import trio
@@ -29,8 +29,15 @@ from psycopg.types.numeric import (
 from psycopg.waiting import Ready, Wait
 
 from clusterkit.net.fork_safety import Descriptor, keep_from_children
-from clusterkit.store.engine import Attempt, ReadOnly, Unavailable, unfit_psycopg
+from clusterkit.store.engine import (
+    Attempt,
+    ReadOnly,
+    Transaction,
+    Unavailable,
+    unfit_psycopg,
+)
 from clusterkit.store.postgres.arrays import ColumnDumper
+from clusterkit.store.postgres.exchange import Exchange
 from clusterkit.store.postgres.plans import Plans
 
 if TYPE_CHECKING:
@@ -39,7 +46,8 @@ if TYPE_CHECKING:
     from psycopg import Cursor
     from psycopg.abc import Buffer, PQGen
 
-    from clusterkit.store.engine import Row
+    from clusterkit.store.dialect import Dialect
+    from clusterkit.store.engine import Mode, Row
 
 R = TypeVar("R")
 
@@ -80,6 +88,20 @@ def reason_of(error: psycopg.Error) -> str:
     return " ".join((error.diag.message_primary or str(error)).split())
 
 
+class _Held(Exception):
+    """Stops work at its statement; the arguments are the text and the parameters."""
+
+
+def _hold(text: str, parameters: dict[str, Any]) -> list[Row]:
+    raise _Held(text, parameters)
+
+
+def _in_turn(statements: list[PQGen[Any]]) -> PQGen[None]:
+    """`Plans` may put a statement of its own first."""
+    for steps in statements:
+        yield from steps
+
+
 class _WholeNumber(NumericBinaryLoader):
     def load(self, data: Buffer) -> Any:
         return int(super().load(data))
@@ -95,6 +117,7 @@ class Session(psycopg.Connection["Row"]):
         timeline: A number that rises with each promotion in that system.
         is_pooled: Whether its transactions may run in different backends.
         attempt: The latest attempt that it has served.
+        begun: The exchange whose result is that of the next statement.
         silent_since: Since when it waits without a byte moving; None if it does not.
         on_silence: Gets the seconds of silence, ten times a second, in the waiting thread.
     """
@@ -131,6 +154,8 @@ class Session(psycopg.Connection["Row"]):
         self.timeline = 0
         self.is_pooled = False
         self.attempt = Attempt()
+        self.begun: Exchange | None = None
+        self._held: list[PQGen[Any]] | None = None
         self.silent_since: float | None = None
         self._socket: socket.socket | None = None
         self._socket_lock = threading.Lock()
@@ -144,6 +169,8 @@ class Session(psycopg.Connection["Row"]):
 
         A save that is sent over a closed connection would be in doubt for no reason.
         """
+        if self.begun is not None:  # it was, and the statement must not be sent again
+            return True
         status = self.pgconn.transaction_status
         return status == TransactionStatus.IDLE and not self.is_readable
 
@@ -168,8 +195,35 @@ class Session(psycopg.Connection["Row"]):
 
     def rows(self, text: str, parameters: dict[str, Any] | None = None) -> list[Row]:
         """Run statements, and return the rows of the first."""
-        cursor = self._start(text, parameters)
+        begun = self.begun
+        cursor = self._start(text, parameters) if begun is None else begun.result()
         return [] if cursor.rownumber is None else cursor.fetchall()
+
+    def exchange(
+        self,
+        dialect: Dialect,
+        work: Callable[[Transaction], object],
+        mode: Mode,
+        attempt: Attempt,
+    ) -> Exchange | None:
+        """Return the exchange for a `OneStatement`; None if it needs more than that."""
+        if self._plans is None or not self.is_idle:  # a pooler needs a transaction
+            return None
+        try:
+            work(Transaction(dialect, _hold))
+        except _Held as held:
+            text, parameters = held.args
+        else:
+            return None
+        steps = self._held = []
+        try:
+            cursor = self._start(text, parameters)
+        finally:
+            self._held = None
+        if mode == "save":
+            attempt.before_commit()
+        self.attempt, self.begun = attempt, Exchange(self, cursor, _in_turn(steps))
+        return self.begun
 
     def rows_by_index(self, text: str, parameters: dict[str, Any]) -> list[Row]:
         """Run a statement, with other scans off for the rest of its transaction."""
@@ -221,12 +275,15 @@ class Session(psycopg.Connection["Row"]):
 
         psycopg does all its waiting here, but does not document that; `_greet` checks it.
         """
+        if self._held is not None:
+            self._held.append(gen)
+            return cast("R", None)
         self._has_waited = True
         try:
             wanted = next(gen)
             while True:
                 try:
-                    ready = self._ready(wanted)
+                    ready = self.ready(wanted)
                 except psycopg.Error as error:  # or it would end when it is collected
                     wanted = gen.throw(error)
                 else:
@@ -313,7 +370,8 @@ class Session(psycopg.Connection["Row"]):
         if warning.source_function == "SyncRepWaitForLSN":
             self._is_unreplicated = True
 
-    def _ready(self, wanted: Wait) -> Ready:
+    def ready(self, wanted: Wait) -> Ready:
+        """Block until the socket is ready, and report the silence meanwhile."""
         poll = select.poll()
         poll.register(self.fileno(), _EVENTS[wanted])
         since = self.silent_since = time.monotonic()

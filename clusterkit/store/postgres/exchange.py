@@ -1,0 +1,82 @@
+"""`Exchange`: a statement for which the node's loop waits, in place of a thread.
+
+To wake a thread, and to be woken by it, takes more CPU time than the statement does.
+The loop never blocks: an exchange that is slow or large goes on in a thread.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+import psycopg
+import trio
+from psycopg.waiting import Ready, Wait
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from psycopg import Cursor
+    from psycopg.abc import PQGen
+
+    from clusterkit.store.engine import Row
+    from clusterkit.store.postgres.session import Session
+
+PATIENCE: Final = 0.05
+"""Seconds for which the loop waits. Only a thread notices that a server is silent."""
+
+
+class Exchange:
+    """See `pool.Exchange`; `Session.exchange` makes it.
+
+    Args:
+        session: Returns this statement's rows for the next one that it is given.
+        cursor: Gets the result.
+        steps: psycopg's generator, which has not begun.
+    """
+
+    def __init__(
+        self, session: Session, cursor: Cursor[Row], steps: PQGen[Any]
+    ) -> None:
+        self._session = session
+        self._cursor = cursor
+        self._steps = steps
+        self._wanted: Wait | None = None
+        self._error: Exception | None = None
+
+    async def run(self) -> bool:
+        """Send the statement; return whether its answer has come soon."""
+        self._step(self._steps.send, None)
+        with trio.move_on_after(PATIENCE):
+            while self._wanted == Wait.R:
+                await self._session.wait_readable()
+                self._step(self._steps.send, Ready.R)
+        return self._wanted is None
+
+    def finish(self) -> None:
+        """Block until the answer has come, or the session has ended."""
+        while self._wanted is not None:
+            try:
+                ready = self._session.ready(self._wanted)
+            except psycopg.Error as error:
+                self._step(self._steps.throw, error)
+            else:
+                self._step(self._steps.send, ready)
+
+    def result(self) -> Cursor[Row]:
+        """Return the cursor, or raise the statement's error."""
+        if self._error is not None:
+            raise self._error
+        return self._cursor
+
+    def close(self) -> None:
+        """Let the session run statements again."""
+        self._session.begun = self._error = None
+
+    def _step(self, resume: Callable[[Any], Wait], value: object) -> None:
+        self._wanted = None
+        try:
+            self._wanted = resume(value)
+        except StopIteration:
+            pass
+        except Exception as error:  # noqa: BLE001 - `result` raises it
+            self._error = error
