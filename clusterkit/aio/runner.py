@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from clusterkit.actors.handlers import Handler
 from clusterkit.actors.runner import Runner
+from clusterkit.actors.server import GenServer
 from clusterkit.actors.time_limits import within
 from clusterkit.aio.handler_stream import HandlerStream
 from clusterkit.aio.home import home_of
@@ -34,7 +35,6 @@ from clusterkit.errors import ConfigError
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from clusterkit.actors.server import GenServer
     from clusterkit.aio.home import Home
     from clusterkit.runtime.runtime import Runtime
 
@@ -73,6 +73,8 @@ class AioRunner(Runner):
         self, server: GenServer, method: Callable[..., Any], /, *args: Any
     ) -> Awaitable[Any]:
         """Run a method as an asyncio task, for which the current trio task waits."""
+        if getattr(method, "__func__", None) is GenServer.init:  # which does nothing
+            return super().run(server, method)
         return _run(server, super().run, server, method, *args)
 
     def call(self, server: GenServer, method: Callable[..., R], /, *args: Any) -> R:

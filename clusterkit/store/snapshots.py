@@ -26,7 +26,10 @@ json_extract(value, '$[1]') as key, given.key as n from clock, json_each(:keys) 
 _WITHIN_ROOM: Final = """select * from (select *, sum(coalesce(
   (select length(value) from ck_state where kind = wanted.kind and key = wanted.key), 0)
   {sizes}) over (order by n) as total from ({wanted}) wanted) sized
-where total <= :room or n = 0"""
+where total <= {room} or n = 0"""
+
+# A statement keeps its plan only if all its parameters are arrays; see `dialect`.
+_ROOM: Final = {"postgresql": "(:room::bigint[])[1]", "sqlite": ":room"}
 
 # `offset 0` keeps a look-up for each key; a join may scan a table that has grown.
 _QUERY: Final = {
@@ -120,7 +123,8 @@ def _select(
     """Return SQLite's first value if the query has it, and a row for each key."""
     if transaction.dialect.engine == "postgresql":
         kinds, names = zip(*keys, strict=True)
-        return None, transaction.execute(query, kinds=kinds, keys=names, **more)
+        arrays = {name: (value,) for name, value in more.items()}
+        return None, transaction.execute(query, kinds=kinds, keys=names, **arrays)
     kind, key = keys[0]
     [(found, *first)] = transaction.execute(
         query, keys=to_json(keys), kind=kind, key=key, **more
@@ -140,7 +144,7 @@ def _query(
     """Return a template; with the `sizes` of branches, one that ends where the room does."""
     wanted = _WANTED[engine]
     if sizes is not None:
-        wanted = _WITHIN_ROOM.format(sizes=sizes, wanted=wanted)
+        wanted = _WITHIN_ROOM.format(sizes=sizes, wanted=wanted, room=_ROOM[engine])
     listed = "".join(f", {column}" for column in columns)
     first = _FIRST_VALUE if is_load else ""
     return _QUERY[engine].format(columns=listed, wanted=wanted, first=first)

@@ -130,7 +130,7 @@ def idempotent(
 
 def _unquoted(text: str) -> str:
     """Return the key in a header. The IETF's draft quotes it, and most clients do not."""
-    quoted = re.fullmatch(r'"((?:[^"\\]|\\["\\])*)"', text)
+    quoted = text.startswith('"') and re.fullmatch(r'"((?:[^"\\]|\\["\\])*)"', text)
     return re.sub(r"\\(.)", r"\1", quoted[1]) if quoted else text
 
 

@@ -24,6 +24,9 @@ MAX_ROWS: Final = 64
 """Most rows of a small batch. The server plans for about ten."""
 
 _COLUMN: Final = re.compile(r"%\(\w+\)b::\w+\[\]")
+_UNNEST: Final = re.compile(
+    rf"unnest\(((?:{_COLUMN.pattern},?\s*)+)\)(\s+with ordinality)?(?=\s+(as )?\w+ \()"
+)
 
 
 class Plans:
@@ -39,7 +42,10 @@ class Plans:
 
     def to_prepare(self, text: str, parameters: dict[str, Any]) -> str | None:
         """Return the text to run as a prepared statement; None if it is not worth it."""
-        if not parameters or not all(map(_is_short_column, parameters.values())):
+        columns = parameters.values()
+        if {*map(type, columns)} != {tuple} or (
+            rows := max(map(len, columns))
+        ) > MAX_ROWS:
             return None
         before, self._used = self._used, time.monotonic()
         if self._used - before > MAX_AGE:  # the plan would serve only once
@@ -47,14 +53,21 @@ class Plans:
         if self._used - self._renewed > MAX_AGE:
             self._execute("discard plans")
             self._renewed = self._used
-        return _without_sizes(text)
+        return _for_one_row(text) if rows == 1 else _without_sizes(text)
 
 
-def _is_short_column(value: object) -> bool:
-    return type(value) is tuple and len(value) <= MAX_ROWS
+@lru_cache(maxsize=256)
+def _for_one_row(text: str) -> str:
+    """Select the one item of each column, since `unnest` sets up a table for each."""
+
+    def row(found: re.Match[str]) -> str:
+        items = _COLUMN.sub(r"(\g<0>)[1]", found[1])
+        return f"(select {items}{', 1::bigint' if found[2] else ''} offset 0)"
+
+    return _without_sizes(_UNNEST.sub(row, text))
 
 
 @lru_cache(maxsize=256)
 def _without_sizes(text: str) -> str:
     """Hide the columns from the planner, which would otherwise plan for each batch."""
-    return _COLUMN.sub(r"(select \g<0>)", text)
+    return re.sub(rf"{_COLUMN.pattern}(?!\)\[1\])", r"(select \g<0>)", text)

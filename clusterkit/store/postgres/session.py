@@ -309,7 +309,8 @@ class Session(psycopg.Connection["Row"]):
     def _start(self, text: str, parameters: dict[str, Any] | None) -> Cursor[Row]:
         plans = self._plans
         if plans and parameters and (prepared := plans.to_prepare(text, parameters)):
-            return self.execute(prepared, parameters, prepare=True, binary=True)
+            # A cursor keeps its converters for as long as its statement stays the same.
+            return self._repeater.execute(prepared, parameters, prepare=True)
         # As text a value has twice its bytes. Only a single statement can be binary.
         return self.execute(text, parameters, binary=bool(parameters))
 
@@ -345,6 +346,7 @@ class Session(psycopg.Connection["Row"]):
         if not self.is_pooled:
             self.prepare_threshold = sys.maxsize  # only on request
             self._plans = Plans(self.execute)
+            self._repeater = self.cursor(binary=True)
 
     def _read_timeline(self) -> None:
         try:
