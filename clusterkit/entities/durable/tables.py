@@ -15,6 +15,7 @@ from clusterkit.entities.durable.parts import CALLERS, KEYS, PAGES
 from clusterkit.entities.durable.tasks.parts import MARKS
 from clusterkit.store.batch import BatchQueue
 from clusterkit.store.compare_and_set import Save, holds, stamp_for
+from clusterkit.store.engine import OneStatement
 from clusterkit.store.parts import to_json
 from clusterkit.store.rows import MAX_KIND, check_text
 from clusterkit.store.schema import DURABLE, TASKS, Addition, add_view, prepare_addition
@@ -205,7 +206,7 @@ class Tables:
         Raises:
             StoreError: As for `load`.
         """
-        work = partial(read_versions, [one[:2] for one in expected])
+        work = OneStatement(read_versions, [one[:2] for one in expected])
         found, _ = await self.database.request(work, mode)
         self._set_clock(found[0][0])
         return [
@@ -223,7 +224,9 @@ class Tables:
         return await self._look_ups.submit(wanted) if wanted else []
 
     async def _load_batch(self, keys: list[tuple[str, str]]) -> list[Loaded]:
-        work = partial(read_snapshots, keys, self._branches, self._loads.limit.room)
+        work = OneStatement(
+            read_snapshots, keys, self._branches, self._loads.limit.room
+        )
         found = await self.database.read_replicated(work)
         self._set_clock(found[0].now)
         return [
@@ -234,14 +237,16 @@ class Tables:
     async def _read_batch(
         self, branch: Branch, keys: list[tuple[str, str]]
     ) -> list[list[Row]]:
-        work = partial(read_branch, keys, branch)
+        work = OneStatement(read_branch, keys, branch)
         return (await self.database.request(work, "read"))[0]
 
     async def _look_up_batch(
         self, requests: list[list[tuple[str, str, str]]]
     ) -> list[list[Row]]:
         owners = [n for n, wanted in enumerate(requests) for _ in wanted]
-        work = partial(_execute_for, _ANSWERS, [one for r in requests for one in r])
+        work = OneStatement(
+            _execute_for, _ANSWERS, [one for r in requests for one in r]
+        )
         rows, _ = await self.database.request(work, "read")
         answers: list[list[Row]] = [[] for _ in requests]
         for row in rows:

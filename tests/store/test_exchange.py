@@ -1,0 +1,121 @@
+"""A single statement needs no thread, unless its answer is slow."""
+
+import threading
+from functools import partial
+
+import pytest
+import trio
+
+from clusterkit.errors import StoreDown, StoreError
+from clusterkit.store.engine import OneStatement
+from clusterkit.store.postgres import exchange
+from tests.store.nodes import node_with
+
+LOCKED = "select nextval('{}') from pg_advisory_xact_lock(31)"
+
+
+def run(template, transaction, **parameters):
+    return transaction.execute(template, **parameters), threading.current_thread()
+
+
+@pytest.fixture
+async def database(postgres_url):
+    async with node_with(postgres_url) as node:
+        yield node.store.database()
+
+
+@pytest.fixture
+def sequence(postgres):
+    name = postgres.fresh_name()
+    postgres.execute(f"create sequence {name}")
+    return name
+
+
+async def until_blocked(postgres):
+    while not postgres.execute(
+        "select 1 from pg_locks where objid = 31 and not granted"
+    ):
+        await trio.sleep(0.005)
+
+
+async def test_the_loop_waits_for_one_statement_but_not_for_other_work(
+    database, monkeypatch
+):
+    monkeypatch.setattr(exchange, "PATIENCE", 60)
+    here = threading.current_thread()
+    for kind, is_here in ((partial, False), (OneStatement, True)):
+        (rows, thread), _ = await database.request(kind(run, "select 7"), "read")
+        assert (rows, thread is here) == ([(7,)], is_here)
+
+
+async def test_a_refused_statement_leaves_its_connection_usable(database):
+    with pytest.raises(StoreError, match="division by zero") as raised:
+        await database.request(OneStatement(run, "select 1 / 0"), "save")
+    assert not isinstance(raised.value, StoreDown)  # it is not in doubt
+    assert (await database.request(OneStatement(run, "select 7"), "save"))[0][0] == [
+        (7,)
+    ]
+    assert database.retries == 0
+
+
+async def test_a_slow_statement_goes_on_in_a_thread_and_runs_once(
+    database, postgres, sequence, monkeypatch
+):
+    def finish(self, original=exchange.Exchange.finish):
+        other.execute("select pg_advisory_unlock(31)")
+        original(self)
+
+    monkeypatch.setattr(exchange.Exchange, "finish", finish)
+    with postgres.connect() as other:
+        other.execute("select pg_advisory_lock(31)")
+        work = OneStatement(run, LOCKED.format(sequence))
+        (rows, thread), in_doubt = await database.request(work, "save")
+    assert (rows, in_doubt) == ([(1,)], False)
+    assert thread is not threading.current_thread()
+
+
+async def test_a_cancelled_statement_keeps_its_place_and_gives_its_rows_to_no_other(
+    database, postgres, sequence, monkeypatch
+):
+    monkeypatch.setattr(exchange, "PATIENCE", 60)
+    work = OneStatement(run, LOCKED.format(sequence))
+    with postgres.connect() as other:
+        other.execute("select pg_advisory_lock(31)")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(database.request, work, "save")
+            await until_blocked(postgres)
+            nursery.cancel_scope.cancel()
+        with pytest.raises(StoreDown) as raised:
+            await database.request(OneStatement(run, "select 7"), "save", 0.02)
+        assert raised.value.outcome == "not done"
+    assert (await database.request(work, "save"))[0][0] == [(2,)]
+
+
+async def test_a_save_whose_connection_ends_is_in_doubt(
+    database, postgres, sequence, monkeypatch
+):
+    async def end_backend():
+        await until_blocked(postgres)
+        other.execute(
+            "select pg_terminate_backend(pid, 60000) from pg_locks "
+            "where objid = 31 and not granted"
+        )
+        other.execute("select pg_advisory_unlock(31)")
+
+    monkeypatch.setattr(exchange, "PATIENCE", 60)
+    with postgres.connect() as other:
+        other.execute("select pg_advisory_lock(31)")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(end_backend)
+            work = OneStatement(run, LOCKED.format(sequence))
+            (rows, _), in_doubt = await database.request(work, "save")
+    assert (rows, in_doubt) == ([(1,)], True)
+
+
+@pytest.mark.parametrize("size", [1, 2])
+async def test_a_kept_plan_returns_the_rows_of_its_columns(database, size):
+    query = """select *, cardinality(:b::bytea[]) from unnest(:a::text[], :b::bytea[])
+        with ordinality as given (a, b, n)"""
+    for word in ("first", "", "NULL"):
+        rows = await database.read(query, a=(word,) * size, b=(b"\0",) * size)
+        assert rows == [(word, b"\0", n + 1, size) for n in range(size)]
