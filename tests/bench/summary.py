@@ -1,9 +1,11 @@
-"""Print the table of docs/explanation/performance.md, and say which goals hold.
+"""Print the tables of docs/explanation/performance.md, and say which goals hold.
 
-    python tests/bench/summary.py [--write]
+    python tests/bench/summary.py [--only route] [--write]
 
-It takes about five minutes. All Python programs run on this interpreter, so install the peers
-beside clusterkit; `service.py` names them. What is missing leaves its column empty.
+It takes about seven minutes. All Python programs run on this interpreter, so install the peers
+beside clusterkit; `service.py` and `route.py` name them. What is missing leaves its column empty.
+
+A ratio of the route is the median of the ratios of five rounds.
 
 A ratio of the service workload is the median of 21 rounds, against the best peer.
 Its *floor* is an asyncio protocol with msgspec or pydantic's JSON, and one HMAC for a
@@ -24,11 +26,12 @@ from statistics import median
 
 import service
 from peers import LOCAL, PEERS, REMOTE
-from processes import ROOT, Failed
+from processes import ROOT, Failed, result_of
 from run import Run, machine, progress
 from table import ROWS, SUBJECT, Row, judge, limit, mark_of, medians, number
 
 COLUMNS = (SUBJECT, "on uvloop", "floor", "aiohttp", "casty", "grpc", "erlang")
+VERDICTS = {"": "not judged", "MISS": "**no**"}
 FLOORS = ("sealed", "bare")
 PACKAGES = "trio msgpack ormsgpack pydantic uvloop msgspec aiohttp casty grpcio"
 
@@ -62,6 +65,28 @@ it makes {dict[rate]} signed calls a second with dicts, and {pydantic[rate]} wit
 both processes together; aiohttp with JSON takes {pydantic[aiohttp]} µs. Within a node Erlang is ahead: the workloads of Savina and Skynet take
 {least:.0f} to {most:.0f} times Erlang's CPU time"""
 
+WAYS = {
+    "floor": "FastAPI alone",
+    "asyncpg": "asyncpg by hand",
+    "sqlalchemy": "SQLAlchemy's ORM",
+    "dbos": "DBOS",
+}
+ROUTES = {
+    "one": ("one request at a time", 2, 1.3),
+    "keys": ("64 connections, 64 keys", 0.9, 0.6),
+    "cold": ("64 connections, a new key each time", 1.4, 1),
+    "reads": ("64 connections, reads", 1, 0.6),
+}
+"""The title, the must and the aim, as multiples of the CPU time of asyncpg by hand."""
+
+ROUTE_PACKAGES = "fastapi uvicorn uvloop httptools psycopg asyncpg sqlalchemy dbos"
+ROUTE_HEADLINE = """\
+A FastAPI route adds an item to a cart in PostgreSQL, once for each idempotency key. With 64 connections, a durable entity takes {keys[asyncpg]} times
+the CPU time of one hand-written asyncpg statement, {keys[sqlalchemy]} times that of SQLAlchemy's ORM, and {keys[dbos]} times that of DBOS.
+With one request at a time, the factors are {one[asyncpg]}, {one[sqlalchemy]} and {one[dbos]}. They count the web server and the database"""
+
+PAGE, README = ROOT / "docs/explanation/performance.md", ROOT / "README.md"
+
 LEFT_OUT = ("w1_p99_us", "w1_async_p50_us", "w2_async_cps", "w3_async_mps")
 SHOWN = [row for row in ROWS if row.key not in LEFT_OUT]
 
@@ -73,6 +98,7 @@ class Summary:
         self.marks, self.skipped, self.versions = {}, {}, {}
         self.section, self.lines = "", []
         self.figures, self.ratios = {}, {}
+        self.route_lines, self.route_ratios = [], {}
 
     def say(self, line):
         self.lines.append(line)
@@ -92,7 +118,7 @@ class Summary:
         self.figures.setdefault(row.key, cells)
         self.ratios.setdefault(row.key, ratio)
         times = "" if ratio is None else f"{number(ratio)} x {row.versus}"
-        verdict = {"": "not judged", "MISS": "**no**"}.get(mark, "yes")
+        verdict = VERDICTS.get(mark, "yes")
         goal = "" if row.must is None else f"{limit(row, row.must)}: {verdict}"
         self.line(row.title, *[cells.get(name, "") for name in COLUMNS], times, goal)
 
@@ -156,12 +182,63 @@ class Summary:
             named = replace(row, versus="floor") if row.versus in FLOORS else row
             self.row(named, cells, verdict.ratio, verdict.mark)
 
+    def messages(self, only, scale, rounds):
+        self.line("", *COLUMNS, "ratio", "must")
+        self.say("|---|" + "--:|" * len(COLUMNS) + "---|---|")
+        if "service" in only:
+            self.services(scale, rounds)
+        for name, (title, workloads, own_scale, own_rounds) in PARTS.items():
+            if name in only:
+                self.part(title, workloads, own_scale * scale, rounds or own_rounds)
+        self.say(footer(self.versions, PACKAGES))
+
+    def route(self, scale, rounds):
+        progress("the route")
+        command = [sys.executable, "-m", "tests.bench.route", f"--rounds={rounds or 5}"]
+        found = result_of([*command, f"--requests={int(4000 * scale)}"], timeout=900)
+        progress("")
+        for way, lacking in found["skipped"].items():
+            self.skipped[f"{way} in the route"] = f"it needs {', '.join(lacking)}"
+        if SUBJECT not in found["skipped"]:
+            header = ["µs of CPU", SUBJECT, "PostgreSQL's part", "WAL, bytes"]
+            self.route_lines = [
+                f"| {' | '.join([*header, *WAYS.values(), 'must'])} |",
+                "|---|" + "--:|" * (3 + len(WAYS)) + "---|",
+                *(self.route_line(*load) for load in found["loads"].items()),
+                footer({"PostgreSQL": found["postgres"]}, ROUTE_PACKAGES),
+            ]
+            print("", *self.route_lines, sep="\n")
+
+    def route_line(self, load, runs):
+        def middle(way, figure):
+            return median(run[figure] for run in runs[way])
+
+        title, must, aim = ROUTES[load]
+        row = Row(load, title, "", kind="ratio", must=must, aim=aim)
+        ratios = {
+            way: median(
+                a["cpu"] / b["cpu"]
+                for a, b in zip(runs[SUBJECT], runs[way], strict=True)
+            )
+            for way in runs
+        }
+        shown = {
+            way: f"{ratio:#.2g}" if ratio < 0.1 else f"{ratio:.2f}"
+            for way, ratio in ratios.items()
+        }
+        self.route_ratios[load] = shown
+        rate = number(1e6 / middle(SUBJECT, "time"))
+        cells = [title, f"{number(middle(SUBJECT, 'cpu'))} ({rate}/s)"]
+        cells += [f"{middle(SUBJECT, figure):,.0f}" for figure in ("postgres", "wal")]
+        cells += [
+            f"{number(middle(way, 'cpu'))} ({shown[way]} x)" if way in runs else ""
+            for way in WAYS
+        ]
+        mark = mark_of(row, ratios["asyncpg"]) if "asyncpg" in runs else ""
+        self.marks[f"Route: {title}"] = mark
+        return f"| {' | '.join(cells)} | {limit(row, must)} asyncpg: {VERDICTS.get(mark, 'yes')} |"
+
     def close(self):
-        for package in PACKAGES.split():
-            with suppress(PackageNotFoundError):
-                self.versions[package] = version(package)
-        versions = ", ".join(f"{name} {text}" for name, text in self.versions.items())
-        self.say(f"\nMachine: {machine()}.\nVersions: {versions}.")
         held = sum(mark in {"must", "aim"} for mark in self.marks.values())
         print(f"\n{held} of {len(self.marks)} musts hold")
         for title, mark in self.marks.items():
@@ -171,15 +248,30 @@ class Summary:
             print(f"skipped {name}: {reason}")
 
     def write(self):
-        """Put the table into its page, and its headline figures there and into the README."""
+        """Put the tables into their page, and the route's headline also into the README."""
+        if self.route_lines:
+            for file in (PAGE, README):
+                headline = ROUTE_HEADLINE.format(**self.route_ratios)
+                rewrite(file, r"A FastAPI route adds .*? and the database", headline)
+            table = "\n".join(self.route_lines)
+            rewrite(PAGE, r"\| µs of CPU \| .*?\nVersions: [^\n]*", table)
+        if not self.lines:
+            return
         local = [r for key, r in self.ratios.items() if key.startswith("savina_")]
         headline = HEADLINE.format(**self.figures, least=min(local), most=max(local))
-        page, readme = ROOT / "docs/explanation/performance.md", ROOT / "README.md"
-        for file in (page, readme):
-            rewrite(file, r"An asyncio client sends .*? Erlang's CPU time", headline)
+        rewrite(PAGE, r"An asyncio client sends .*? Erlang's CPU time", headline)
         rewrite(
-            page, r"\| \| clusterkit \|.*?\nVersions: [^\n]*", "\n".join(self.lines)
+            PAGE, r"\| \| clusterkit \|.*?\nVersions: [^\n]*", "\n".join(self.lines)
         )
+
+
+def footer(versions, packages):
+    """Return the lines below a table: the machine, these versions and those of packages."""
+    for package in packages.split():
+        with suppress(PackageNotFoundError):
+            versions[package] = version(package)
+    listed = ", ".join(f"{name} {text}" for name, text in versions.items())
+    return f"\nMachine: {machine()}.\nVersions: {listed}."
 
 
 def rewrite(file, pattern, text):
@@ -189,7 +281,7 @@ def rewrite(file, pattern, text):
 
 
 def main():
-    parts = ["service", *PARTS]
+    parts = ["service", *PARTS, "route"]
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--only", nargs="+", choices=parts, default=parts)
     parser.add_argument("--scale", type=float, default=1, help="of counts and times")
@@ -198,20 +290,18 @@ def main():
         "--write", action="store_true", help="update the page and README.md"
     )
     options = parser.parse_args()
-    if options.write and (options.only is not parts or options.scale != 1):
-        parser.error("--write needs a whole run; leave out --only and --scale")
+    if options.write and (options.only not in (parts, ["route"]) or options.scale != 1):
+        parser.error(
+            "--write needs whole tables; use no --scale, and --only only for route"
+        )
     summary = Summary()
-    summary.line("", *COLUMNS, "ratio", "must")
-    summary.say("|---|" + "--:|" * len(COLUMNS) + "---|---|")
-    if "service" in options.only:
-        try:
-            summary.services(options.scale, options.rounds)
-        except Failed as reason:
-            sys.exit(str(reason))
-    for name, (title, workloads, scale, rounds) in PARTS.items():
-        if name in options.only:
-            scaled = scale * options.scale
-            summary.part(title, workloads, scaled, options.rounds or rounds)
+    try:
+        if options.only != ["route"]:
+            summary.messages(options.only, options.scale, options.rounds)
+        if "route" in options.only:
+            summary.route(options.scale, options.rounds)
+    except Failed as reason:
+        sys.exit(str(reason))
     summary.close()
     if options.scale < 1:
         print(f"the musts are for scale 1; at {options.scale:g} some are easier")
