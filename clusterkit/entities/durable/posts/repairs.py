@@ -84,7 +84,7 @@ def select(
     if not exists(transaction, "post"):
         return []
     condition, given = _condition(which)
-    rows = transaction.execute(_PAGE.format(condition), limit=limit, **given)
+    rows = transaction.execute_by_index(_PAGE.format(condition), limit=limit, **given)
     return [
         {
             "id": number,
@@ -117,7 +117,9 @@ def count_left(action: str, which: Selection, transaction: Transaction) -> int:
     if action == "retry":
         condition, given["no_end"] = f"{condition} and error = :no_end", NO_END
     statement = _RETRYING.format(f"{condition} and {_due(which)} < :set_aside")
-    return int(transaction.execute(statement, set_aside=SET_ASIDE, **given)[0][0])
+    return int(
+        transaction.execute_by_index(statement, set_aside=SET_ASIDE, **given)[0][0]
+    )
 
 
 def change(

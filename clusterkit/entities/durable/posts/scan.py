@@ -43,11 +43,11 @@ _FIRST_ROWS: Final = _ROWS.replace("<where>", "")
 _NEXT_ROWS: Final = _ROWS.replace(
     "<where>", "where (kind, key, due, id) < (:kind, :key, :due, :id)"
 )
-# SQLite does not seek by a rowid within a row value.
+# SQLite does not seek by a rowid within a row value, and steps over equal ones for `<`.
 _NEXT_ROWS_IN_SQLITE: Final = f"""
 select * from ({_ROWS.replace("<where>", "where kind = :kind and key = :key and due = :due and id < :id")})
 union all
-select * from ({_ROWS.replace("<where>", "where (kind, key, due) < (:kind, :key, :due)")})
+select * from ({_ROWS.replace("<where>", "where (kind, key, due) <= (:kind, :key, :due - 1)")})
 limit {STEP}"""  # noqa: S608
 
 _DEPTH: Final = f"""
