@@ -42,6 +42,7 @@ from clusterkit.entities.durable.tasks import keeper, takeover
 from clusterkit.entities.durable.tasks.marks import Progress
 from clusterkit.entities.durable.turn import Turn
 from clusterkit.entities.reminders import schedule as reminder_schedule, scheduler
+from clusterkit.errors import Stale
 from clusterkit.runtime.send.durable_call import DurableCall
 from clusterkit.runtime.send.durable_calls import DurableCalls
 from clusterkit.store import answer_rows, compare_and_set
@@ -129,7 +130,10 @@ def answer_at_once(gate, add, turn):
 
 
 @around(Gate, "fail")
-def fail_only_the_sent_turns(gate, _, error):
+def fail_only_the_sent_turns(gate, fail, error):
+    if gate.sent is None or isinstance(error, Stale):
+        fail(gate, error)
+        return
     gate._refuse(gate.sent, gate.not_saved(in_doubt=True))
     gate.sent.turns.clear()
     gate.confirm(gate.version)

@@ -9,7 +9,7 @@ from tests.marks import some_long
 from .room_world import play
 from .rules import RULES
 
-SEEDS = 16
+SEEDS = 32
 """Seeds in which the audit has to miss a rule. Mostly the first will do."""
 
 NAMES = list(RULES)

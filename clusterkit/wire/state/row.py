@@ -192,8 +192,7 @@ class StateCodec:
         if row is None:
             return State(self, initial(), {}), True
         version, plain = opened(row, codec)
-        if version > self.version:
-            raise self.newer(version, "deploy the newer release here")
+        self._refuse_newer(version)
         plain = self._migrated(plain, version, has_flags=version > 0 and has_flags(row))
         try:
             value, reading = self.read(plain, has_flags=has_flags(row), retired=retired)
@@ -202,6 +201,10 @@ class StateCodec:
             cause = error if isinstance(error, EncodeError) else stand_in(error)
             raise self._unreadable(version, cause) from cause
         return state, reading.has_defaults or version < self.version
+
+    def _refuse_newer(self, version: int) -> None:
+        if version > self.version:
+            raise self.newer(version, "deploy the newer release here")
 
     def newer(self, version: int, remedy: str) -> NewerState:
         """Return the error for a row of a higher version."""
