@@ -41,8 +41,10 @@ async def test_a_post_that_is_updated_meanwhile_is_taken(postgres, postgres_url)
 async def test_a_post_that_is_hurried_meanwhile_is_postponed(postgres, postgres_url):
     async with opened(postgres_url) as (tables, database):
         await commit(tables, "a", rows=POST)
-        [(number,)] = await database.read("select id from ck_post")
-        rows = {POSTPONED: [(0, number, 99, 1, "error")]}
+        [(number,)] = await database.transact(
+            lambda t: t.execute("update ck_post set due = 50 returning id")
+        )
+        rows = {POSTPONED: [(50, number, 99, 1, "error")]}
         postpone = partial(commit, tables, "a", rows=rows)
         hurry = f"update ck_post set due = {HURRIED}"
         await overtaken(postgres, database, hurry, postpone)

@@ -17,8 +17,9 @@ from typing import TYPE_CHECKING, Final
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.entities.contention import LOSSES
 from clusterkit.entities.durable.outcome import run_turn
-from clusterkit.entities.durable.posts.parts import POSTPONED, TAKEN
+from clusterkit.entities.durable.posts.parts import POSTPONED, POSTPONED_NEW, TAKEN
 from clusterkit.entities.durable.posts.post import (
+    AT_ONCE,
     MAX_TRIES,
     SECOND,
     SET_ASIDE,
@@ -194,7 +195,8 @@ class Delivery:
         turn.after_commit(partial(self._report_set_aside, tries, error))
 
     def _postpone(self, turn: Turn, due: int, tries: int, error: str) -> None:
-        turn.add(POSTPONED, (self._due, self._post.id, due, tries, error))
+        part = POSTPONED_NEW if self._due == AT_ONCE else POSTPONED
+        turn.add(part, (self._due, self._post.id, due, tries, error))
         self._due = due
 
     def _next_try(self, failures: int) -> int:

@@ -16,7 +16,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.entities.durable.posts.delivery import Delivery
-from clusterkit.entities.durable.posts.parts import POSTPONED
+from clusterkit.entities.durable.posts.parts import POSTPONED_NEW
 from clusterkit.entities.durable.posts.post import AT_ONCE, BEGUN, SECOND
 
 if TYPE_CHECKING:
@@ -129,7 +129,7 @@ class Inbox:
     def _mark(self, turn: Turn) -> None:
         for post in self._posts if self._is_late else ():
             if post.due == AT_ONCE and not post.has_begun:
-                turn.add(POSTPONED, (AT_ONCE, post.id, AT_ONCE, post.tries, BEGUN))
+                turn.add(POSTPONED_NEW, (AT_ONCE, post.id, AT_ONCE, post.tries, BEGUN))
         self._is_late = False
 
     def hold_back(self, sender: str) -> None:

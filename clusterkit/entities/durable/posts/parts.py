@@ -32,15 +32,26 @@ _POSTPONE: Final = """
 update ck_post as kept set due = given.next, tries = given.tries, error = given.error
 from given where kept.kind = given.kind and kept.key = given.key and kept.id = given.id"""
 
+_POSTPONED_COLUMNS: Final = {
+    "due": int,
+    "id": int,
+    "next": int,
+    "tries": int,
+    "error": str,
+}
+
+POSTPONED_NEW: Final = Part(
+    "postponed_new", _POSTPONED_COLUMNS, f"{_POSTPONE} and kept.due = given.due"
+)
+"""Gives a post that has not failed before the time of its next try, or sets it aside.
+With anything but one value for `due`, PostgreSQL may read the whole backlog."""
+
 POSTPONED: Final = Part(
     "postponed",
-    {"due": int, "id": int, "next": int, "tries": int, "error": str},
-    # PostgreSQL turns `in` into a filter, and then reads the whole backlog.
-    f"{_POSTPONE} and kept.due = any (array[given.due, {HURRIED}])",
-    sqlite=f"{_POSTPONE} and kept.due in (given.due, {HURRIED})",
+    _POSTPONED_COLUMNS,
+    f"{_POSTPONE} and kept.due between {HURRIED} and given.due",
 )
-"""Gives a post the time of its next try, or sets it aside. An operator may have hurried
-it since it was read."""
+"""The same for a post that has failed. An operator may have hurried it since it was read."""
 
 _IS_CLEARED: Final = f"(found.sender = given.name or found.due = {SET_ASIDE})"
 
