@@ -194,7 +194,7 @@ class Database:
         in_doubt = False
         while True:
             began = trio.current_time()
-            with trio.move_on_after(seconds) as scope:
+            with trio.CancelScope(deadline=began + seconds) as scope:
                 self._requests[scope] = None
                 try:
                     while True:

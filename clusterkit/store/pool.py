@@ -129,17 +129,18 @@ class Pool:
                 if exchange is not None and await exchange.run():
                     return self._use(work, mode, attempt, exchange)
             finally:  # also after a cancellation, since the statement is on its way
-                if attempt in self._busy:
+                if attempt in self._busy and self._process == os.getpid():
                     thread = self._start_thread(work, mode, attempt, exchange)
             assert thread is not None  # noqa: S101 - only `_use` ends an attempt
             result: R = await thread()
             return result
         finally:
             attempt.given_up = True
-            if thread is None:
-                limiter.release_on_behalf_of(attempt)
-            if attempt in self._busy and self._process == os.getpid():
-                self._sever(attempt)
+            if self._process == os.getpid():
+                if thread is None:
+                    limiter.release_on_behalf_of(attempt)
+                elif attempt in self._busy:
+                    self._sever(attempt)
 
     async def aclose(self) -> None:
         """Close all connections; see `Engine.aclose`."""

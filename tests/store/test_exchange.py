@@ -112,6 +112,13 @@ async def test_a_save_whose_connection_ends_is_in_doubt(
     assert (rows, in_doubt) == ([(1,)], True)
 
 
+async def test_a_column_of_one_item_arrives_as_an_array(database):
+    query = "select :a::bigint[], :b::boolean[], :c::text[], :d::bytea[]"
+    items = {"a": -(2**63), "b": True, "c": "ключ", "d": b""}
+    rows = await database.read(query, **{name: (one,) for name, one in items.items()})
+    assert rows == [tuple([one] for one in items.values())]
+
+
 @pytest.mark.parametrize("size", [1, 2])
 async def test_a_kept_plan_returns_the_rows_of_its_columns(database, size):
     query = """select *, cardinality(:b::bytea[]) from unnest(:a::text[], :b::bytea[])

@@ -19,6 +19,13 @@ _LENGTH: Final = Struct(">i").pack
 _NAMES: Final = {bool: "bool", int: "int8", str: "text", bytes: "bytea"}
 _OIDS: Final = {cls: types[name].oid for cls, name in _NAMES.items()}
 _FIXED: Final = {bool: ("i?", 1), int: ("iq", 8)}
+_ONE: Final = {cls: _HEADER.pack(1, 0, oid, 1, 1) for cls, oid in _OIDS.items()}
+_AS_BYTES: Final[dict[type, Any]] = {
+    bool: Struct("?").pack,
+    int: Struct(">q").pack,
+    str: str.encode,
+    bytes: bytes,
+}
 
 
 class ColumnDumper(Dumper):
@@ -32,6 +39,9 @@ class ColumnDumper(Dumper):
     def dump(self, obj: tuple[Any, ...]) -> bytes:
         """Return the array in PostgreSQL's binary form."""
         size, cls = len(obj), type(obj[0])
+        if size == 1 and cls in _ONE:
+            item = _AS_BYTES[cls](obj[0])
+            return _ONE[cls] + _LENGTH(len(item)) + item
         if cls not in _OIDS:
             cls = next(base for base in _OIDS if issubclass(cls, base))
         header = _HEADER.pack(1, 0, _OIDS[cls], size, 1)

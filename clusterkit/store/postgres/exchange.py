@@ -46,7 +46,7 @@ class Exchange:
     async def run(self) -> bool:
         """Send the statement; return whether its answer has come soon."""
         self._step(self._steps.send, None)
-        with trio.move_on_after(PATIENCE):
+        with trio.CancelScope(deadline=trio.current_time() + PATIENCE):
             while self._wanted == Wait.R:
                 await self._session.wait_readable()
                 self._step(self._steps.send, Ready.R)
