@@ -1,0 +1,79 @@
+"""Fills each table with 200,000 rows that no work of `plans_workload` has business with."""
+
+import time
+
+from clusterkit.entities.durable.posts.post import SET_ASIDE
+from clusterkit.entities.retry_pause import LONGEST_PAUSE
+
+HOUR = 3_600_000_000
+NEVER = 2**63 - 1
+
+_COLUMNS = {
+    "state": "kind, key, version, stamp, value",
+    "answer": "kind, key, id, expires, data",
+    "post": "kind, key, due, sender, posted, tries, data",
+    "reminder": "kind, key, name, due, every, stamp, retry",
+    "task": "kind, key, id, name, task_key, state, attempt, unfinished, crashes, data",
+    "lock": "name, size, last",
+    "claim": "name, ticket, owner, weight, ttl, expires",
+}
+
+
+def _groups(now):
+    """Return the table, the number and the values of each group of rows; `i` counts."""
+    state = """cast('{{"version":1,"state":{{"user":"bob","cents":1}}}}' as {b})"""
+    data, later = f"cast('{'x' * 48}' as {{b}})", now + HOUR
+    next_try = now + LONGEST_PAUSE * 1_000_000
+    return {
+        "states": ("state", 20_000, f"'order', 'o' || i, {now}, i, {state}"),
+        "states of another kind": ("state", 160_000, f"'gone', 'o' || i, 1, i, {state}"),
+        "tombstones": ("state", 20_000, f"'order', 'x' || i, {now}, i, null"),
+        "idempotency keys": (
+            "answer", 140_000, f"'order', 'o' || i / 10, 'k' || i, {later} + i, {data}",
+        ),
+        "idempotency keys of one entity": (
+            "answer", 20_000, f"'order', 'busy', 'k' || i, {later} + i, {data}",
+        ),
+        "answers that never expire": (
+            "answer", 40_000, f"'order', 'o' || i / 10, 'kn' || i, {NEVER}, {data}",
+        ),
+        "expired answers": ("answer", 100, f"'order', 'o' || i, 'ke', 1, {data}"),
+        "posts that are set aside": (
+            "post", 80_000,
+            f"'order', 'o' || i / 4, {SET_ASIDE}, 'order/o1', {now}, 12, {data}",
+        ),
+        "a failed post": (
+            "post", 1, f"'order', 'stuck', {next_try}, 'order/o1', {now}, 9, {data}",
+        ),
+        "posts behind it": (
+            "post", 100_000, f"'order', 'stuck', 0, 'order/o1', {now}, 0, {data}",
+        ),
+        "posts to a kind without a host": (
+            "post", 20_000, f"'gone', 'o' || i, 0, 'order/o1', {now}, 0, {data}",
+        ),
+        "reminders that are not due": (
+            "reminder", 100_000, f"'order', 'o' || i, 'r', {later}, 0, 16 * i, {later}",
+        ),
+        "due reminders of another kind": (
+            "reminder", 100_000, f"'gone', 'o' || i, 'r', {now}, 0, 16 * i, {now}",
+        ),
+        "tasks of another kind": (
+            "task", 200_000, f"'gone', 'o' || i, 1, 't', '', 'running', 1, 1, 0, {data}",
+        ),
+        "locks": ("lock", 200_000, f"'lock/o' || i, 1, {now}"),
+        "claims": (
+            "claim", 200_000, f"'lock/o' || i, 1, 'b', 1, {2 * HOUR}, {{now}} + {HOUR}",
+        ),
+    }  # fmt: skip
+
+
+def fill(transaction):
+    """Insert the rows."""
+    for table, count, values in _groups(time.time_ns() // 1000).values():
+        numbers = f"select generate_series(1, {count})"
+        if transaction.dialect.engine == "sqlite":
+            numbers = f"select 1 union all select i + 1 from n where i < {count}"
+        transaction.execute(
+            f"with recursive n (i) as ({numbers}) "
+            f"insert into ck_{table} ({_COLUMNS[table]}) select {values} from n"
+        )

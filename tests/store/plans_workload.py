@@ -1,0 +1,323 @@
+"""Uses every feature that has SQL: as programs, periodic work and operators do."""
+
+import time
+from dataclasses import dataclass
+from functools import partial
+
+import trio
+
+from clusterkit import DurableEntity, Entity, call, feed, task
+from clusterkit.entities import revalidation
+from clusterkit.entities.durable.answers.pruning import prune
+from clusterkit.entities.durable.posts import scan
+from clusterkit.entities.durable.posts.post import SET_ASIDE
+from clusterkit.entities.reminders import clock_watch
+from clusterkit.errors import Rejected, Stale
+from clusterkit.locks import queue_sql
+from clusterkit.locks.owner import Owner
+from clusterkit.locks.terms import Terms
+from clusterkit.metrics import Metrics
+from clusterkit.store.compare_and_set import Save, find_saved
+from clusterkit.store.pages import read_kinds
+from clusterkit.store.sweep import sweep
+from clusterkit.web.dashboard.choices import Choices
+from clusterkit.web.dashboard.kind_page import details_of
+from clusterkit.web.health import why_not_ready
+from tests.store.nodes import together
+
+
+@dataclass
+class State:
+    user: str = "ann"
+    cents: int = 0
+
+
+class Order(DurableEntity[State], kind="order", index=["user"]):
+    @feed
+    def total(self):
+        return self.state.cents
+
+    @call
+    def add(self, cents):
+        self.state.cents += cents
+        return self.state.cents
+
+    @call
+    def exceeds(self, cents):
+        return self.state.cents > cents
+
+    @call
+    def large(self, size):
+        self.state.user = "x" * size
+        return self.state.user
+
+    @call
+    def refuse(self):
+        raise Rejected("no")
+
+    @call
+    def crash(self):
+        raise KeyError
+
+    @call
+    async def send(self, to, handler, *args):
+        await self.node.entity(Order, to).post(getattr(Order, handler), *args)
+
+    @call
+    async def plan(self, name, when):
+        await self.remind(name, **when)
+
+    @call
+    async def unplan(self, name):
+        await self.cancel_reminder(name)
+
+    @call
+    async def begin(self, seconds):
+        await self.work.start(seconds)
+
+    @call
+    def remove(self):
+        self.delete()
+
+    @task(durable=True, grace=0.1)
+    async def work(self, run, seconds):
+        async with run.turn():
+            self.state.cents += 1
+        await trio.sleep(seconds)
+
+    async def handle_reminder(self, reminder):
+        self.state.cents += 1
+
+
+class Invoice(DurableEntity[State], kind="invoice", version=2):
+    @staticmethod
+    def migrate(old, version):
+        return old
+
+    @call
+    def add(self):
+        self.state.cents += 1
+
+
+class Cart(Entity, kind="cart"):
+    n = 0
+
+    def dump(self):
+        return self.n
+
+    def load(self, data):
+        self.n = data
+
+    @feed
+    def total(self):
+        return self.n
+
+    @call
+    async def add(self, n):
+        self.n += n
+        await self.save()
+        return self.n
+
+    @call
+    async def plan(self, name, when):
+        await self.remind(name, **when)
+
+    @call
+    async def unplan(self, name):
+        await self.cancel_reminder(name)
+
+    async def handle_reminder(self, reminder):
+        self.n += 1
+
+
+def hurry(monkeypatch):
+    """Let the periodic work come often."""
+    monkeypatch.setattr(revalidation, "INTERVAL", 0.2)
+    monkeypatch.setattr(clock_watch, "PAUSE", 0.2)
+
+
+async def play(start_node, cli, url, folder):
+    """Run a host on a filled store, and use it."""
+    metrics = Metrics()
+    host = partial(start_node, "foo", store=url, entities=[Order, Invoice, Cart])
+    async with host(middleware=[metrics]) as node:
+
+        async def command(*words):
+            return (await cli("-p", node.port, *words)).data
+
+        await _calls(node)
+        await _posts(node, command)
+        await _reminders(node, command)
+        await _tasks(node)
+        await _values(node)
+        await _locks(node, command)
+        await _operators(node, command, folder)
+        await _after_faults(node)
+        await _clean_up(node)
+        assert await trio.to_thread.run_sync(metrics.collect)
+        assert why_not_ready(node) == []
+    async with host() as node:  # it finds the task that has not ended, and repeats it
+        await _eventually(node.entity(Order, "long").call, Order.exceeds, 1)
+
+
+async def _eventually(ask, *args):
+    with trio.fail_after(60):
+        while not (found := await ask(*args)):
+            await trio.sleep(0.02)
+    return found
+
+
+async def _calls(node):
+    for key in ("o1", "busy", "new"):
+        order = node.entity(Order, key)
+        for _ in range(2):
+            await order.idempotent("once").call(Order.add, 1)
+    await together(*(node.entity(Order, f"o{n}").call(Order.add, 1) for n in range(80)))
+    large = node.entity(Order, "large")
+    await together(*(large.call(Order.large, 9_000 + n) for n in range(40)))
+    for _ in range(3):
+        await large.call(Order.large, 200_000)
+    await node.entity(Invoice, "a").call(Invoice.add)
+    await node.entity(Order, "o2").call(Order.remove)
+    for cls in (Order, Cart):
+        async with node.entity(cls, "watched").subscribe(cls.total) as updates:
+            await anext(updates)
+            await node.entity(cls, "watched").call(cls.add, 1)
+    assert (await node.find(Order, {"user": "bob"}, limit=10)).items
+    await node.find(Order, {"user": "x" * 200_000}, limit=10)
+    await node.find(Order, limit=10, order="-user")
+
+
+async def _posts(node, command):
+    async def failed(key, tries=1):
+        posts = (await command("posts", "--failed", "--to", f"order/{key}"))["posts"]
+        own = [post for post in posts if post["sender"] == "order/sender"]
+        return [
+            post
+            for post in own
+            if post["error"] != "Unfinished" and post["tries"] >= tries
+        ]
+
+    sender, database = node.entity(Order, "sender"), node.store.database()
+    await sender.call(Order.send, "to", "add", 1)
+    await _eventually(node.entity(Order, "to").call, Order.exceeds, 0)
+    for key, handler in {"a": "refuse", "b": "refuse", "c": "crash"}.items():
+        await sender.call(Order.send, key, handler)
+        await _eventually(failed, key)
+    await _eventually(failed, "c", 2)
+    await command("posts", "retry", "--to", "order/a")
+    await command("posts", "retry", "--to", "order/c")
+    await command("posts", "drop", "--to", "order/b")
+    await _eventually(failed, "a")
+
+    # Another transaction inserts posts: without a notice, and with ids out of order.
+    insert = f"""
+        insert into ck_post (kind, key, due, id, sender, posted, tries, data)
+        select kind, :key, 0, :id, sender, posted, 0, data from ck_post
+        where kind = 'order' and key = 'a' and due = {SET_ASIDE}"""
+    await database.transact(lambda t: t.execute(insert, key="late", id=-1))
+    await database.transact(lambda t: t.execute(insert, key="stuck", id=10**9))
+    await _eventually(failed, "late")
+    await _eventually(failed, "stuck")
+    await node.entity(Order, "a").call(Order.remove)
+    # A host counts this backlog only after it has passed all of it, in 100 s.
+    await database.read_in_background(partial(scan.depths, ["order/stuck"], 1000))
+    for words in (
+        [],
+        ["--failed"],
+        ["--to", "order"],
+        ["--to", "invoice"],
+        ["--id", 7],
+    ):
+        await command("posts", *words)
+    await command("posts", "--failed", "--to", "invoice")
+    await command("posts", "--to", "order/o9")
+    await command("posts", "drop", "--to", "order/o9")
+
+
+async def _reminders(node, command):
+    for cls in (Order, Cart):
+        entity = node.entity(cls, "planner")
+        await entity.call(cls.plan, "cron", {"every": "0 8 * * MON"})
+        await entity.call(cls.plan, "later", {"after": 600})
+        await entity.call(cls.unplan, "later")
+        await entity.call(cls.plan, "soon", {"after": 0.01})
+        await _eventually(entity.call, cls.add, 0)
+    for words in ([], ["--of", "order"], ["--of", "cart/planner"], ["--failed"]):
+        await command("reminders", *words)
+    await command("reminders", "drop", "--of", "gone/o7")
+    node.store.database().wall_clock = lambda: time.time() + 100  # the clock jumps
+
+
+async def _tasks(node):
+    for key, seconds in {"short": 0, "long": 600}.items():
+        worker = node.entity(Order, key)
+        await worker.call(Order.begin, seconds)
+        await _eventually(worker.call, Order.exceeds, 0)
+
+
+async def _values(node):
+    store, table = node.store, node.store.table("prices")
+    await store.save("note", "a", 0, "text")
+    [stale] = await together(store.save("note", "a", 0, "text"))
+    assert isinstance(stale, Stale)
+    await together(*(store.save("note", str(n), 0, n) for n in range(20)))
+    await together(*(store.load("note", str(n)) for n in range(20)))
+    await store.delete("note", "a")
+    assert len([key async for key in store.keys("note")]) == 20
+    await table.set("a", 1)
+    assert [item async for item in table.items()] == [("a", 1)]
+    assert await table.count() == 1
+    await table.clear()
+
+
+async def _locks(node, command):
+    async def hold(lock):
+        async with lock:
+            await trio.sleep(0.05)
+
+    async def job(*_):
+        pass
+
+    await together(hold(node.lock("report")), hold(node.lock("report")))
+    await hold(node.semaphore("gpu", size=2))
+    async with node.semaphore("gpu", size=3):
+        await command("locks")
+    await node.lock("report").status()
+    await node.once("mail", job).wait()
+    await command("jobs")
+    await command("jobs", "reset", "mail")
+
+
+async def _operators(node, command, folder):
+    entity, file = partial(command, "entity"), folder / "rows"
+    await command("show", "order/planner")
+    await command("show", "order/stuck")
+    await command("show", "order/o999")
+    assert "order" in await node.store.database().read_in_background(read_kinds)
+    await entity("list", "order")
+    await entity("list", "order", "--prefix", "x")
+    await entity("show", "order/o1")
+    await entity("export", "invoice", file)
+    await entity("import", "invoice", file)
+    await entity("rewrite", "invoice")
+    await entity("check", "invoice", f"{__name__}:Invoice")
+    await entity("delete", "order/o1", "--yes")
+    await entity("delete", "cart/planner", "--yes")
+    for kind, key in (("order", ""), ("order", "stuck"), ("invoice", "")):
+        details = await details_of(node, Choices(entities=kind, key=key))
+        assert (details.keys.error, details.posts.error) == (None, None)
+
+
+async def _after_faults(node):
+    """Run what follows a lost answer of the store."""
+    database = node.store.database()
+    await database.transact(partial(find_saved, [Save("order", "o3", 1, 1, None)]))
+    terms = Terms("lock", "report", 1, 1, 30, 30, reentrant=False)
+    await database.transact(partial(queue_sql.release, terms, Owner("word", "foo"), 0))
+
+
+async def _clean_up(node):
+    database = node.store.database()
+    await sweep(database)
+    await prune(database)

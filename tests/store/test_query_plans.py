@@ -1,0 +1,92 @@
+"""No statement reads rows that it has no business with, in tables of 200,000 rows.
+
+A new statement fails this test until `plans_workload` runs it.
+"""
+
+import re
+
+import pytest
+
+from clusterkit.store.schema import DURABLE, TASKS, prepare_addition
+from tests.cli.conftest import cli, home, start_node  # noqa: F401
+from tests.store import plans
+from tests.store.nodes import node_with, together
+from tests.store.plans_rows import fill
+from tests.store.plans_workload import hurry, play
+from tests.store.postgres import Postgres
+
+MAY_SCAN = {
+    r"^create index": "A build reads its table, once.",
+    r"from ck_post where (kind = \S+ and )?(id = \S+ and )?due \+ 0 >= \S+ order by id": (
+        "`posts` without a key sorts the posts that it selects. An index on `id` would "
+        "slow each post down."
+    ),
+    r"due = 0 and sender not in": (
+        "A receiver that is woken passes its own blocked posts. No index has the sender."
+    ),
+    r"from ck_reminder .* \(stamp & 15\) <> 0": (
+        "`reminders --failed` searches. It is no periodic work."
+    ),
+    r"from ck_state where kind = \S+ and key >= \S+ and key < \S+ and value is not null": (
+        "A list of keys passes the tombstones within its prefix, which stay for a day. An "
+        "index without them would end updates in place."
+    ),
+}
+"""Patterns of the statements that may read many rows, and the reason."""
+
+NOT_RUN = {
+    r"^store/dialect.py": "It is a part of other statements.",
+    r"insert into ck_format": "It runs before the tables have rows.",
+    r"max\(due\) - … from ck_post": "Only the simulator runs it.",
+    r"select 1 from ck_answer limit 1 offset": "It needs a store without the index.",
+}
+"""Patterns of the statements that the workload leaves out, and the reason."""
+
+
+async def filled(url):
+    def work(transaction):
+        for addition in (DURABLE, TASKS):
+            prepare_addition(addition, transaction, url)
+        fill(transaction)
+
+    async with node_with(url, timeout=100) as node:
+        await node.store.database().transact(work)
+
+
+def unexcused(texts, excuses):
+    return [t for t in texts if not any(re.search(excuse, t) for excuse in excuses)]
+
+
+@pytest.mark.long
+async def test_no_statement_grows_with_the_tables(
+    postgres,
+    start_node,  # noqa: F811
+    cli,  # noqa: F811
+    tmp_path,
+    monkeypatch,
+):
+    file = str(tmp_path / "app.db")
+    with Postgres(postgres.programs) as server:  # its log has only these plans
+        assert await together(filled(file), filled(server.url())) == [None, None]
+        server.execute("vacuum analyze")
+        for name, value in plans.AUTO_EXPLAIN.items():
+            server.execute(f"alter database postgres set {name} = '{value}'")
+        recorder = plans.Recorder(monkeypatch)
+        hurry(monkeypatch)
+        for url in (file, server.url()):
+            await play(start_node, cli, url, tmp_path)
+        explained = plans.plans_in((server.folder / "log").read_text())
+
+    assert len(explained) > 100
+    scans = plans.scans_in_postgres(explained) | recorder.scans_in_sqlite()
+    never_run = recorder.never_run()
+    faults = [f"{scans[text]}: {text}" for text in unexcused(scans, MAY_SCAN)]
+    faults += [f"never run: {text}" for text in unexcused(never_run, NOT_RUN)]
+    faults += [
+        f"no statement needs the exception {excuse}"
+        for excuses, texts in ((MAY_SCAN, scans), (NOT_RUN, never_run))
+        for excuse in excuses
+        if not any(re.search(excuse, text) for text in texts)
+    ]
+    if faults:
+        pytest.fail("\n\n".join(faults), pytrace=False)
