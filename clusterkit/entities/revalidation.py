@@ -95,11 +95,13 @@ async def close_stale(host: EntityHost, kind: Kind) -> None:
 
 async def _compare(host: EntityHost, kind: Kind, batch: list[Activation]) -> None:
     before = {a.key: (a, a.stored, a.stored.saves) for a in batch if a.stored}
-    work = partial(read_versions, kind.name, list(before))
-    versions = await host.poll.read(work, len(before))
-    for key, (activation, stored, saves) in before.items():
+    versions = {key: stored.version for key, (_, stored, _) in before.items()}
+    current = await are_current(host, kind, versions)
+    for key, is_current in zip(before, current, strict=True):
+        activation, stored, saves = before[key]
         is_same = activation.stored is stored and stored.saves == saves
-        if is_same and not stored.is_saving and versions.get(key, 0) != stored.version:
+        is_same = is_same and stored.version == versions[key]
+        if is_same and not stored.is_saving and not is_current:
             activation.close("stale")
 
 
