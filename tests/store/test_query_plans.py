@@ -58,6 +58,7 @@ def unexcused(texts, excuses):
 
 
 @pytest.mark.long
+@pytest.mark.timeout(300)
 async def test_no_statement_grows_with_the_tables(
     postgres,
     start_node,  # noqa: F811
