@@ -302,7 +302,7 @@ class PostOffice:
 
     async def _scan_for_due(self) -> None:
         """Wake all receivers of due posts, as fast as this host starts them."""
-        steps = scan.Scan(skips=True)
+        steps = scan.Scan(skips=True, kinds=self._host.kinds)
         try:
             while not steps.is_done:
                 rows = await self._database.read_in_background(steps.read)

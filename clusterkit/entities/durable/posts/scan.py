@@ -13,7 +13,7 @@ from clusterkit.entities.durable.posts.post import AT_ONCE, SECOND, SET_ASIDE
 from clusterkit.entities.durable.posts.reads import FARTHEST, HAS_FAILED
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Container, Iterable
 
     from clusterkit.store.engine import Row, Transaction
 
@@ -93,14 +93,16 @@ class Scan:
 
     Args:
         skips: Whether it reads only the newest posts of a long backlog.
+        kinds: If given, it leaves any other kind after one step.
 
     Attributes:
         is_done: Whether it has reached the end.
     """
 
-    def __init__(self, *, skips: bool) -> None:
+    def __init__(self, *, skips: bool, kinds: Container[str] | None = None) -> None:
         self.is_done = False
         self._skips = skips
+        self._kinds = kinds
         self._after: Row | None = None
         self._open: list[Backlog] = []  # the one that the next step may continue
 
@@ -140,6 +142,8 @@ class Scan:
             last = rows[-1]
             is_long = self._skips and rows[-NEWEST][:3] == last[:3]
             self._after = *last[:3], -(1 << 63) if is_long else last[3]
+            if self._kinds is not None and last[0] not in self._kinds:
+                self._after = last[0], "", AT_ONCE, 0  # no key is empty
             self._open = [found.pop()]
         return found
 
