@@ -49,6 +49,10 @@ class Exchange(Protocol):
         """Send it without blocking; return whether its answer has come soon."""
         ...
 
+    def stop_if_slow(self) -> None:
+        """Let `run` return if it has waited for long. The reaper's thread calls it."""
+        ...
+
     def finish(self) -> None:
         """Block until the answer has come."""
         ...
@@ -62,7 +66,7 @@ class Connection(Protocol):
     """A connection that opens when it is needed; one thread uses it at a time.
 
     It may have a method `begin`, which takes the arguments of `run` and returns an
-    `Exchange` or None.
+    `Exchange` or None. That needs a pool with `linger`.
     """
 
     def run(self, work: Callable[[Transaction], R], mode: Mode, attempt: Attempt) -> R:
@@ -101,6 +105,7 @@ class Pool:
         self._linger = linger
         self._idle: list[tuple[Connection, float]] = []  # each with its last use
         self._busy: dict[Attempt, Connection] = {}
+        self._exchanges: dict[Attempt, Exchange] = {}  # those that the loop waits for
         self._changed = threading.Condition()
         self._reaper: threading.Thread | None = None
         self._closing = threading.Event()
@@ -126,9 +131,12 @@ class Pool:
             try:
                 if isinstance(work, OneStatement) and hasattr(connection, "begin"):
                     exchange = connection.begin(work, mode, attempt)
-                if exchange is not None and await exchange.run():
-                    return self._use(work, mode, attempt, exchange)
+                if exchange is not None:
+                    self._exchanges[attempt] = exchange
+                    if await exchange.run():
+                        return self._use(work, mode, attempt, exchange)
             finally:  # also after a cancellation, since the statement is on its way
+                self._exchanges.pop(attempt, None)
                 if attempt in self._busy and self._process == os.getpid():
                     thread = self._start_thread(work, mode, attempt, exchange)
             assert thread is not None  # noqa: S101 - only `_use` ends an attempt
@@ -238,8 +246,10 @@ class Pool:
             self._reaper = reaper
 
     def _reap(self, linger: Callable[[], float]) -> None:
-        """Close connections that are idle for too long, until there are none."""
+        """Stop slow exchanges, and close idle connections, until there are none."""
         while not self._closing.wait(SPARE / 4):
+            for exchange in self._exchanges.copy().values():
+                exchange.stop_if_slow()
             with self._changed:
                 if not self._idle and not self._busy:
                     self._reaper = None

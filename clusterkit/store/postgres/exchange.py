@@ -6,6 +6,8 @@ The loop never blocks: an exchange that is slow or large goes on in a thread.
 
 from __future__ import annotations
 
+import time
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 import psycopg
@@ -22,7 +24,7 @@ if TYPE_CHECKING:
     from clusterkit.store.postgres.session import Session
 
 PATIENCE: Final = 0.05
-"""Seconds for which the loop waits. Only a thread notices that a server is silent."""
+"""Seconds of silence after which a thread takes over, which can ask for the cause."""
 
 
 class Exchange:
@@ -42,21 +44,35 @@ class Exchange:
         self._steps = steps
         self._wanted: Wait | None = None
         self._error: Exception | None = None
+        self._token = trio.lowlevel.current_trio_token()
+        self._since = time.monotonic()  # when bytes have last moved
+        self._is_awaited = False
 
     async def run(self) -> bool:
         """Send the statement; return whether its answer has come soon."""
         self._step(self._steps.send, None)
-        with trio.CancelScope(deadline=trio.current_time() + PATIENCE):
+        self._is_awaited = True
+        try:
             while self._wanted == Wait.R:
                 await self._session.wait_readable()
                 self._step(self._steps.send, Ready.R)
+        except trio.ClosedResourceError:  # from `stop_if_slow`
+            return False
+        finally:
+            self._is_awaited = False
         return self._wanted is None
+
+    def stop_if_slow(self) -> None:
+        """Let `run` return if the server is silent. A deadline would wake the loop anew."""
+        if time.monotonic() - self._since > PATIENCE:
+            with suppress(trio.RunFinishedError):
+                self._token.run_sync_soon(self._stop)
 
     def finish(self) -> None:
         """Block until the answer has come, or the session has ended."""
         while self._wanted is not None:
             try:
-                ready = self._session.ready(self._wanted)
+                ready = self._session.ready(self._wanted, self._since)
             except psycopg.Error as error:
                 self._step(self._steps.throw, error)
             else:
@@ -72,8 +88,12 @@ class Exchange:
         """Let the session run statements again."""
         self._session.begun = self._error = None
 
+    def _stop(self) -> None:
+        if self._is_awaited:
+            self._session.stop_waiting()
+
     def _step(self, resume: Callable[[Any], Wait], value: object) -> None:
-        self._wanted = None
+        self._wanted, self._since = None, time.monotonic()
         try:
             self._wanted = resume(value)
         except StopIteration:

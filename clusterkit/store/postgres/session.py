@@ -189,6 +189,11 @@ class Session(psycopg.Connection["Row"]):
         if self._socket is not None:
             await trio.lowlevel.wait_readable(self._socket)
 
+    def stop_waiting(self) -> None:
+        """Let `wait_readable` raise `trio.ClosedResourceError`; the session stays open."""
+        if self._socket is not None:
+            trio.lowlevel.notify_closing(self._socket)
+
     def address(self) -> str:
         """Return the words for its server in a message."""
         return f"the server at {self.info.host}, port {self.info.port}"
@@ -283,7 +288,7 @@ class Session(psycopg.Connection["Row"]):
             wanted = next(gen)
             while True:
                 try:
-                    ready = self.ready(wanted)
+                    ready = self.ready(wanted, time.monotonic())
                 except psycopg.Error as error:  # or it would end when it is collected
                     wanted = gen.throw(error)
                 else:
@@ -372,11 +377,11 @@ class Session(psycopg.Connection["Row"]):
         if warning.source_function == "SyncRepWaitForLSN":
             self._is_unreplicated = True
 
-    def ready(self, wanted: Wait) -> Ready:
+    def ready(self, wanted: Wait, since: float) -> Ready:
         """Block until the socket is ready, and report the silence meanwhile."""
         poll = select.poll()
         poll.register(self.fileno(), _EVENTS[wanted])
-        since = self.silent_since = time.monotonic()
+        self.silent_since = since
         while not (events := poll.poll(100)):
             self.on_silence(time.monotonic() - since)
         self.silent_since = None
