@@ -1,6 +1,6 @@
 """A FastAPI route that adds 1 to an item of a cart in PostgreSQL, written in several ways.
 
-    python -m tests.bench.route [--requests 4000] [--rounds 3] [--ways clusterkit asyncpg]
+    python -m tests.bench.route [--requests 3000] [--rounds 3] [--ways clusterkit asyncpg]
 
 wrk sends the requests to uvicorn, and PostgreSQL runs with fsync on a Unix socket. A figure
 is the CPU time of uvicorn and PostgreSQL for one request. All ways start once and take
@@ -38,8 +38,8 @@ NEEDS = {
     "sqlalchemy": ("asyncpg", "sqlalchemy"),
     "dbos": ("dbos",),
 }
-SLOW = {"sqlalchemy": 4, "dbos": 16}
-"""Under load these get only such a part of the requests."""
+SLOW = {"sqlalchemy": 4, "dbos": 32}
+"""These get only such a part of the requests."""
 
 
 class Load(NamedTuple):
@@ -119,7 +119,7 @@ class Way:
 
     def measure(self, load, requests):
         """Return the µs of CPU, PostgreSQL's part, the bytes of WAL and the µs for a request."""
-        share = 16 if load.connections == 1 else SLOW.get(self.name, 1)
+        share = max(16 if load.connections == 1 else 1, SLOW.get(self.name, 1))
         requests = max(requests // share, 2 * load.connections)
         command = ["wrk", "-t1", f"-c{load.connections}", "-d300s", "--timeout=300s"]
         command += [
@@ -179,7 +179,7 @@ def measure(names, requests, rounds):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--requests", type=int, default=4000, help="for each figure")
+    parser.add_argument("--requests", type=int, default=3000, help="for each figure")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--ways", nargs="+", choices=NEEDS, default=[*NEEDS])
     options = parser.parse_args()

@@ -2,7 +2,7 @@
 
     python tests/bench/summary.py [--only route] [--write]
 
-It takes about seven minutes. All Python programs run on this interpreter, so install the peers
+It takes about nine minutes. All Python programs run on this interpreter, so install the peers
 beside clusterkit; `service.py` and `route.py` name them. What is missing leaves its column empty.
 
 A ratio of the route is the median of the ratios of five rounds.
@@ -195,7 +195,7 @@ class Summary:
     def route(self, scale, rounds):
         progress("the route")
         command = [sys.executable, "-m", "tests.bench.route", f"--rounds={rounds or 5}"]
-        found = result_of([*command, f"--requests={int(4000 * scale)}"], timeout=900)
+        found = result_of([*command, f"--requests={int(3000 * scale)}"], timeout=900)
         progress("")
         for way, lacking in found["skipped"].items():
             self.skipped[f"{way} in the route"] = f"it needs {', '.join(lacking)}"

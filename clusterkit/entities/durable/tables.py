@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from random import Random
 
     from clusterkit.errors import StoreError
-    from clusterkit.store.engine import Mode, Row, Transaction
+    from clusterkit.store.engine import Row, Transaction
     from clusterkit.store.parts import Branch, Part
     from clusterkit.store.store import Store
 
@@ -198,16 +198,14 @@ class Tables:
             for (kind, key, version, value, rows), stamp in zip(commits, stamps, strict=True)
         ])  # fmt: skip
 
-    async def check(
-        self, expected: Sequence[tuple[str, str, int]], mode: Mode = "read"
-    ) -> list[bool]:
+    async def check(self, expected: Sequence[tuple[str, str, int]]) -> list[bool]:
         """Return for each kind, key and version whether the row still has that version.
 
         Raises:
             StoreError: As for `load`.
         """
         work = OneStatement(read_versions, [one[:2] for one in expected])
-        found, _ = await self.database.request(work, mode)
+        found, _ = await self.database.request(work, "read")
         self._set_clock(found[0][0])
         return [
             holds(one[2], version, now)

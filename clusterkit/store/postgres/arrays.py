@@ -40,7 +40,7 @@ class ColumnDumper(Dumper):
         """Return the array in PostgreSQL's binary form."""
         size, cls = len(obj), type(obj[0])
         if size == 1 and cls in _ONE:
-            item = _AS_BYTES[cls](obj[0])
+            item: bytes = _AS_BYTES[cls](obj[0])
             return _ONE[cls] + _LENGTH(len(item)) + item
         if cls not in _OIDS:
             cls = next(base for base in _OIDS if issubclass(cls, base))

@@ -96,7 +96,7 @@ class Exchange:
         self._wanted, self._since = None, time.monotonic()
         try:
             self._wanted = resume(value)
-        except StopIteration:
+        except StopIteration:  # the cursor has the result
             pass
         except Exception as error:  # noqa: BLE001 - `result` raises it
             self._error = error
