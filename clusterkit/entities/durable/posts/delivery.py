@@ -99,7 +99,7 @@ class Delivery:
 
         Args:
             counts_first: Whether the try is committed as failed before it runs.
-            with_count: Adds to the turn that does so.
+            with_count: Called with the turn that counts the try, to add rows to it.
         """
         activation, post = self._activation, self._post
         if post.tries >= MAX_TRIES:

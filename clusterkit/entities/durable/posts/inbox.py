@@ -5,7 +5,7 @@
 An inbox exists only while there is work. It reads only when its earlier turns are
 committed, so no read returns a post that it has taken.
 
-A late post may have ended the last host. To count each try first would take a commit for
+An overdue post may have ended the last host. Counting each try first would take a commit for
 each post. So only the first is counted, and that commit marks the others as begun. If the
 host dies then, the next one finds the marks, and counts each of these tries.
 """
@@ -42,7 +42,7 @@ class Inbox:
         self._posts: deque[Post] = deque()
         self._steps = 0
         self._has_read = False
-        self._is_late = False  # and the posts are not marked yet
+        self._is_overdue = False  # and the posts are not marked yet
         self._ahead = 0.0  # of the node's clock
         self._may_have_more = False
         self._office.read_for(self)
@@ -76,7 +76,7 @@ class Inbox:
         if self._office.contention.left(self._activation.name):
             self.end()
             return
-        self._is_late = not self._has_read and any(
+        self._is_overdue = not self._has_read and any(
             page.now - post.posted > OVERDUE for post in page.posts
         )
         self._has_read = True
@@ -124,13 +124,13 @@ class Inbox:
 
     def is_suspect(self, post: Post) -> bool:
         """Return whether a post may end the process, so that its try must count first."""
-        return self._is_late or post.has_begun or post.due != AT_ONCE
+        return self._is_overdue or post.has_begun or post.due != AT_ONCE
 
     def _mark(self, turn: Turn) -> None:
-        for post in self._posts if self._is_late else ():
+        for post in self._posts if self._is_overdue else ():
             if post.due == AT_ONCE and not post.has_begun:
                 turn.add(POSTPONED_NEW, (AT_ONCE, post.id, AT_ONCE, post.tries, BEGUN))
-        self._is_late = False
+        self._is_overdue = False
 
     def hold_back(self, sender: str) -> None:
         """Leave the later posts of a sender in the store, behind one that has failed."""

@@ -31,7 +31,7 @@ HURRIED: Final = 1
 it holds back the later posts of the sender."""
 
 BEGUN: Final = ""
-"""The `error` of a late post that a host has set out to run without counting its try."""
+"""The `error` of an overdue post that a host may have begun without counting its try."""
 
 MAX_TRIES: Final = 12
 """Tries after which a post is set aside."""

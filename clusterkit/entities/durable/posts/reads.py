@@ -27,7 +27,7 @@ PAGE: Final = 200
 PAGE_BYTES: Final = 256 * 1024
 """Bytes after which a read takes no further post for a receiver."""
 
-ROW_BYTES: Final = 512
+POST_OVERHEAD_BYTES: Final = 512
 """What a post adds to the size of a query beside its data, so that small ones count."""
 
 FARTHEST: Final = 2 * LONGEST_PAUSE * SECOND
@@ -65,7 +65,7 @@ order by before, due, id"""  # noqa: S608
 
 _ALL_HEADS: Final = f"""
 select place, {{wall}}, id, due, sender, posted, tries, data, has_begun, before from (
-  select place, head.*, sum(length(data) + {ROW_BYTES}) over (order by place, before, due, id
+  select place, head.*, sum(length(data) + {POST_OVERHEAD_BYTES}) over (order by place, before, due, id
     rows between unbounded preceding and 1 preceding) as total
   from unnest(:kinds::text[], :keys::text[]) with ordinality as wanted (kind, key, place),
     lateral ({_head_of("wanted.kind", "wanted.key")}) as head
@@ -116,7 +116,7 @@ def pages(
     for rows in found:
         posts = [Post(*row[1:-1]) for row in rows]
         data = sum(len(post.data) for post in posts)
-        size -= data + ROW_BYTES * len(posts)
+        size -= data + POST_OVERHEAD_BYTES * len(posts)
         is_full = len(posts) >= PAGE or data >= PAGE_BYTES or size <= 0
         result.append(Page(posts, rows[0][0] if rows else 0, is_full))
         if size <= 0:
