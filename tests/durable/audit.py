@@ -190,7 +190,13 @@ class Audit:
                 if len(places) != turns * (fate != "rejects"):
                     text = f"{operation}\n  counts {turns} times; post {n} at {places}"
                     yield Violation("posts", to, text)
-        if set_aside != self.books.set_aside:
+        closed = {
+            o.account
+            for o in self.operations
+            if o.handler == "close" and self._places(o)
+        }
+        missing = set_aside - self.books.set_aside  # a deletion removes those before it
+        if self.books.set_aside - set_aside or missing.keys() - closed:
             text = f"{self.books.set_aside} are set aside instead of {+set_aside}"
             yield Violation("posts", "", text)
 
