@@ -1,6 +1,7 @@
 """`Pool`: runs work on blocking connections, in threads.
 
-A single statement that is answered soon needs no thread; see `Exchange`.
+On PostgreSQL without a pooler, a `OneStatement` that is answered soon needs no thread; see
+`Exchange`.
 
 A thread that is given up keeps its connection and its place until it ends. So a
 database that hangs costs one thread for each connection, however long it hangs.
@@ -38,8 +39,8 @@ SPARE: Final = 1.0
 below `Config.store_timeout`, so that a node which finds the server full gets a place."""
 
 STEADY: Final = 600.0
-"""Seconds for which all idle connections stay as long as the last one. They begin when a
-node has to replace a connection that it has just closed."""
+"""Seconds for which `linger` replaces `SPARE`, after a node has had to reopen a connection
+that it had just closed."""
 
 
 class Exchange(Protocol):

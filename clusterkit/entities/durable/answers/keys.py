@@ -1,26 +1,31 @@
 """`Keys`: the idempotency keys of one entity. Each has a row, with its digest and answer.
 
-Only their ids stay in memory, and only while they are few. So a new key needs no read at
-a small entity, and one read serves all keys in the mailbox of a large one.
+While they are few, a Bloom filter of their ids stays in memory. So a new key seldom needs
+a read at a small entity, and one read serves all keys in the mailbox of a large one.
 """
 
 from __future__ import annotations
 
-from functools import partial
+from functools import partial, reduce
 from itertools import islice
+from operator import or_
 from typing import TYPE_CHECKING, Final
+from zlib import crc32
 
 from clusterkit.entities.durable.answers.ticket import head_of
 from clusterkit.entities.durable.parts import ANSWERED, KNOWN_KEYS
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterator, Sequence
 
     from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.entities.durable.turn import Turn
 
 MAX_KNOWN: Final = 1024
-"""Keys from which on an entity reads, and no longer keeps their ids."""
+"""Keys from which on an entity reads, and no longer keeps a filter."""
+
+FILTER_BITS: Final = 4096
+"""With 256 keys the filter causes a needless read for 1 new key in 70; with 1,024, in 6."""
 
 LOOK_AHEAD: Final = 1000
 """Messages in the mailbox whose keys one read looks up."""
@@ -34,17 +39,19 @@ class Keys:
         loaded: The ids that its load has returned.
     """
 
-    __slots__ = ("_activation", "_known", "_read", "_unconfirmed")
+    __slots__ = ("_activation", "_count", "_known", "_read", "_unconfirmed")
 
-    def __init__(self, activation: DurableActivation, loaded: Iterable[str]) -> None:
+    def __init__(self, activation: DurableActivation, loaded: Sequence[str]) -> None:
         self._activation = activation
-        known = set(loaded)
-        self._known = known if len(known) < KNOWN_KEYS else None  # all ids, or None
+        self._count = len(loaded)
+        self._known: int | None = None  # the filter, if it has all ids
+        if self._count < KNOWN_KEYS:
+            self._known = reduce(or_, map(_bits, loaded), 0)
         self._read: dict[str, bytes | None] = {}
         self._unconfirmed: dict[str, bytes] = {}
 
     def __repr__(self) -> str:
-        return f"<Keys known={'no' if self._known is None else len(self._known)}>"
+        return f"<Keys known={'no' if self._known is None else self._count}>"
 
     async def find(self, key: str) -> bytes | None:
         """Return the data of a key; None if it is new.
@@ -78,13 +85,13 @@ class Keys:
         turn.after_commit(partial(self._unconfirmed.pop, row_id))
         self._read.pop(row_id, None)
         if self._known is not None:
-            self._known.add(row_id)
-            if len(self._known) >= MAX_KNOWN:
-                self._known = None
+            self._count += 1
+            is_full = self._count >= MAX_KNOWN
+            self._known = None if is_full else self._known | _bits(row_id)
 
     def _needs_read(self, row_id: str) -> bool:
         """Return whether to ask the store. It would miss a key whose commit is under way."""
-        may_exist = self._known is None or row_id in self._known
+        may_exist = self._known is None or not _bits(row_id) & ~self._known
         return may_exist and row_id not in self._unconfirmed
 
     def _waiting(self) -> Iterator[str]:
@@ -102,6 +109,12 @@ class Keys:
         self._read = found | {
             row_id: data for row_id, expires, data in rows if expires > now
         }
+
+
+def _bits(row_id: str) -> int:
+    """Return the two bits of an id in the filter."""
+    high, low = divmod(crc32(row_id.encode()), FILTER_BITS)
+    return 1 << low | 1 << high % FILTER_BITS
 
 
 def _id(key: str) -> str:
