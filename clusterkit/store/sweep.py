@@ -34,9 +34,6 @@ INTERVAL: Final = 3_600.0
 STEP: Final = 1_000
 """Most rows that one transaction examines, so that it holds up no save for long."""
 
-FEW: Final = STEP // 100
-"""A step that removes no more rows than this was hardly worth its cost."""
-
 IDLE_STEPS: Final = 20
 """A sweep leaves a table after so many steps that removed at most 1 % of their rows."""
 
@@ -134,7 +131,7 @@ async def sweep_table(garbage: Garbage, database: Database) -> None:
     while place and idle < IDLE_STEPS:
         work = partial(_step, garbage, tuple(place))
         removed, place = await database.transact(work, timeout=TIMEOUT)
-        idle += removed <= FEW
+        idle += removed <= STEP // 100
     if place:
         data = json.dumps(place).encode()
         await database.transact(lambda t: t.execute(_KEEP_PLACE, name=name, place=data))

@@ -78,6 +78,8 @@ class Operation:
     posts: list[tuple[str, str]] = field(default_factory=list)
     """The receiver of each post of its turn, and what the receiver does with it."""
     requests: list[Request] = field(default_factory=list)
+    cents: int = 0
+    """What each of its posts carries, unless that is rejected."""
 
     def __str__(self):
         how = "post" if self.is_post else "call"
@@ -170,8 +172,27 @@ class Audit:
         return self.places[operation.account, operation.handler, str(operation.id)]
 
     def _total(self):
-        if sum(self.books.cents.values()):
-            yield Violation("total", "", f"the sum of {self.books.cents} is not 0")
+        erased = sum(
+            operation.cents
+            for operation in self.operations
+            for n, (_, fate) in enumerate(operation.posts)
+            if fate != "rejects" and self._is_erased(operation, n)
+        )
+        if sum(self.books.cents.values()) + erased:
+            text = f"the sum of {self.books.cents} is not {-erased}"
+            yield Violation("total", "", text)
+
+    def _is_erased(self, operation, n):
+        """Return whether an account has closed before a post to itself has arrived."""
+        account, places = operation.account, self._places(operation)
+        if not places or operation.posts[n][0] != account:
+            return False
+        return not self.places[account, "got", f"{operation.id}.{n}"] and any(
+            place > places[0]
+            for other in self.operations
+            if (other.handler, other.account) == ("close", account)
+            for place in self._places(other)
+        )
 
     def _effects(self):
         for operation in self.operations:
@@ -187,7 +208,8 @@ class Audit:
             for n, (to, fate) in enumerate(operation.posts):
                 places = self.places[to, "got", f"{operation.id}.{n}"]
                 set_aside[to] += turns * (fate == "rejects")
-                if len(places) != turns * (fate != "rejects"):
+                is_wrong = len(places) != turns * (fate != "rejects")
+                if is_wrong and not self._is_erased(operation, n):
                     text = f"{operation}\n  counts {turns} times; post {n} at {places}"
                     yield Violation("posts", to, text)
         closed = {

@@ -314,6 +314,7 @@ class Bank:
             "hold": (number, rng.choice("xy"), rng.choice([0, 0.1, 1, 3])),
             "cancel": (number, rng.choice("xy")),
         }.get(handler, (number,))
+        operation.cents = arguments[2] if handler == "transfer" else 0
         if what != "read" and rng.random() < 0.3:
             operation.key = f"request {number}"
             self._keyed.append((operation, arguments))

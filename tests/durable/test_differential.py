@@ -28,7 +28,7 @@ def forget_the_watchers(activation, *_):
 
 FAULTS = {
     "a read revives a deleted key": (
-        (creation, "release_for_message", creation._release),
+        (creation, "release_for_message", creation.release),
         r"the store differs.*\n\['states'\]",
     ),
     "a watcher creates a row": (

@@ -180,7 +180,7 @@ def audit(record, journals, schedule, deaths):
 
 
 def _check_tab(tab, runs, journal, schedule):
-    ids = {}
+    ids, renewals = {}, 0
     for before, seen in pairwise([None, *tab.seen]):
         if ids.setdefault(seen.id.rpartition("-")[0], seen.run) != seen.run:
             yield "order", f"two runs share the epoch of {seen}"
@@ -195,7 +195,9 @@ def _check_tab(tab, runs, journal, schedule):
             yield "order", f"{before} is followed by the older {seen}"
         is_quick = not (tab.pause or tab.reloads or schedule.is_tight)
         if goes_on and is_quick and not schedule.faults:
-            yield "gaps", f"{before} is needlessly followed by {seen}"
+            renewals += 1  # each deletion causes one
+            if renewals > sum(line.startswith("wipe") for line in seen.detail[0]):
+                yield "gaps", f"{before} is needlessly followed by {seen}"
 
 
 def _is_next(before, seen, published):

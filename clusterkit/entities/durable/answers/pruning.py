@@ -18,7 +18,7 @@ from clusterkit.store.dialect import Dialect
 from clusterkit.store.index_build import build
 from clusterkit.store.indexes import TableIndex
 from clusterkit.store.schema import EXPIRING
-from clusterkit.store.sweep import FEW, STEP, TIMEOUT, Garbage, sweep_table
+from clusterkit.store.sweep import STEP, TIMEOUT, Garbage, sweep_table
 
 if TYPE_CHECKING:
     from clusterkit.store.database import Database
@@ -61,7 +61,7 @@ async def prune(database: Database) -> bool:
         await sweep_table(_EXPIRED, database)
         return False
     work, removed = partial(_EXPIRED.remove, _OLDEST), STEP
-    while removed > FEW:  # answers expire all the time
+    while removed > STEP // 100:  # answers expire all the time
         removed = await database.transact(work, timeout=TIMEOUT)
     return True
 
