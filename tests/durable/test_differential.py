@@ -28,7 +28,7 @@ def forget_the_watchers(activation, *_):
 
 FAULTS = {
     "a read revives a deleted key": (
-        (creation, "release_for_message", creation.release),
+        ("clusterkit.store.snapshots.DELETED", 1 << 63),
         r"the store differs.*\n\['states'\]",
     ),
     "a watcher creates a row": (
