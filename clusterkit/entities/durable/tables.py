@@ -4,11 +4,8 @@ from __future__ import annotations
 
 from enum import Enum
 from functools import partial
-from math import inf
 from struct import unpack
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
-
-import trio
 
 from clusterkit.entities.durable.answers.pruning import prune_regularly
 from clusterkit.entities.durable.parts import CALLERS, KEYS, PAGES
@@ -20,6 +17,7 @@ from clusterkit.store.parts import to_json
 from clusterkit.store.rows import MAX_KIND, check_text
 from clusterkit.store.schema import DURABLE, TASKS, Addition, add_view, prepare_addition
 from clusterkit.store.snapshots import read_branch, read_snapshots, read_versions
+from clusterkit.store.store_clock import StoreClock
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -120,10 +118,9 @@ class Tables:
         self._loads = BatchQueue(database, self._load_batch)
         self._look_ups = BatchQueue(database, self._look_up_batch)
         self._reads: dict[Branch, BatchQueue[tuple[str, str], list[Row]]] = {}
-        self._time = trio.lowlevel.current_clock().current_time
-        self._ahead = 0.0
+        self._clock = StoreClock()
         self._is_prepared = False
-        database.add_clock_user(self)
+        database.add_clock_user(self._clock)
 
     def __repr__(self) -> str:
         return f"<Tables of {self.database.location}>"
@@ -146,15 +143,7 @@ class Tables:
 
     def now(self) -> int:
         """Return the store's time in microseconds, counted on from the last load or check."""
-        return int(self._time() * 1e6 + self._ahead)
-
-    def until_due(self, transaction: Transaction) -> float:
-        """Return infinity, since nothing here waits for the clock; see `ClockUser`."""
-        return inf
-
-    def clock_skipped(self, seconds: float) -> None:
-        """Move `now` along with the clock of a simulated store."""
-        self._ahead += seconds * 1e6
+        return self._clock.now()
 
     async def load(self, kind: str, key: str) -> Loaded:
         """Return the value of an entity and the rows of the branches.
@@ -206,7 +195,7 @@ class Tables:
         """
         work = OneStatement(read_versions, [one[:2] for one in expected])
         found, _ = await self.database.request(work, "read")
-        self._set_clock(found[0][0])
+        self._clock.update(found[0][0])
         return [
             holds(one[2], version, now)
             for one, (now, version) in zip(expected, found, strict=True)
@@ -226,7 +215,7 @@ class Tables:
             read_snapshots, keys, self._branches, self._loads.limit.room
         )
         found = await self.database.read_replicated(work)
-        self._set_clock(found[0].now)
+        self._clock.update(found[0].now)
         return [
             Loaded(-now if version is None else version, data, rows, now, is_deleted)
             for now, version, data, rows, is_deleted in found
@@ -250,9 +239,6 @@ class Tables:
         for row in rows:
             answers[owners[row[0]]].append(row[1:])
         return answers
-
-    def _set_clock(self, now: int) -> None:
-        self._ahead = now - self._time() * 1e6
 
 
 def _prepare(addition: Addition, store: str, transaction: Transaction) -> None:
