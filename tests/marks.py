@@ -11,7 +11,13 @@ import os
 
 import pytest
 
+from clusterkit.settings.environment import EARLIER_TEST_VARIABLES, TEST_PREFIX
 from clusterkit.testing import simulated
+
+# The earlier name of a variable still works. `conftest.py` imports this before any test.
+for _name, _text in list(os.environ.items()):
+    if _earlier := EARLIER_TEST_VARIABLES.fullmatch(_name):
+        os.environ.setdefault(TEST_PREFIX + _earlier[1], _text)
 
 LONG = os.environ.get("CLUSTERKIT_LONG") == "1"
 

@@ -37,21 +37,14 @@ NO_SETTINGS: Final = frozenset(
 )
 """Variables of a node that are not settings: secrets, and the name of the file."""
 
-TEST_VARIABLES: Final = frozenset(
-    f"{PREFIX}{name}"
-    for name in (
-        "SEEDS",
-        "SCHEDULES",
-        "CHAOS",
-        "FUZZ",
-        "GUIDES",
-        "YARDSTICKS",
-        "FRAMEWORKS",
-        "STORE_FAULTS",
-        "LONG",
-    )
+TEST_PREFIX: Final = f"{PREFIX}TEST_"
+"""Begins the variables of clusterkit's own tests, which settings ignore."""
+
+EARLIER_TEST_VARIABLES: Final = re.compile(
+    rf"{PREFIX}(CHAOS|CROWD|FRAMEWORKS|FUZZ|GUIDES|LONG|RULES|SCHEDULES|SEEDS"
+    r"|STORE_FAULTS|YARDSTICKS)"
 )
-"""Variables for clusterkit's own tests and benchmark."""
+"""The names that were released without `TEST_PREFIX`. Add none."""
 
 _LINKS: Final = re.compile(
     rf"{PREFIX}(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_\w+)?)"
@@ -98,4 +91,6 @@ def _of_tests(name: str, text: str) -> bool:
 
     `CLUSTERKIT_SEEDS` is only if it is a number: addresses are meant for a node.
     """
-    return name in TEST_VARIABLES and (name != f"{PREFIX}SEEDS" or text.isdigit())
+    if name == f"{PREFIX}SEEDS":
+        return text.isdigit()
+    return name.startswith(TEST_PREFIX) or bool(EARLIER_TEST_VARIABLES.fullmatch(name))

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from clusterkit import errors
 from clusterkit.config import NOT_TIMES, Config
-from clusterkit.settings.environment import TEST_VARIABLES
+from clusterkit.settings.environment import TEST_PREFIX
 from clusterkit.settings.table import ROWS, Row
 
 FOLDER = Path(__file__).parents[2] / "docs" / "reference"
@@ -243,8 +243,8 @@ def settings() -> str:
                     "The [cookie](../how-to/cookie.md) itself. It is not allowed in the file and never shown.",
                 ),
                 (
-                    ", ".join(f"`{name}`" for name in sorted(TEST_VARIABLES)),
-                    "Variables of clusterkit's own tests; a node ignores them. Nodes to meet are in `CLUSTERKIT_MEET`, not in `CLUSTERKIT_SEEDS`.",
+                    f"`{TEST_PREFIX}…`",
+                    "Variables of clusterkit's own tests; a node ignores them, and their earlier names without `TEST_`. Nodes to meet are in `CLUSTERKIT_MEET`, not in `CLUSTERKIT_SEEDS`.",
                 ),
                 (
                     "`CLUSTERKIT_SERVICE_HOST`, `CLUSTERKIT_PORT_7022_TCP` and the like, and `CLUSTERKIT_PORT` if it begins with `tcp://`",

@@ -370,6 +370,9 @@ def test_very_long_names_and_values_are_cut_in_errors(file):
 @pytest.mark.parametrize(
     ("name", "text"),
     [
+        ("CLUSTERKIT_TEST_ANYTHING", "x"),
+        ("CLUSTERKIT_RULES", "1"),
+        ("CLUSTERKIT_CROWD", "40"),
         ("CLUSTERKIT_SEEDS", "200"),
         ("CLUSTERKIT_SCHEDULES", "10000"),
         ("CLUSTERKIT_CHAOS", "1"),
