@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from contextlib import nullcontext
 from math import inf
-from typing import TYPE_CHECKING, Any, ClassVar, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Protocol
 
 import trio
 
@@ -32,12 +32,15 @@ from clusterkit.trio_internals import ties_of, unpark
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+    from contextlib import AbstractContextManager
     from contextvars import Context
 
     from clusterkit.actors.entity import Entity, Keeper, Reminder
     from clusterkit.entities.host import EntityHost
     from clusterkit.entities.kind import Kind
     from clusterkit.entities.last_save import LastSave
+    from clusterkit.entities.stored_value import StoredValue
 
 _MERGE: Final = object()
 """The internal message that gives `merge` its turn."""
@@ -46,6 +49,19 @@ FUTILE_RUNS: Final = 10
 FUTILE_PAUSE: Final = 1.0
 """After so many runs in a row that leave as many messages as the one before, the next
 waits so many seconds, or for a new message. `init` may send the cast that crashes it."""
+
+
+class RowEdit(Protocol):
+    """An operator's change of an entity's row; `inspection.rows` implements it."""
+
+    def change(self, revision: int, data: bytes | None, /) -> bytes | None:
+        """Return the new data for a row, or None to leave the row as it is."""
+
+    def logged(self) -> AbstractContextManager[None]:
+        """Return a context that logs the write."""
+
+    async def wait_for(self, condition: Callable[[], bool]) -> None:
+        """Wait until a condition holds. Raise `CallTimeout` if that takes too long."""
 
 
 class Activation(EntityProcess):
@@ -79,6 +95,7 @@ class Activation(EntityProcess):
     )
 
     own_calls: ClassVar[tuple[str, ...]] = (LOCATE, REMIND)
+    has_gate: ClassVar[bool] = False
 
     def __init__(self, host: EntityHost, kind: Kind, name: str) -> None:
         super().__init__(host, kind, name)
@@ -123,6 +140,49 @@ class Activation(EntityProcess):
         """Return whether it has nothing to do."""
         has_work = self.mailbox.queue or self.has_open_calls() or self.has_tasks()
         return self.has_key and self.is_waiting() and not has_work
+
+    def is_at_rest(self) -> bool:
+        """Return whether the entity neither runs nor has a last save to make."""
+        return not self.is_running and self.last_save is None
+
+    # Feeds, holds and inspection reach the stored state only through the next five
+    # methods and the turn methods of `Loop`. A durable activation overrides them all.
+
+    def stored_row(self) -> StoredValue | None:
+        """Return the entity's row with its version, or None if it has no row.
+
+        A last save that follows moves the returned object to the new version.
+        """
+        return self.stored
+
+    def has_failed_to_save(self) -> bool:
+        """Return whether a write of this run has failed, so that its state is void."""
+        return self.stored is not None and self.stored.is_fenced
+
+    async def wait_until_settled(self) -> None:
+        """Wait until no finished turn waits for the store. Here none ever does."""
+
+    def encoded_state(self) -> tuple[bytes, bool] | None:
+        """Return the state after the last turn as a row, and whether it is committed.
+
+        The result is None if the activation keeps no such copy.
+        """
+        return None
+
+    async def edit_row(self, edit: RowEdit) -> tuple[int, int] | None:
+        """Apply an edit to an entity that is not at rest, or stop the entity for it.
+
+        The caller must keep a further run from starting.
+
+        Returns:
+            The revisions before and after the edit. None means that the entity has
+            stopped, and that the caller has to write the row itself.
+        """
+        self.close("shutdown")
+        await edit.wait_for(self.is_at_rest)
+        return None
+
+    # Lifecycle.
 
     def close(self, reason: str) -> None:
         """Stop the entity after its current message."""

@@ -13,13 +13,12 @@ from __future__ import annotations
 
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, cast as typed
+from typing import TYPE_CHECKING
 
 from clusterkit.runtime.process.loop import STEP
 
 if TYPE_CHECKING:
     from clusterkit.entities.activation import Activation
-    from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.runtime.process.tasks import Tasks
 
 
@@ -83,8 +82,7 @@ class Holds:
             )
 
     async def _decide(self, activation: Activation, hold: _Hold) -> None:
-        if activation.has_gate:  # a task begins after its commit
-            await typed("DurableActivation", activation).gate.wait_until_empty()
+        await activation.wait_until_settled()  # a task begins only after its commit
         if not self._is_open(activation, hold):
             return
         tasks, since = activation.tasks, min(hold.since, self._latest_start)

@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from clusterkit.entities.directory import Directory
     from clusterkit.entities.durable.host import DurableHost
     from clusterkit.entities.kind import EntityFactory, EntityStatistics
+    from clusterkit.net.peer import Peer
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.store.store import Store
 
@@ -52,7 +53,7 @@ MAX_POSTPONED: Final = 1000
 
 
 class EntityHost:
-    """Runs the entities of one node.
+    """Runs the entities of one node. It is the `EntityActivator` of the runtime.
 
     Args:
         factories: The class of each kind.
@@ -120,9 +121,7 @@ class EntityHost:
         self._throttle = LogThrottle(runtime.now, silence=10.0)
         self._seldom_postponed = LogThrottle(runtime.now)
         self.hibernation = Hibernation(self)
-        runtime.activate = self.activate
-        runtime.activate_for_cast = self.activate_for_cast
-        runtime.inbound.enlist = self.waiting.enlist
+        runtime.entities = self
         self.drain = Drain(self, members)
         gossip.around_leave = self.drain.leaving
 
@@ -217,6 +216,10 @@ class EntityHost:
             if max(self.waiting.beyond_mark()) >= 0:
                 raise
         return self.waiting.add(self.kinds[name.partition("/")[0]], name, 0)
+
+    def activate_later(self, name: str, peer: Peer, size: int) -> Activation | None:
+        """Put an entity on the waiting list for a peer's cast; None if that is refused."""
+        return self.waiting.enlist(name, peer, size)
 
     def no_room(self, name: str) -> MailboxFull:
         """Return the error for a message to an entity that has no room to start."""

@@ -170,7 +170,9 @@ class FeedHost:
             MailboxFull: This host has no room for the entity.
         """
         self._class_of(name)
-        process = self.runtime.registry.get(name) or self.runtime.activate(name)
+        process = self.runtime.registry.get(name) or self.runtime.entities.activate(
+            name
+        )
         if process is None:
             raise Moved
         return process

@@ -7,7 +7,7 @@ event which it shows. On a durable entity it is a read, and waits at the gate.
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any, cast as typed
+from typing import TYPE_CHECKING, Any
 
 from clusterkit.actors.feeds import feeds_of
 from clusterkit.actors.runner import call_method
@@ -18,7 +18,6 @@ from clusterkit.runtime.faults import is_an_answer, text_of
 
 if TYPE_CHECKING:
     from clusterkit.actors.feeds import Feed
-    from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.feeds.cursor import Cursor
     from clusterkit.feeds.topic import EventLog, Topic
     from clusterkit.runtime.process.process import Process
@@ -40,23 +39,13 @@ def feed_of(cls: type, name: str) -> Feed[Any, Any]:
 def take_snapshot(process: Process, topic: Topic) -> None:
     """Answer the waiting watches of a feed; call it in the actor's task."""
     cursors, topic.waiting = list(topic.waiting), {}
-    held, hold = topic.source.held, None
-    if process.has_gate:
-        from clusterkit.entities.durable.outcome import undo  # noqa: PLC0415
-
-        activation = typed("DurableActivation", process)
-        turn = activation.begin()
-        found = _encoded(process, topic)
-        undo(turn)  # no commit would have what the method has changed
-        hold = held.hold_until_commit(turn)
-        activation.end(turn)
-    else:
-        found = _encoded(process, topic)
+    held = topic.source.held
+    outcome, found = held.read(process, partial(_encoded, process, topic))
     if isinstance(found, bytes):
         topic.log = topic.source.host.new_log() if topic.log is None else topic.log
-        held.add(hold, partial(_answer, cursors, topic.log, found))
+        held.add(outcome, partial(_answer, cursors, topic.log, found))
     else:
-        held.add(hold, partial(_refuse, cursors, found))
+        held.add(outcome, partial(_refuse, cursors, found))
 
 
 def _encoded(process: Process, topic: Topic) -> bytes | BaseException:

@@ -9,19 +9,18 @@ from __future__ import annotations
 
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Any, Final, cast as typed
+from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from clusterkit.entities.entity_process import EntityProcess
-from clusterkit.entities.stored_value import StoredValue
+from clusterkit.entities.activation import Activation
 from clusterkit.errors import CallError, Moved
 from clusterkit.feeds.held import HeldEvents
 from clusterkit.feeds.snapshot import take_snapshot
 from clusterkit.runtime.process.loop import BETWEEN, INFO
 
 if TYPE_CHECKING:
-    from clusterkit.entities.durable.activation import DurableActivation
+    from clusterkit.entities.stored_value import StoredValue
     from clusterkit.feeds.host import FeedHost
     from clusterkit.feeds.topic import Topic
     from clusterkit.runtime.process.process import Process
@@ -86,7 +85,7 @@ class Source:
         if held.size > 2 * self.host.budget.size * len(self.topics):
             self.start_over()
         else:
-            held.add(held.hold_for(process), partial(topic.append, data), len(data))
+            held.add(held.outcome_for(process), partial(topic.append, data), len(data))
 
     def start_over(self) -> None:
         """Give all watchers a new snapshot."""
@@ -161,10 +160,11 @@ class Source:
         is_sound = self.process is process and _is_sound(process, reason)
         self.process = self._visit = None
         if is_sound:
-            self.held.release_last_turn()
+            self.held.release_last_turn(process)
         is_idle = is_sound and reason == "idle"
-        if is_idle and (self._shows_start or _row_of(process) is not None):
-            self.row = _row_of(process)
+        row = process.stored_row() if isinstance(process, Activation) else None
+        if is_idle and (self._shows_start or row is not None):
+            self.row = row
         elif reason != "gone":
             self._end_epochs()
             self._shows_start = is_idle
@@ -176,16 +176,5 @@ class Source:
 
 def _is_sound(process: Process, reason: str) -> bool:
     """Return whether the changes of a run that has ended count."""
-    if process.has_gate:
-        has_failed = typed("DurableActivation", process).gate.failure is not None
-    else:
-        row = _row_of(process)
-        has_failed = row is not None and row.is_fenced
+    has_failed = isinstance(process, Activation) and process.has_failed_to_save()
     return not has_failed and process.crash is None and reason != "stale"
-
-
-def _row_of(process: Process) -> StoredValue | None:
-    if process.has_gate:
-        return StoredValue(typed("DurableActivation", process).gate.version)
-    # The last save, which follows, moves this object to its version.
-    return process.stored if isinstance(process, EntityProcess) else None

@@ -7,14 +7,7 @@ from typing import TYPE_CHECKING, Any
 from clusterkit.actors.turn import WAKE, current_turn
 from clusterkit.errors import ConfigError, NoSuchHandler, Rejected
 from clusterkit.inspection.ending import stop
-from clusterkit.inspection.exclusion import (
-    busy,
-    came_true,
-    excluded,
-    is_at_rest,
-    patience,
-    renew_feeds,
-)
+from clusterkit.inspection.exclusion import excluded, renew_feeds, wait_for_entity
 from clusterkit.inspection.search import name_of
 from clusterkit.inspection.sender import EarlierRelease, ask
 from clusterkit.names import check_timeout, entity_name
@@ -68,8 +61,7 @@ async def delete(request: Request) -> dict[str, Any]:
         if (activation := request.activation) is not None:
             if ran := activation.is_running:
                 await stop(activation, request.requester.name)
-            if not await came_true(lambda: is_at_rest(activation), patience()):
-                raise busy(request.name)
+            await wait_for_entity(request.name, activation.is_at_rest)
             existed, activation.values = bool(activation.values), ()
 
         def found_any() -> bool:

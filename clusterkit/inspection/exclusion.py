@@ -16,7 +16,6 @@ from clusterkit.errors import CallTimeout
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
-    from clusterkit.entities.activation import Activation
     from clusterkit.inspection.request import Request
 
 LOOKS_AGAIN: Final = 0.01
@@ -55,17 +54,13 @@ async def came_true(condition: Callable[[], bool], seconds: float) -> bool:
     return condition()
 
 
-def is_at_rest(activation: Activation) -> bool:
-    """Return whether an entity neither runs nor has a last save to make."""
-    return not activation.is_running and activation.last_save is None
-
-
-def busy(name: str) -> CallTimeout:
-    """Return the error for a repair that has waited for an entity in vain."""
-    return CallTimeout(
-        f"{name} is busy, so nothing was changed; `show {name}` says where it waits, "
-        f"and `entity end {name}` ends it"
-    )
+async def wait_for_entity(name: str, condition: Callable[[], bool]) -> None:
+    """Wait for a condition of an entity. Raise `CallTimeout` if it stays busy."""
+    if not await came_true(condition, patience()):
+        raise CallTimeout(
+            f"{name} is busy, so nothing was changed; `show {name}` says where it waits, "
+            f"and `entity end {name}` ends it"
+        )
 
 
 def renew_feeds(request: Request) -> None:

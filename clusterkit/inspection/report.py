@@ -26,7 +26,7 @@ from clusterkit.actors.durable import DurableEntity
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.actors.server import GenServer
 from clusterkit.cluster.reserved_names import COMMAND
-from clusterkit.entities.durable.activation import DurableActivation
+from clusterkit.entities.activation import Activation
 from clusterkit.entities.reminders import sql
 from clusterkit.entities.reminders.schedule import SECOND
 from clusterkit.errors import NoSuchActor, StoreError
@@ -83,10 +83,14 @@ def _process_of(request: Request) -> Process | None:
     raise NoSuchActor(f"no actor {name!r:.300} runs on {runtime.name}; {remedy}")
 
 
+def _encoded_state(process: Process | None) -> tuple[bytes, bool] | None:
+    """Return an entity's copy of its state, which can be read even during a turn."""
+    return process.encoded_state() if isinstance(process, Activation) else None
+
+
 async def _read_between_turns(report: _Report, process: Process) -> bool:
     """Let a busy actor fill the report after its turn; return whether it has in time."""
-    is_durable = isinstance(process, DurableActivation)  # keeps its last turn's state
-    if process.awaits_message or process.state != "running" or is_durable:
+    if process.awaits_message or process.state != "running" or _encoded_state(process):
         return False
     done, errors = trio.Event(), []
 
@@ -211,11 +215,10 @@ class _Report:
             self._note("in the middle of a turn, so it may be half changed")
 
     def _read_durable(self, process: Process | None) -> None:
-        if isinstance(process, DurableActivation) and hasattr(process, "kept"):
+        if (state := _encoded_state(process)) is not None:
+            row, is_committed = state
             note = "its last changes are not committed yet"
-            self._read_row(
-                process.kept.row, note if process.gate.holds_changes else None
-            )
+            self._read_row(row, None if is_committed else note)
         else:
             self._lacks_row = True
 

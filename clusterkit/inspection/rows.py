@@ -9,28 +9,32 @@ from __future__ import annotations
 import logging
 from contextlib import nullcontext
 from functools import partial
-from typing import TYPE_CHECKING, Any, cast as typed
+from typing import TYPE_CHECKING, Any
 
 from clusterkit.errors import BadArguments, ConfigError, Stale
-from clusterkit.inspection.edit_turn import EditTurn
-from clusterkit.inspection.exclusion import (
-    busy,
-    came_true,
-    excluded,
-    is_at_rest,
-    patience,
-    renew_feeds,
-)
+from clusterkit.inspection.exclusion import excluded, renew_feeds, wait_for_entity
 from clusterkit.inspection.row_check import checked_row, loaded_row, refuse_new_fields
 from clusterkit.wire.state.form import errors_without_values
 
 if TYPE_CHECKING:
     from collections.abc import Callable
-    from contextlib import AbstractContextManager
 
-    from clusterkit.entities.durable.activation import DurableActivation
-    from clusterkit.inspection.edit_turn import Change
     from clusterkit.inspection.request import Request
+
+
+class _Edit:
+    """The `RowEdit` of a request: makes the new row, logs its write, and limits the wait."""
+
+    def __init__(
+        self,
+        request: Request,
+        change: Callable[[int, bytes | None], bytes | None],
+        event: str,
+        level: int,
+    ) -> None:
+        self.change = change
+        self.logged = partial(request.logged, event, level)
+        self.wait_for = partial(wait_for_entity, request.name)
 
 
 async def read(request: Request) -> dict[str, Any]:
@@ -78,7 +82,9 @@ async def write(
         return row
 
     level = logging.WARNING if strict is True else logging.INFO  # an import has many
-    outcome, new = await _apply(request, change, "entity_written", level)
+    outcome, new = await _apply(
+        request, _Edit(request, change, "entity_written", level)
+    )
     return {"outcome": outcome, "revision": new}
 
 
@@ -96,29 +102,28 @@ async def rewrite(request: Request) -> bool:
             row = None if old is None else checked_row(request, old)
         return None if row == old else row
 
-    outcome, _ = await _apply(request, change, "entity_rewritten", logging.INFO)
+    edit = _Edit(request, change, "entity_rewritten", logging.INFO)
+    outcome, _ = await _apply(request, edit)
     return outcome != "unchanged"
 
 
-async def _apply(
-    request: Request, change: Change, event: str, level: int
-) -> tuple[str, int]:
-    """Save what a function makes of the row; return the outcome and the revision."""
+async def _apply(request: Request, edit: _Edit) -> tuple[str, int]:
+    """Apply an edit to the row; return the outcome and the revision."""
     store, names = request.store, (request.kind_name, request.key)
-    logged = partial(request.logged, event, level)
     async with excluded(request):
         while True:
             revision, old = await store.load_encoded(*names)
-            row, activation = change(revision, old), request.activation
-            is_settled = activation is None or is_at_rest(activation)
-            if row is None and (is_settled or request.hosted_kind().is_durable):
+            row, activation = edit.change(revision, old), request.activation
+            if activation is not None and activation.is_at_rest():
+                activation = None
+            if row is None and (activation is None or request.hosted_kind().is_durable):
                 return "unchanged", revision
             try:
-                if row is not None and is_settled:
-                    with logged():
+                if activation is None:
+                    with edit.logged():
                         new = await store.save_encoded(*names, revision, row)
                     renew_feeds(request)
-                elif (done := await _through_entity(request, change, logged)) is None:
+                elif (done := await activation.edit_row(edit)) is None:
                     continue
                 else:
                     revision, new = done
@@ -129,21 +134,6 @@ async def _apply(
             if request.host and (durables := request.host.durables) is not None:
                 durables.versions.note_stored(*names, row)
             return "replaced" if revision else "created", new
-
-
-async def _through_entity(
-    request: Request, change: Change, logged: Callable[[], AbstractContextManager[None]]
-) -> tuple[int, int] | None:
-    """Return the revisions before and after a turn; None once the entity has stopped."""
-    activation = request.activation
-    assert activation is not None  # noqa: S101 - the caller has just seen it
-    if activation.has_gate:
-        durable = typed("DurableActivation", activation)
-        return await EditTurn(durable, change, logged).run()
-    activation.close("shutdown")
-    if not await came_true(partial(is_at_rest, activation), patience()):
-        raise busy(request.name)
-    return None
 
 
 def _outdated(name: str, expected: int, found: int) -> Stale:

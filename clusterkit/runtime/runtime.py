@@ -3,7 +3,7 @@
 `outbound` sends calls and casts, `inbound` receives what peers send, `calls` has the
 calls that wait for an answer, `inbound_calls` those that this node has to answer, and
 `registry` finds an actor by its name. The runtime uses the links of the kernel and has
-no sockets of its own.
+no sockets of its own. `seams` lists what higher layers plug into it.
 """
 
 from __future__ import annotations
@@ -41,6 +41,7 @@ from clusterkit.runtime.process.turns import SHARED_TURNS
 from clusterkit.runtime.receive.inbound import Inbound
 from clusterkit.runtime.receive.open_calls import InboundCalls
 from clusterkit.runtime.registry import Registry
+from clusterkit.runtime.seams import NoEntities
 from clusterkit.runtime.send.call_cycles import Cycles
 from clusterkit.runtime.send.durable_calls import DurableCalls
 from clusterkit.runtime.send.entity_router import Router
@@ -75,6 +76,7 @@ if TYPE_CHECKING:
     from clusterkit.net.peer import Peer
     from clusterkit.runtime.fastpath.send import Callers
     from clusterkit.runtime.process.restart_strategy import Children
+    from clusterkit.runtime.seams import EntityActivator, LoopBindingFactory
     from clusterkit.runtime.send.envelope import Envelope, Resolver
     from clusterkit.runtime.watch.cursor import Cursor
     from clusterkit.runtime.watch.watcher import Watcher
@@ -115,9 +117,7 @@ class Runtime:
         durable: Knows the durable kinds, and numbers the calls to them.
         router: Knows the owners of entities.
         resolver: Finds the node of a message that names none; on a node, the router.
-        activate: Returns a new entity for a name that is not in the registry; None if
-            this node hosts no such kind. Raises `MailboxFull` if it has no room.
-        activate_for_cast: The same for a cast from this node, which may wait for room.
+        entities: Creates the entity for a name that is not in the registry.
         feeds: Serves those who watch its actors; None until the first one comes.
         watcher: Has the feeds that it watches; None until its first subscription.
         copies: As `copy_local`.
@@ -167,7 +167,7 @@ class Runtime:
         self.thread = ThreadGuard.here()
         self.foreign = ForeignThread(self.thread)
         self.home: Any = None
-        self.make_home: Callable[[], Any] | None = None
+        self.make_home: LoopBindingFactory | None = None
         self.here = LocalPeer(name)
         self.tools = LocalPeer(name)
         self.registry = Registry()
@@ -198,8 +198,7 @@ class Runtime:
         self.durable = DurableCalls(self)
         self.router = Router(self)
         self.resolver: Resolver = self.router
-        self.activate: Callable[[str], Process | None] = lambda _: None
-        self.activate_for_cast: Callable[[str], Process | None] = self.activate
+        self.entities: EntityActivator = NoEntities()
         self.feeds: FeedKeeper | None = None
         self.watcher: Watcher | None = None
         self.spent_at_once = 0.0

@@ -52,13 +52,13 @@ class Rule:
 
 
 @around(HeldEvents, "_settle")
-def send_undone_events(held, settle, hold, *, counts):
-    settle(held, hold, counts=True)
+def send_undone_events(held, settle, outcome, **_):
+    settle(held, outcome)
 
 
 @around(HeldEvents, "add")
-def let_tokens_overtake(held, add, hold, send, size=0):
-    return send() if hold is None else add(held, hold, send, size)
+def let_tokens_overtake(held, add, outcome, send, size=0):
+    return send() if outcome is None else add(held, outcome, send, size)
 
 
 @around(Stretch, "read")
@@ -68,10 +68,10 @@ def skip_dropped_events(stretch, read, number):
 
 RULES = {
     "events wait for their commit": Rule(
-        returns(HeldEvents, "hold_for"), "committed", mix="note"
+        returns(HeldEvents, "outcome_for"), "committed", mix="note"
     ),
     "events wait for their save": Rule(
-        returns(HeldEvents, "hold_for"), "committed", options={"is_durable": False}
+        returns(HeldEvents, "outcome_for"), "committed", options={"is_durable": False}
     ),
     "an undone turn drops its events": Rule(send_undone_events, "order", mix="refuse"),
     "the events of a task wait for earlier ones": Rule(let_tokens_overtake, "order"),

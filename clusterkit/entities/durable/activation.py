@@ -8,7 +8,9 @@ saves nothing. A run ends when its turns have passed the gate, or have failed th
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any, ClassVar, cast as typed
+from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, cast as typed
+
+import trio
 
 from clusterkit.actors.durable import later_refused, state_codec
 from clusterkit.actors.entity import REMIND
@@ -28,17 +30,19 @@ from clusterkit.entities.durable.sharing import constants_of
 from clusterkit.entities.durable.tasks.keeper import DurableTasks
 from clusterkit.entities.durable.tasks.parts import MARKS
 from clusterkit.entities.durable.turn import Turn
+from clusterkit.entities.stored_value import StoredValue
 from clusterkit.errors import BadArguments, DecodeError, NewerState, NotSaved
 from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.runtime.process.dispatch import is_wanted
-from clusterkit.runtime.process.loop import INFO
+from clusterkit.runtime.process.loop import INFO, STEP
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
-    import trio
+    from collections.abc import Callable
 
     from clusterkit.actors.durable import DurableEntity, DurableKeeper
     from clusterkit.actors.entity import Entity, Reminder
+    from clusterkit.entities.activation import RowEdit
     from clusterkit.entities.durable.answers.ticket import Ticket
     from clusterkit.entities.durable.host import DurableHost
     from clusterkit.entities.durable.late_restart import LateRestart
@@ -46,6 +50,8 @@ if TYPE_CHECKING:
     from clusterkit.errors import CallError, RemoteFault, StoreError
     from clusterkit.wire.messages import Record
     from clusterkit.wire.state.row import State
+
+T = TypeVar("T")
 
 
 class DurableActivation(Activation):
@@ -83,6 +89,8 @@ class DurableActivation(Activation):
     )
 
     has_gate: ClassVar[bool] = True
+    needs_dispatch: ClassVar[bool] = True
+    self_call_advice: ClassVar[str] = ", or post to self.ref for a turn of its own"
 
     answers: Answers
     kept: State
@@ -292,6 +300,51 @@ class DurableActivation(Activation):
             self.answers.compact()
         return has_left
 
+    # The interface that it shares with other activations; `Activation` and `Loop` explain it.
+
+    def stored_row(self) -> StoredValue:
+        """Return the row with the version that was loaded or committed last."""
+        return StoredValue(self.gate.version)
+
+    def has_failed_to_save(self) -> bool:
+        """Return whether a commit or a version check of this run has failed."""
+        return self.gate.failure is not None
+
+    async def wait_until_settled(self) -> None:
+        """Wait until every finished turn is confirmed or has failed."""
+        await self.gate.wait_until_empty()
+
+    def encoded_state(self) -> tuple[bytes, bool] | None:
+        """Return the state after the last turn, and whether it is committed."""
+        has_state = hasattr(self, "kept")
+        return (self.kept.row, not self.gate.holds_changes) if has_state else None
+
+    def calling_turn(self) -> Turn | None:
+        """Return the open turn of this entity that the calling code runs in."""
+        turn: Turn | None = current_turn.get()
+        return turn if turn and not turn.has_ended and turn.activation is self else None
+
+    def after_turn(
+        self, done: Callable[[], None], undone: Callable[[], None], /
+    ) -> None:
+        """Call one function after the commit of the calling turn, or one if it is undone."""
+        turn: Turn = current_turn.get()
+        turn.after_commit(done)
+        turn.after_undo(undone)
+
+    def read_in_turn(self, read: Callable[[], T], confirmed: Callable[[], None]) -> T:
+        """Read in a turn of its own, which waits at the gate like any other."""
+        turn = self.begin()
+        value = read()
+        outcome.undo(turn)  # no commit would store what `read` has changed
+        turn.after_commit(confirmed)
+        self.end(turn)
+        return value
+
+    async def edit_row(self, edit: RowEdit) -> tuple[int, int] | None:
+        """Commit an edit as a turn, ahead of the queued messages."""
+        return await _EditTurn(self, edit).run()
+
     # What `DurableEntity` uses.
 
     def get_state(self, entity: DurableEntity[Any]) -> Any:
@@ -417,6 +470,72 @@ class DurableActivation(Activation):
             del self.kept
         if self.is_loaded:
             del self.answers
+
+
+class _EditTurn:
+    """Replaces the state of a running entity between two messages, for an operator.
+
+    The entity takes no message until the commit. Then its run ends, since `init` may have
+    derived attributes from the old state. Messages and durable tasks wait for the next run.
+    The run goes on if only the encoding of the row changes, as with `entity rewrite`.
+    """
+
+    def __init__(self, activation: DurableActivation, edit: RowEdit) -> None:
+        self._activation, self._edit = activation, edit
+        self._has_begun = self._is_given_up = False
+        self._done = trio.Event()
+        self._revisions: tuple[int, int] | None = None
+        self._error: Exception | None = None
+
+    async def run(self) -> tuple[int, int] | None:
+        """Let the entity's task make the edit, and wait for it in the request's task."""
+        activation, step = self._activation, [STEP, self._step]
+        activation.mailbox.put_first(step)
+        try:
+            await self._edit.wait_for(
+                lambda: self._has_begun or not activation.is_running
+            )
+            if self._has_begun:
+                await self._done.wait()
+        finally:
+            self._is_given_up = True
+            activation.mailbox.withdraw_internal(step)
+        if self._error is not None:
+            raise self._error
+        return self._revisions
+
+    async def _step(self) -> None:
+        self._has_begun = True
+        try:
+            await self._commit()
+        except Exception as error:  # noqa: BLE001 - it fails the request, not the entity
+            self._error = error
+        finally:
+            self._done.set()
+
+    async def _commit(self) -> None:
+        activation, gate = self._activation, self._activation.gate
+        await gate.wait_until_empty()
+        store = activation.host.store
+        revision, old = await store.load_encoded(activation.kind.name, activation.key)
+        if gate.failure is not None or self._is_given_up:
+            return
+        if (row := self._edit.change(revision, old)) is None:
+            self._revisions = revision, revision
+            return
+        before, activation.kept = activation.kept.row, activation.state_of(row)
+        with self._edit.logged():
+            turn = activation.begin()
+            turn.changes_value, turn.value = True, row
+            activation.end(turn)
+            await gate.wait_until_empty()
+            if (failure := activation.gate.failure) is not None:
+                raise failure
+        self._revisions = revision, gate.version
+        if activation.kept.row != before:
+            activation.close("shutdown")
+        if activation.runtime.feeds is not None:  # before the events of the next turn
+            activation.runtime.feeds.outdated(activation.name)
 
 
 class _GatedCaller(Caller):

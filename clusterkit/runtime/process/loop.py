@@ -11,13 +11,14 @@ from __future__ import annotations
 
 import logging
 from math import inf
-from typing import TYPE_CHECKING, Any, ClassVar, Final, cast as typed
+from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeVar, cast as typed
 
 import trio
 
 from clusterkit.actors.class_options import setting
 from clusterkit.actors.runner import run_method
-from clusterkit.actors.server import Caller, GenServer
+from clusterkit.actors.server import Caller, GenServer, concurrent_caller
+from clusterkit.actors.tasks import is_beside_turns
 from clusterkit.actors.typecheck.arguments import misfit_behind
 from clusterkit.core.restart_intensity import RestartWindow
 from clusterkit.errors import (
@@ -45,6 +46,8 @@ if TYPE_CHECKING:
     from clusterkit.runtime.process.task_turn import TaskTurn
     from clusterkit.runtime.process.tasks import Tasks
     from clusterkit.runtime.runtime import Runtime
+
+T = TypeVar("T")
 
 # Record kinds that never leave the process: [INFO, message], [STOP],
 # [FAILED, error, event], [BETWEEN, function], which runs between two handlers, and
@@ -134,8 +137,11 @@ class Loop:
     own_calls: ClassVar[tuple[str, ...]] = ()
     """The private events that `handle_call` answers; a hook for entities."""
 
-    has_gate: ClassVar[bool] = False
+    needs_dispatch: ClassVar[bool] = False
     """Whether each message has to pass its `dispatch`, so that no shortcut may take one."""
+
+    self_call_advice: ClassVar[str] = ""
+    """Further advice in the error for a handler that calls its own actor."""
 
     hibernates: bool = False
     """Whether the loop returns `IDLE` when it has nothing to do; entities set it."""
@@ -221,6 +227,36 @@ class Loop:
         """
         self.mailbox.put_internal([STEP, step, *event])
 
+    def calling_turn(self) -> object | None:
+        """Return what identifies the turn of this actor that the calling code runs in.
+
+        The result is None in a task or a concurrent handler. An actor whose turns are no
+        transactions has no object for a turn, and returns itself.
+        """
+        is_idle = self.awaits_message and self.current is None
+        is_concurrent = concurrent_caller.get() is not None
+        return None if is_idle or is_concurrent or is_beside_turns() else self
+
+    def after_turn(
+        self, done: Callable[[], None], _undone: Callable[[], None], /
+    ) -> None:
+        """Call the first function when the calling turn has succeeded.
+
+        The second is called if the turn is rolled back, which only a durable entity does.
+        Neither is called if the run ends first.
+        """
+        self.mailbox.put_first([BETWEEN, done])
+
+    def read_in_turn(self, read: Callable[[], T], confirmed: Callable[[], None]) -> T:
+        """Return what `read` finds in the actor. Call this between two messages.
+
+        `confirmed` is called when others may see the result. That is at once, unless the
+        store has to confirm the state first.
+        """
+        value = read()
+        confirmed()
+        return value
+
     def pause(self) -> None:
         """Stop handling messages, but keep those that arrive."""
         self.runtime.thread.require()
@@ -259,7 +295,8 @@ class Loop:
         self.open_nurseries = len(me.child_nurseries)
         queue = mailbox.queue
         passes = chain.passes_for(self) if chain.is_active else None
-        cast, call = _INLINED if self.runtime.inlines and not self.has_gate else _NONE
+        inlines = self.runtime.inlines and not self.needs_dispatch
+        cast, call = _INLINED if inlines else _NONE
         turn, since, stride = 0, 0, 1
         turn_began = looked = time()
         if self.runtime.inbound_calls.batch.peers:

@@ -30,8 +30,6 @@ from clusterkit.wire import messages as m
 from clusterkit.wire.codec import too_large
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from clusterkit.events import Event
     from clusterkit.net.peer import Peer
     from clusterkit.runtime.process.process import Process
@@ -58,14 +56,11 @@ class Inbound:
         undelivered: Casts from this node that may not have arrived, by peer.
         refused: Casts from this node that a full mailbox refused, by peer.
         streams: Handles the records of streams.
-        enlist: Returns an entity that waits for room on this full host, for a peer's
-            cast of some bytes; None if the cast is refused.
     """
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
         self._shortcuts = shortcuts_by_kind()
-        self.enlist: Callable[[str, Peer, int], Process | None] = lambda *_: None
         self._has_chokes = False
         self.undelivered: Counter[str] = Counter()
         self.refused: Counter[str] = Counter()
@@ -142,11 +137,11 @@ class Inbound:
     def _activate(self, peer: Peer, record: Record, size: int) -> Process | None:
         """Return a new entity for a message that has no actor; else refuse it."""
         runtime, actor = self._runtime, record[m.ACTOR]
-        is_cast = record[m.KIND] == m.CAST
+        entities, is_cast = runtime.entities, record[m.KIND] == m.CAST
         try:
-            process = runtime.activate(actor)
+            process = entities.activate(actor)
         except MailboxFull as error:
-            process = self.enlist(actor, peer, size) if is_cast else None
+            process = entities.activate_later(actor, peer, size) if is_cast else None
             if not is_cast:
                 runtime.drop_counts.refuse("mailbox_full", peer=peer.name, actor=actor)
                 runtime.inbound_calls.refuse(peer, record, error)

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
     from clusterkit.runtime.runtime import Runtime
+    from clusterkit.runtime.seams import PostInTurn
 
 
 class DurableKinds(NamedTuple):
@@ -46,11 +47,10 @@ class DurableCalls:
         wall_clock: Returns the seconds since 1970.
         store: On a host of durable kinds, the id of its store.
         token: Leads from other threads to the node's.
-        post_in_turn: There, adds a post to a turn. It takes the turn, the receiver, the
-            event, both kinds of arguments, and the metadata.
+        post_in_turn: Adds a post to a turn. Only a host of durable kinds sets it.
     """
 
-    post_in_turn: Callable[..., None]
+    post_in_turn: PostInTurn
 
     def __init__(self, runtime: Runtime) -> None:
         self.hosts: Mapping[str, DurableKinds] | None = {}

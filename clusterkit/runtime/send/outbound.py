@@ -315,7 +315,7 @@ class Outbound:
         if envelope.kind == m.CAST:
             return self._cast_here(envelope)
         runtime, actor, event = self._runtime, envelope.actor, envelope.event
-        process = runtime.registry.get(actor) or runtime.activate(actor)
+        process = runtime.registry.get(actor) or runtime.entities.activate(actor)
         if process is None:
             raise self._no_such_actor(actor, event)
         if process.waits_for(runtime.thread.task()):
@@ -323,10 +323,8 @@ class Outbound:
             if envelope.kind == m.CALL:
                 what = (
                     "a serial handler cannot call its own actor, which waits for it: "
-                    f"write await self.{event}(…)"
+                    f"write await self.{event}(…){process.self_call_advice}"
                 )
-                if process.has_gate:
-                    what += ", or post to self.ref for a turn of its own"
             raise CallingSelf(what, to=actor, event=event)
         runtime.backpressure.require_room(process, event)
         if envelope.kind == m.CALL:
@@ -339,7 +337,7 @@ class Outbound:
         runtime, actor, event = self._runtime, envelope.actor, envelope.event
         process, backpressure = runtime.registry.get(actor), runtime.backpressure
         if process is None:
-            process = runtime.activate_for_cast(actor)
+            process = runtime.entities.activate_for_cast(actor)
         elif not envelope.may_wait:
             backpressure.require_room(process, event)
         elif not backpressure.make_room(process) and not envelope.is_admitted:

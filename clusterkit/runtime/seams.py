@@ -1,0 +1,65 @@
+"""The protocols through which higher layers plug into a `Runtime`.
+
+The runtime cannot import those layers, so they assign an object to one of its attributes.
+This table leads from each attribute to the code behind it.
+
+    attribute              protocol                  implemented in
+    entities               `EntityActivator`         entities/host.py
+    durable.post_in_turn   `PostInTurn`              entities/durable/posts/
+    feeds                  `actors.feeds.FeedKeeper` feeds/host.py
+    foreign                `ForeignThread`, a class  aio/ and blocking/
+    make_home              `LoopBindingFactory`      testing/process_loops.py
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Protocol
+
+if TYPE_CHECKING:
+    from clusterkit.net.peer import Peer
+    from clusterkit.runtime.process.process import Process
+
+
+class EntityActivator(Protocol):
+    """Creates the entity for a message whose receiver is not in the registry."""
+
+    def activate(self, name: str, /) -> Process | None:
+        """Return a new entity, or None if this node does not host its kind.
+
+        Raises:
+            MailboxFull: The node has no room for another entity.
+        """
+
+    def activate_for_cast(self, name: str, /) -> Process | None:
+        """Do the same for a cast from this node. On a full host the entity waits."""
+
+    def activate_later(self, name: str, peer: Peer, size: int, /) -> Process | None:
+        """Return an entity that waits for room, for a peer's cast of `size` bytes.
+
+        The result is None if the host refuses the cast.
+        """
+
+
+class NoEntities:
+    """The `EntityActivator` of a client, and of a node that hosts no entities."""
+
+    def activate(self, *_: object) -> None:
+        """Create nothing."""
+
+    activate_for_cast = activate_later = activate
+
+
+class PostInTurn(Protocol):
+    """Adds a post to the commit of a durable entity's turn."""
+
+    def __call__(
+        self, turn: Any, to: str, event: str, args: Any, kwargs: Any, metadata: Any, /
+    ) -> None:
+        """Add a post for the entity `to`, which is `kind/key`."""
+
+
+class LoopBindingFactory(Protocol):
+    """Binds a simulated node to an asyncio loop when the node first needs one."""
+
+    def __call__(self) -> object:
+        """Create the binding, and store it in the runtime."""
