@@ -1,11 +1,22 @@
 """The store: versioned rows in SQLite or PostgreSQL, which outlive every node.
 
-A commit of a durable entity is a save with `parts`, so both run the statement of
-`compare_and_set`. A load is one query (`snapshots`).
+`store` and `table` are what users call. `rows` collects their loads and saves in batches.
+`database` runs each request with a time limit and retries, on an `engine`: `sqlite`,
+`postgres` or the simulator's. `schema` has the SQL that creates all tables, also those of
+durable entities, and `sweep` deletes the rows that are no longer needed.
+
+Each value is a row of `ck_state`, with a version. A *save* replaces the row if it still
+has the expected version (`compare_and_set`). It also writes a random *stamp*, by which a
+retry recognises that its first attempt has taken effect. A deleted value leaves a
+*tombstone*: a row with a version and no value.
+
+A durable entity uses the same rows. Its commit is a save that also changes other tables,
+each by a `CommitStatement`, in the same transaction. Its load is one query that also
+reads other tables, each by a `LoadSubquery` (`snapshots`).
 
 A commit does not know of `indexes`. Each is the database's own index on one expression,
-which gives a row its *position*: bytes that sort as its fields do. So a page of `find`
-is one range of positions (`pages`). The database parses the whole state at each change,
-on PostgreSQL once for each index. There any index also ends the updates in place for
-all kinds, which gives the vacuum more work.
+which gives a row its *position*: bytes that sort as its fields do. So a page of `find` is
+one range of positions (`pages`). The database parses the whole state at each change, on
+PostgreSQL once for each index. There any index also ends the updates in place for all
+kinds, which gives the vacuum more work.
 """

@@ -1,8 +1,12 @@
-"""The rows of `ck_answer`, and what an erasure leaves of them.
+"""The format of the rows of `ck_answer`, and what an erasure leaves of them.
+
+The first letter of a row's `id` says what it holds: `c` the recent answers of one caller,
+`p` a page of further answers of one caller, and `k` the answer for an idempotency key.
 
 A caller that has not received its answer repeats its call. If the entity had forgotten
-the call, the handler would run a second time. So an erasure keeps the numbers of the calls
-that may be open, and replaces what they were answered. These rows expire as usual.
+the call, the handler would run a second time. So an erasure keeps the numbers of the
+calls that may still be repeated, and replaces their answers by an error. These rows
+expire as usual.
 """
 
 from __future__ import annotations
@@ -31,8 +35,8 @@ KEY_LIFE: Final = 86_400_000_000
 """Microseconds for which an idempotency key stays after the end of its first call."""
 
 MARGIN: Final = 10_000_000
-"""Microseconds for which a caller's row stays after the last end. A load reads the clock
-a moment before the rows."""
+"""Microseconds for which a caller's row stays after the end of its last call. A load
+reads the clock a moment before the rows."""
 
 _ERASED: Final = pack(
     [m.FAULT, 0, RemoteFault.code, [UNDECODABLE, "it was deleted with its entity"]]
@@ -77,11 +81,11 @@ def _without_content(rows: list[Row]) -> list[Row]:
     known: set[tuple[str, int]] = set()  # a number may stand in only one row
     for id_, expires, data in rows:
         if id_[0] != "k":
-            floor, answers, *_ = unpack(data) if id_[0] == "c" else (None, unpack(data))
+            lowest, answers, *_ = unpack(data) if id_[0] == "c" else (0, unpack(data))
             known.update((id_[1:].partition(".")[0], number) for number in answers)
             answers = dict.fromkeys(answers, _ERASED)
-            data = pack(answers if floor is None else (floor, answers))  # noqa: PLW2901
-            kept.append((id_, expires, data))
+            content = (lowest, answers) if id_[0] == "c" else answers
+            kept.append((id_, expires, pack(content)))
     pages: dict[bytes, dict[int, bytes]] = {}
     ends: dict[bytes, int] = {}
     for id_, expires, data in rows:

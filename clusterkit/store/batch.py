@@ -35,7 +35,7 @@ LOAD_BYTES: Final = MIB
 """Bytes of values that a batch loads. The node decodes them without a pause."""
 
 LEAST_SHARE: Final = 1 / 256
-"""The part of those limits that is left after several timeouts."""
+"""The smallest fraction to which slow batches reduce those limits."""
 
 QUEUE: Final = 200_000
 """Most requests that wait; enough for every actor of a full node at once."""
@@ -55,7 +55,7 @@ class BatchLimit:
         return f"<BatchLimit {self._share:g}>"
 
     def of(self, most: int) -> int:
-        """Return what is left of a limit."""
+        """Return a limit, scaled down if recent batches were slow."""
         return max(1, int(most * self._share))
 
     @property
@@ -64,7 +64,7 @@ class BatchLimit:
         return self.of(LOAD_BYTES)
 
     def note(self, began: float) -> None:
-        """Take note of a batch that has ended just now, in whatever way."""
+        """Adjust the size to the duration of a batch that has just ended or failed."""
         took = (trio.current_time() - began) / self._database.timeout
         if took > 3 / 4:
             self._share = max(self._share / 4, LEAST_SHARE)
@@ -108,7 +108,7 @@ class BatchQueue(Generic[Q, A]):
         self._database = database
         self._run = run
         self.limit = BatchLimit(database)
-        self._fitting = BATCH  # more than `run` has lately answered
+        self._fitting = BATCH  # twice what `run` could lately answer at once
         self._queue: OrderedDict[_Job[Q, A], None] = OrderedDict()
         self._bytes = 0
         self._idle = trio.lowlevel.ParkingLot()

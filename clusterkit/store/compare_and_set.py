@@ -1,7 +1,8 @@
 """The statements that save a batch of rows of `ck_state`.
 
 A save takes effect if the row has the expected version, where 0 means that there is no
-row. If the row has the save's stamp, an earlier attempt has written it, with its parts.
+row. If the row has the save's stamp, an earlier attempt has written it, together with
+the rows of its `CommitStatement`s.
 
 A version below 0 means that there has been no row since minus that time. The sweep may
 remove a tombstone after `KEPT_US`, so such a version holds only for that long.
@@ -43,7 +44,7 @@ class Save(NamedTuple):
         stamp: A random number that tells this save from all others.
         data: The new value; None to delete.
         keeps: Whether the value stays as it is; `data` is None then.
-        parts: The rows that are written with it, by their part.
+        rows: The rows that are written with it, by their statement.
     """
 
     kind: str
@@ -52,7 +53,7 @@ class Save(NamedTuple):
     stamp: int
     data: bytes | None
     keeps: bool = False
-    parts: Mapping[Part, Sequence[Row]] | None = None
+    rows: Mapping[Part, Sequence[Row]] | None = None
 
 
 # One pass locks the rows in the order of their keys, so two batches do not deadlock. It
@@ -130,12 +131,12 @@ def save_all(saves: Sequence[Save], transaction: Transaction) -> dict[int, int]:
     if transaction.dialect.engine == "sqlite":
         return _save_in_sqlite(saves, transaction)
     kinds, keys, versions, stamps, values, keeps, _ = zip(*saves, strict=True)
-    parts = _rows_by_part((save, (save.stamp,)) for save in saves)
+    statements = _rows_by_statement((save, (save.stamp,)) for save in saves)
     arrays = {
-        k: v for part, rows in parts.items() for k, v in part.arrays(rows).items()
+        k: v for one, rows in statements.items() for k, v in one.arrays(rows).items()
     }
     saved = transaction.execute(
-        _postgres_save(tuple(parts)),
+        _postgres_save(tuple(statements)),
         kinds=kinds,
         keys=keys,
         versions=versions,
@@ -171,28 +172,28 @@ def save_with(
     return version
 
 
-def _rows_by_part(saves: Iterable[tuple[Save, Row]]) -> dict[Part, list[Row]]:
-    """Return the rows of the saves' parts, each after the columns given with its save."""
+def _rows_by_statement(saves: Iterable[tuple[Save, Row]]) -> dict[Part, list[Row]]:
+    """Group the saves' rows by statement; put the columns given with a save before each."""
     found: dict[Part, list[Row]] = {}
     for save, owner in saves:
-        for part, rows in (save.parts or {}).items():
+        for statement, rows in (save.rows or {}).items():
             if rows:
-                listed = found.setdefault(part, [])
-                for row in part.distinct(rows):
+                listed = found.setdefault(statement, [])
+                for row in statement.distinct(rows):
                     listed.append(owner + row)
     return dict(sorted(found.items(), key=lambda item: item[0].name))
 
 
 @lru_cache(maxsize=256)
-def _postgres_save(parts: tuple[Part, ...]) -> str:
-    """Return the statement. The server runs its final query first, and then the parts."""
-    locks = sorted({part.lock for part in parts if part.lock})
-    steps = [f"locked_{n} as materialized ({lock})" for n, lock in enumerate(locks)]
-    steps += [f"part_{part.name} as ({part.postgres})" for part in parts]
+def _postgres_save(statements: tuple[Part, ...]) -> str:
+    """Return the SQL. The server runs its final query first, and then the statements."""
+    locks = sorted({statement.lock for statement in statements if statement.lock})
+    clauses = [f"locked_{n} as materialized ({lock})" for n, lock in enumerate(locks)]
+    clauses += [f"part_{one.name} as ({one.postgres})" for one in statements]
     waits = [f"(select count(*) from locked_{n}) >= 0" for n in range(len(locks))]  # noqa: S608
     where = f" where {' and '.join(waits)}" if waits else ""
     query = f"select stamp, version from won{where}"  # noqa: S608
-    return ",\n".join([_POSTGRES_SAVE, *steps]) + f"\n{query}"
+    return ",\n".join([_POSTGRES_SAVE, *clauses]) + f"\n{query}"
 
 
 def _save_in_sqlite(saves: Sequence[Save], transaction: Transaction) -> dict[int, int]:
@@ -209,8 +210,8 @@ def _save_in_sqlite(saves: Sequence[Save], transaction: Transaction) -> dict[int
             version = saved[save.stamp] = max((version or 0) + 1, wall)
             won.append((save, (save.kind, save.key, version)))
     _write_in_sqlite(won, transaction)
-    for part, rows in _rows_by_part(won).items():
-        part.run_in_sqlite(rows, transaction)
+    for statement, rows in _rows_by_statement(won).items():
+        statement.run_in_sqlite(rows, transaction)
     return saved
 
 
@@ -221,7 +222,7 @@ def is_retry(save: Save, stamp: int | None) -> bool:
 
 def _write_in_sqlite(won: list[tuple[Save, Row]], transaction: Transaction) -> None:
     rows, kept = [], []
-    data = bytearray(1)  # not empty, because any part of an empty blob is null
+    data = bytearray(1)  # not empty, because any slice of an empty blob is null
     for save, row in won:
         if save.keeps:
             kept.append((*row, save.stamp))

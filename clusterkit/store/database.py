@@ -41,7 +41,7 @@ logger = logging.getLogger("clusterkit.store")
 R = TypeVar("R")
 
 BUILD_LOOK: Final = 0.25
-"""Seconds for the look at whether a build has held up a write."""
+"""Seconds to find out whether the build of an index has held up a write."""
 
 CLOSE_WAIT: Final = 1.0
 """Seconds that a node waits for its connections to close."""
@@ -324,7 +324,7 @@ class Database:
             log(logger, logging.WARNING, "store_not_drained", tasks=self._awaited)
 
     def add_clock_user(self, user: ClockUser) -> None:
-        """Let a part follow the skips of a simulated store; a real one has none."""
+        """Tell `user` when the clock of a simulated store skips; a real one never does."""
         if (users := getattr(self._engine, "clock_users", None)) is not None:
             users.append(user)
 
@@ -338,7 +338,7 @@ class Database:
             self._nursery.cancel_scope.cancel()
 
     async def aclose(self) -> None:
-        """Cut, and close the connections, even if the caller is cancelled."""
+        """Call `cut`, and close the connections, even if the caller is cancelled."""
         self.cut()
         with trio.move_on_after(CLOSE_WAIT, shield=True):
             await self._engine.aclose()

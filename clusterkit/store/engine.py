@@ -86,7 +86,8 @@ class Transaction:
     Attributes:
         dialect: The SQL of the engine.
         notices: What `notify` was given, each as "topic payload".
-        erases: Whether no copy of what it deletes shall stay. SQLite then empties its log.
+        erases: Whether no copy of what it deletes shall stay. SQLite then empties its
+            write-ahead log.
         is_log_kept: Whether a reader has prevented that.
     """
 

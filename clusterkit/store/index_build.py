@@ -2,7 +2,7 @@
 
 SQLite builds in one transaction. PostgreSQL builds concurrently: saves go on, but an
 interrupted build leaves an invalid index, and two builds on one table can deadlock. So
-hosts take turns, and the first thing in a turn is to drop what an earlier one has left.
+only one host builds at a time, and it first drops what an earlier build has left.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from pg_class where oid = :table::regclass"""
 # A build shows as its lock, also if its host has died; autovacuum has no user, and gives
 # way. The row covers two seconds, until the lock is taken. Behind a pooler no session
 # could hold an advisory lock instead.
-_TAKE_TURN: Final = """
+_CLAIM_BUILD: Final = """
 insert into ck_state (kind, key, version, stamp) select '_index', '', {wall}, :stamp
 where not exists (select from pg_locks join pg_stat_activity using (pid)
   where relation = :table::regclass and datname = current_database()
@@ -46,7 +46,7 @@ on conflict (kind, key) do update set version = excluded.version, stamp = exclud
 where ck_state.stamp = excluded.stamp or abs(excluded.version - ck_state.version) > 2000000
 returning 1"""
 
-_END_TURN: Final = "delete from ck_state where kind = '_index' and stamp = :stamp"
+_RELEASE_BUILD: Final = "delete from ck_state where kind = '_index' and stamp = :stamp"
 
 
 async def build(index: TableIndex, database: Database) -> None:
@@ -81,7 +81,7 @@ async def build(index: TableIndex, database: Database) -> None:
 
 
 async def _try(index: TableIndex, database: Database, stamp: int) -> bool:
-    """Return whether the index was built; False if it is another host's turn."""
+    """Return whether the index was built; False if another host is building."""
     began = trio.current_time()
     plan = await database.transact(partial(_plan, index, stamp))
     if plan is None:
@@ -89,7 +89,7 @@ async def _try(index: TableIndex, database: Database, stamp: int) -> bool:
     if plan:
         log(logger, logging.INFO, "index_building", index=str(index))
         await database.run_alone(partial(_run, plan))
-    await database.transact(lambda t: t.execute(_END_TURN, stamp=stamp))
+    await database.transact(lambda t: t.execute(_RELEASE_BUILD, stamp=stamp))
     is_valid, _ = await database.request(index.is_valid, "read")
     if plan and is_valid:
         seconds = round(trio.current_time() - began, 1)
@@ -98,7 +98,7 @@ async def _try(index: TableIndex, database: Database, stamp: int) -> bool:
 
 
 def _plan(index: TableIndex, stamp: int, transaction: Transaction) -> list[str] | None:
-    """Return the statements that are left to run; None if it is another host's turn."""
+    """Return the statements that are left to run; None if another host is building."""
     dialect = transaction.dialect
     create, table = index.create(dialect.engine), dialect.qualified(index.table)
     if dialect.engine == "sqlite":
@@ -108,7 +108,7 @@ def _plan(index: TableIndex, stamp: int, transaction: Transaction) -> list[str] 
         raise StoreReadOnly(
             f"this user does not own {table}, or may not create in its schema"
         )
-    if not transaction.execute(_TAKE_TURN, table=table, stamp=stamp):
+    if not transaction.execute(_CLAIM_BUILD, table=table, stamp=stamp):
         return None
     is_valid = index.is_valid(transaction)
     if is_valid is None:

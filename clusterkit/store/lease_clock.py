@@ -1,11 +1,13 @@
 """The clock for leases on SQLite, which all processes of a machine read alike.
 
-It is a monotonic clock, so setting the time ends no lease. Linux adds an offset to that
-clock in each time namespace, as in a container that was restored or migrated. So a store
-has an offset of its own, and each process converts to it.
+For a node's estimate of the store's wall clock, see `store_clock`.
 
-While no claim lives, a process sets the store's offset to its own. Release 0.1.0 does not
-convert, and thus keeps working with the nodes of its namespace.
+The lease clock is monotonic, so setting the time ends no lease. Linux adds an offset to
+that clock in each time namespace, as in a container that was restored or migrated. So a
+store has an offset of its own, and each process converts to it.
+
+While nobody holds or awaits a lock, a process sets the store's offset to its own. Release
+0.1.0 does not convert, and thus keeps working with the nodes of its namespace.
 """
 
 from __future__ import annotations

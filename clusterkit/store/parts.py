@@ -1,6 +1,8 @@
-"""`Part` and `Branch`: what other tables add to the save and the load of a row.
+"""`CommitStatement` and `LoadSubquery`: SQL that joins the commit or load of an entity.
 
-SQLite gets all rows of a part as one JSON value; `compare_and_set` says why.
+With them, a table other than `ck_state` is written atomically with the entity's value,
+and read as of the same moment. Neither takes a further round trip on PostgreSQL. SQLite
+gets all rows of a statement as one JSON value; `compare_and_set` says why.
 """
 
 from __future__ import annotations
@@ -23,18 +25,18 @@ class Part:
     """A statement that runs with the saves that take effect, and only with those.
 
     The statement reads the table `given`. That has the `kind`, `key` and new `version` of
-    a save, the part's own columns, and `place`, which rises from row to row. It may change
-    only rows that belong to that key, or insert new ones. On PostgreSQL all parts of a
+    a save, its own columns, and `place`, which rises from row to row. It may change only
+    rows that belong to that key, or insert new ones. On PostgreSQL all statements of a
     batch share one snapshot, so no two of them may change the same row.
 
     Args:
-        name: One word that no other part has.
+        name: One word that no other statement has. SQLite runs them in this order.
         columns: The type of each column: `int`, `str` or `bytes`. No value may be None,
             and no text may have a NUL or a surrogate.
         sql: The template of the statement; see `dialect`.
         sqlite: The template for SQLite, if it is another one.
-        lock: A query that locks rows on PostgreSQL before any part runs. It may read the
-            `kind` and `key` of the saves from the table `won`.
+        lock: A query that locks rows on PostgreSQL before any statement runs. It may read
+            the `kind` and `key` of the saves from the table `won`.
         unique: The number of leading columns that identify a row. Of one save's rows that
             agree in them, the last counts. 0 keeps all rows.
     """
@@ -73,13 +75,13 @@ class Part:
         return f"<Part {self.name}>"
 
     def distinct(self, rows: Sequence[Row]) -> Sequence[Row]:
-        """Return the rows of one save that count."""
+        """Return the rows of one save, without those that a later one replaces."""
         if not self._unique or len(rows) == 1:
             return rows
         return list({row[: self._unique]: row for row in rows}.values())
 
     def size(self, rows: Sequence[Row]) -> int:
-        """Return how many bytes the rows have in the columns of that type."""
+        """Return the total length of the `bytes` columns of the rows."""
         size = 0
         for n in self._blobs:
             for row in rows:
@@ -92,7 +94,7 @@ class Part:
 
     def run_in_sqlite(self, rows: Sequence[Row], transaction: Transaction) -> None:
         """Run the statement, for rows that begin with a save's kind, key and version."""
-        data = bytearray(1)  # not empty, because any part of an empty blob is null
+        data = bytearray(1)  # not empty, because any slice of an empty blob is null
         listed = [list(row) for row in rows]
         for column in self._blobs:
             n = column + len(_OWNER)
@@ -107,7 +109,7 @@ class Branch:
     """A query whose rows a load returns with the value, as of the same moment.
 
     Args:
-        columns: The name and type of each column of the query, as for a `Part`.
+        columns: The name and type of each column of the query: `int`, `str` or `bytes`.
         sql: The template of the query. `wanted.kind` and `wanted.key` name the row that
             is loaded, and `wanted.now` is the store's time. The rows come back in any
             order.

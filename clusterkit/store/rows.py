@@ -1,4 +1,4 @@
-"""`Rows`: compare-and-set on the rows of `ck_state`, in batches.
+"""`Rows` and `RowUpdates`: compare-and-set on the rows of `ck_state`, in batches.
 
 A deleted value leaves a tombstone: a row with a version and no data. Here a tombstone is
 replaced only by a save that names its version. Otherwise the retry of a first save would
@@ -9,9 +9,15 @@ from __future__ import annotations
 
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from math import inf
+from typing import TYPE_CHECKING, Final, TypeVar
+from weakref import WeakValueDictionary
 
-from clusterkit.errors import ConfigError, Stale, StoreDown, StoreError
+import trio
+
+from clusterkit.actors.turn import earlier_turns
+from clusterkit.core.backoff import Backoff
+from clusterkit.errors import ConfigError, Stale, StoreDown, StoreError, StoreReadOnly
 from clusterkit.store.batch import BatchQueue
 from clusterkit.store.compare_and_set import (
     Save,
@@ -29,6 +35,8 @@ if TYPE_CHECKING:
     from clusterkit.store.compare_and_set import Versioned
     from clusterkit.store.database import Database
     from clusterkit.store.engine import Transaction
+
+R = TypeVar("R")
 
 MAX_KIND: Final = 255
 """Most bytes of a kind in the store."""
@@ -140,6 +148,74 @@ class Rows:
             saved.get(save.stamp) or _refusal(save, in_doubt=save.stamp in stamps)
             for save in saves
         ]
+
+
+class _KeyQueue:
+    """The tasks that wait to update one key; it is freed with the last of them."""
+
+    def __init__(self) -> None:
+        self.lock = trio.StrictFIFOLock()
+        self.outages = 0
+
+
+class RowUpdates:
+    """Atomic updates: loads a row, changes it and saves it, again while it is stale.
+
+    The tasks of one node update a key one at a time. Otherwise n of them would need n²/2
+    saves.
+    """
+
+    def __init__(self, database: Database, rows: Rows) -> None:
+        self._database = database
+        self._rows = rows
+        self._queues: WeakValueDictionary[tuple[str, str], _KeyQueue]
+        self._queues = WeakValueDictionary()
+
+    def __repr__(self) -> str:
+        return f"<RowUpdates of {len(self._queues)} keys>"
+
+    async def apply(
+        self,
+        kind: str,
+        key: str,
+        change: Callable[[bytes | None], tuple[bytes | None, R]],
+        also: Callable[[Transaction], object] | None = None,
+    ) -> R:
+        """Save what `change` makes of a row's data, at most once; return its result.
+
+        Unchanged data is saved, too. The new version keeps an earlier write that was
+        given up from taking effect after this one. For `also` see `Rows.save`.
+        """
+        await earlier_turns()
+        queue = self._queues.setdefault((kind, check_text(key, "key")), _KeyQueue())
+        outages = queue.outages
+        async with queue.lock:
+            if queue.outages != outages:  # or each task would add a time limit
+                text = f"the store {self._database.location} is not available"
+                raise StoreDown(text, "not done")
+            try:
+                return await self._repeat(kind, key, change, also)
+            except (StoreDown, StoreReadOnly):
+                queue.outages += self._database.is_down  # not for one lost answer
+                raise
+
+    async def _repeat(
+        self,
+        kind: str,
+        key: str,
+        change: Callable[[bytes | None], tuple[bytes | None, R]],
+        also: Callable[[Transaction], object] | None,
+    ) -> R:
+        backoff = Backoff(0.001, 0.01, inf, 0.01)
+        while True:
+            version, old = await self._rows.load(kind, key)
+            new, result = change(old)
+            try:
+                await self._rows.save(kind, key, version, new, also)
+            except Stale:
+                await trio.sleep(backoff.next_pause(0.0, self._database.rng))
+            else:
+                return result
 
 
 def _refusal(save: Save, *, in_doubt: bool) -> StoreError:

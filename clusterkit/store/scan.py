@@ -25,7 +25,7 @@ PAGE: Final = 200
 """Rows that one request reads."""
 
 LARGEST: Final = 65_536
-"""Most bytes of a value in a page. A larger one is loaded when its turn comes."""
+"""Most bytes of a value in a page. A larger one is loaded when the scan reaches it."""
 
 _PAGE: Final = """
 select key, case when length(value) <= :largest then value end from ck_state
@@ -64,7 +64,7 @@ class Scan(Generic[T]):
         self._with_data = with_data
         self._start: str | None = self._prefix
         self._page: deque[Row] = deque()
-        self._turn = trio.StrictFIFOLock()  # several workers may share one scan
+        self._lock = trio.StrictFIFOLock()  # several workers may share one scan
 
     def __repr__(self) -> str:
         return f"<Scan of {self._kind}>"
@@ -73,7 +73,7 @@ class Scan(Generic[T]):
         return self
 
     async def __anext__(self) -> T:
-        async with self._turn:
+        async with self._lock:
             while self._page or await self._read_page():
                 key, data = self._page[0]
                 if not self._with_data:

@@ -1,4 +1,8 @@
-"""The tables of a store: their SQL, their creation, and the check of their format."""
+"""The SQL that creates all tables of a store, and the check of their format.
+
+Every node needs the tables for values, locks and reminders. Durable entities add
+`ck_answer` and `ck_post`, and their tasks add `ck_task`; see `Addition`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The query that reads rows of `ck_state` with their branches, as of one moment."""
+"""The query of a load: rows of `ck_state` with their subqueries, as of one moment.
+
+A batch returns only as many keys as fit into a number of bytes, its *room*, but at least
+the first key. The others are loaded by the next batch.
+"""
 
 from __future__ import annotations
 
@@ -61,7 +65,7 @@ class Snapshot(NamedTuple):
         now: The store's time.
         version: The version of its row or tombstone; None if it has neither.
         data: Its value; None without one.
-        rows: The rows of each branch.
+        rows: The rows of each subquery.
         is_deleted: Whether its row is the tombstone of a deletion.
     """
 
@@ -74,14 +78,14 @@ class Snapshot(NamedTuple):
 
 def read_snapshots(
     keys: Sequence[tuple[str, str]],
-    branches: tuple[Branch, ...],
+    subqueries: tuple[Branch, ...],
     room: int,
     transaction: Transaction,
 ) -> list[Snapshot]:
     """Return a snapshot for the first kind and key, and those that fit into `room` bytes."""
     engine = transaction.dialect.engine
-    columns = ("stamp", _VALUE[engine], *(one.as_json[engine] for one in branches))
-    sizes = "".join(one.size for one in branches) if len(keys) > 1 else None
+    columns = ("stamp", _VALUE[engine], *(one.as_json[engine] for one in subqueries))
+    sizes = "".join(one.size for one in subqueries) if len(keys) > 1 else None
     query = _query(engine, columns, sizes, is_load=True)
     first, listed_rows = _select(query, keys, transaction, room=room)
     snapshots: list[Snapshot] = []
@@ -90,24 +94,24 @@ def read_snapshots(
         if engine == "sqlite":
             data = None if value is None else bytes.fromhex(value)
             data = data if snapshots else first
-        rows = {b: _rows(b, listed) for b, listed in zip(branches, found, strict=True)}
+        rows = {q: _rows(q, its) for q, its in zip(subqueries, found, strict=True)}
         is_deleted = data is None and (stamp or 0) >= DELETED
         snapshots.append(Snapshot(now, version, data, rows, is_deleted))
     return snapshots
 
 
-def read_branch(
-    keys: Sequence[tuple[str, str]], branch: Branch, transaction: Transaction
+def read_subquery(
+    keys: Sequence[tuple[str, str]], subquery: Branch, transaction: Transaction
 ) -> list[list[Row]]:
-    """Return the rows of one branch for each kind and key."""
+    """Return the rows of one subquery for each kind and key."""
     engine = transaction.dialect.engine
-    _, found = _select(_query(engine, (branch.as_json[engine],)), keys, transaction)
-    return [_rows(branch, row[2]) for row in found]
+    _, found = _select(_query(engine, (subquery.as_json[engine],)), keys, transaction)
+    return [_rows(subquery, row[2]) for row in found]
 
 
-def _rows(branch: Branch, found: str | list[list[Any]] | None) -> list[Row]:
-    """PostgreSQL returns the JSON of a branch as text, and null without rows."""
-    return branch.rows(json.loads(found) if isinstance(found, str) else found or [])
+def _rows(subquery: Branch, found: str | list[list[Any]] | None) -> list[Row]:
+    """PostgreSQL returns the JSON of a subquery as text, and null without rows."""
+    return subquery.rows(json.loads(found) if isinstance(found, str) else found or [])
 
 
 def read_versions(
@@ -141,7 +145,7 @@ def _query(
     *,
     is_load: bool = False,
 ) -> str:
-    """Return a template; with the `sizes` of branches, one that ends where the room does."""
+    """Return a template; with `sizes`, one that returns only the keys that fit the room."""
     wanted = _WANTED[engine]
     if sizes is not None:
         wanted = _WITHIN_ROOM.format(sizes=sizes, wanted=wanted, room=_ROOM[engine])

@@ -1,10 +1,11 @@
 """The engine for a SQLite file, which the processes of one machine share.
 
-Writers take turns by `flock` on a second file. SQLite's own lock is polled, so a busy
-process would starve the others. The turns also keep commits and checkpoints apart.
+Writers queue for a *write lock*, which is `flock` on a second file. SQLite's own lock is
+polled, so a busy process would starve the others. The write lock also keeps commits and
+checkpoints apart.
 
-The build of an index is one long turn. It holds a third file, by which the writers that
-wait tell it from an outage.
+The build of an index holds the write lock for long. It also locks a third file, by which
+the waiting writers tell it from an outage.
 
 No connection is open during a fork. A child would inherit SQLite's record of its file
 locks without the locks, and a node in the child would then write unprotected.
@@ -45,7 +46,7 @@ OLDEST: Final = (3, 37)
 """The first SQLite with strict tables."""
 
 BUSY_WAIT: Final = 0.5
-"""Seconds that one attempt waits for a program that writes without taking turns."""
+"""Seconds that one attempt waits for a program that writes without the write lock."""
 
 _FULL: Final = ("SQLITE_FULL", "SQLITE_IOERR_SHMSIZE", "ENOSPC", "EDQUOT")
 _READ_ONLY: Final = ("SQLITE_READONLY", "SQLITE_PERM", "EROFS", "EACCES", "EPERM")
@@ -67,7 +68,7 @@ class SqliteEngine(Pool):
         file, dialect = _File(location.target), Dialect("sqlite", location.prefix)
         super().__init__(lambda: _Connection(file, dialect), transactions=1)
         self._file = file
-        self._looks = trio.CapacityLimiter(1)  # a disk that hangs costs one thread
+        self._polls = trio.CapacityLimiter(1)  # a disk that hangs costs one thread
 
     async def run_alone(self, work: Callable[[Transaction], object]) -> None:
         """Make one attempt at work that keeps all writers waiting for long."""
@@ -81,7 +82,7 @@ class SqliteEngine(Pool):
     async def has_built(self, within: float) -> bool:
         """Return whether any process was in `run_alone` in the last seconds."""
         return await trio.to_thread.run_sync(
-            self._file.has_built, within, abandon_on_cancel=True, limiter=self._looks
+            self._file.has_built, within, abandon_on_cancel=True, limiter=self._polls
         )
 
     async def listen(self, deliver: Callable[[str], None]) -> None:
@@ -119,7 +120,7 @@ class _File:
     """The path of the database, and which file it was at the start."""
 
     def __init__(self, path: str) -> None:
-        self.path = Path(os.path.realpath(path))  # one turn for all symbolic links
+        self.path = Path(os.path.realpath(path))  # one lock for all symbolic links
         self._first: os.stat_result | None = None
 
     def check(self) -> os.stat_result:
@@ -155,13 +156,13 @@ class _File:
     @contextmanager
     def building(self) -> Iterator[None]:
         """Hold the file of builds, and leave the time of the end on it."""
-        mark = self.open_beside("build")
+        lock_file = self.open_beside("build")
         try:
-            fcntl.flock(mark.fileno(), fcntl.LOCK_EX)
+            fcntl.flock(lock_file.fileno(), fcntl.LOCK_EX)
             yield
-            os.utime(mark.fileno())
+            os.utime(lock_file.fileno())
         finally:
-            os.close(mark.fileno())
+            os.close(lock_file.fileno())
 
     def has_built(self, within: float) -> bool:
         """Return whether a build runs, or has ended in the last seconds."""
@@ -186,12 +187,12 @@ class _File:
             number = os.open(
                 f"{self.path}-{suffix}", flags, stat.S_IMODE(found.st_mode)
             )
-            turn = Descriptor(number)
-            keep_from_children(turn)
+            opened = Descriptor(number)
+            keep_from_children(opened)
         made = os.fstat(number)
         if os.geteuid() == made.st_uid == 0 != found.st_uid and made.st_nlink == 1:
             os.fchown(number, found.st_uid, found.st_gid)  # as SQLite does for its log
-        return turn
+        return opened
 
 
 class _Connection:
@@ -202,14 +203,14 @@ class _Connection:
         self._dialect = dialect
         self._clock = MachineClock()
         self._open: sqlite3.Connection | None = None
-        self._turn: Descriptor | None = None
+        self._lock_file: Descriptor | None = None
         self.in_use = threading.Lock()
         with _registry:
             _connections.add(self)
 
     def run(self, work: Callable[[Transaction], R], mode: Mode, attempt: Attempt) -> R:
         try:
-            with nullcontext() if mode in READS else self._in_turn():
+            with nullcontext() if mode in READS else self._write_lock():
                 attempt.check()
                 self._file.check()
                 with self.in_use:
@@ -226,11 +227,11 @@ class _Connection:
         """Do nothing: neither `flock` nor a disk can be interrupted."""
 
     def close(self) -> None:
-        with nullcontext() if self._turn is None else self._in_turn(), self.in_use:
+        with self._write_lock() if self._lock_file else nullcontext(), self.in_use:
             self.disconnect()
-        if self._turn is not None:
-            os.close(self._turn.fileno())
-            self._turn = None
+        if self._lock_file is not None:
+            os.close(self._lock_file.fileno())
+            self._lock_file = None
 
     def disconnect(self) -> None:
         """Close SQLite's connection; the caller holds `in_use`."""
@@ -239,9 +240,9 @@ class _Connection:
             self._open = None
 
     @contextmanager
-    def _in_turn(self) -> Iterator[None]:
-        self._turn = self._turn or self._file.open_beside("turn")
-        number = self._turn.fileno()
+    def _write_lock(self) -> Iterator[None]:
+        self._lock_file = self._lock_file or self._file.open_beside("turn")
+        number = self._lock_file.fileno()
         fcntl.flock(number, fcntl.LOCK_EX)
         try:
             yield
@@ -303,7 +304,7 @@ def _before_fork() -> None:
     for connection in list(_connections):
         connection.in_use.acquire()
         _held.append(connection)
-        # No turn is needed: SQLite checkpoints here only if no other connection exists.
+        # This needs no write lock: SQLite checkpoints only if it is the last connection.
         connection.disconnect()
 
 

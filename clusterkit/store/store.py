@@ -12,8 +12,7 @@ from clusterkit.errors import ConfigError, DecodeError, Stale
 from clusterkit.frozen import frozen
 from clusterkit.logs import LogThrottle, log
 from clusterkit.store.erasure import Erasure
-from clusterkit.store.row_updates import RowUpdates
-from clusterkit.store.rows import MAX_KIND, Rows, check_text
+from clusterkit.store.rows import MAX_KIND, Rows, RowUpdates, check_text
 from clusterkit.store.scan import Scan
 from clusterkit.store.sweep import sweep_hourly
 from clusterkit.store.table import Table

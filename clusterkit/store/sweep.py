@@ -1,7 +1,7 @@
 """The hourly sweep: removes expired claims, unused locks and the rows of deleted values.
 
-Versions and tokens start at the engine's clock. So a row that is made again after a day
-has a higher one than the row that was removed.
+Versions and fencing tokens start at the store's clock. So a row that is made again after
+a day has a higher one than the row that was removed.
 
 An index of these rows would keep PostgreSQL from updating the others in place. So a sweep
 reads a table in steps, and stops when they find little. The next sweep of any node goes on
@@ -53,10 +53,10 @@ delete from {table} where ({key}) in (
   where is_unused) returning 1""",
 }
 
-_PLACE: Final = "from ck_state where kind = '_sweep' and key = :name"
-_KEEP_PLACE: Final = """
+_CURSOR: Final = "from ck_state where kind = '_sweep' and key = :name"
+_SET_CURSOR: Final = """
 insert into ck_state (kind, key, version, stamp, value)
-values ('_sweep', :name, {wall}, 0, :place)
+values ('_sweep', :name, {wall}, 0, :data)
 on conflict (kind, key) do update set version = excluded.version, value = excluded.value"""
 
 
@@ -126,23 +126,23 @@ async def sweep(database: Database) -> None:
 async def sweep_table(garbage: Garbage, database: Database) -> None:
     """Go on from where the last sweep has stopped, at most to the end of the table."""
     name, idle = garbage.name, 0
-    kept = await database.read(f"select value {_PLACE}", name=name)
-    place = json.loads(kept[0][0]) if kept else garbage.first.values()
-    while place and idle < IDLE_STEPS:
-        work = partial(_step, garbage, tuple(place))
-        removed, place = await database.transact(work, timeout=TIMEOUT)
+    kept = await database.read(f"select value {_CURSOR}", name=name)
+    cursor = json.loads(kept[0][0]) if kept else garbage.first.values()
+    while cursor and idle < IDLE_STEPS:
+        work = partial(_step, garbage, tuple(cursor))
+        removed, cursor = await database.transact(work, timeout=TIMEOUT)
         idle += removed <= STEP // 100
-    if place:
-        data = json.dumps(place).encode()
-        await database.transact(lambda t: t.execute(_KEEP_PLACE, name=name, place=data))
+    if cursor:
+        data = json.dumps(cursor).encode()
+        await database.transact(lambda t: t.execute(_SET_CURSOR, name=name, data=data))
     elif kept:
-        await database.transact(lambda t: t.execute(f"delete {_PLACE}", name=name))
+        await database.transact(lambda t: t.execute(f"delete {_CURSOR}", name=name))
 
 
-def _step(garbage: Garbage, place: Row, transaction: Transaction) -> tuple[int, Row]:
-    """Return how many rows it has removed, and the next place; () at the end."""
+def _step(garbage: Garbage, cursor: Row, transaction: Transaction) -> tuple[int, Row]:
+    """Return how many rows it has removed, and the key to go on from; () at the end."""
     adopt_clock(transaction)
-    key, given = ", ".join(garbage.first), dict(zip(garbage.first, place, strict=True))
+    key, given = ", ".join(garbage.first), dict(zip(garbage.first, cursor, strict=True))
     among = garbage.sqlite_index if transaction.dialect.engine == "sqlite" else "true"
     rows = (
         f"from ck_{garbage.name} where {among} "

@@ -5,7 +5,7 @@ from functools import partial
 import pytest
 import trio
 
-from clusterkit.entities.durable.parts import reminder_rows
+from clusterkit.entities.durable.reminders import reminder_rows
 from clusterkit.entities.durable.tables import Commit
 from clusterkit.entities.reminders.rows import Row
 from clusterkit.entities.reminders.sql import Request, change_all

@@ -12,8 +12,8 @@ from clusterkit.entities.durable.parts import (
     FORGOTTEN,
     KEYS,
     KNOWN_KEYS,
-    reminder_rows,
 )
+from clusterkit.entities.durable.reminders import reminder_rows
 from clusterkit.entities.durable.tables import KEEP, Commit, Tables
 from clusterkit.entities.reminders.rows import Row
 from clusterkit.errors import Stale, StoreDown, StoreError

@@ -1,27 +1,51 @@
-"""Durable entities at their host: turns, commits, answers and posts.
+"""Durable entities at their host: how they load, take turns and commit.
 
-A *turn* is the handling of one message. For a durable entity, these steps take the
-place of `dispatch` and `complete`:
+The state of a durable entity is one row of the store. The row has a *revision* (the
+column `version`), which each commit compares and raises. So of two hosts that run the
+same entity, only one can commit. A *run* of an entity lasts from a load until the
+instance ends.
 
-- `activation` begins a `Turn`, and puts it into a context variable (`actors.turn`).
-- `outcome` runs middleware and the handler. It encodes the answer and the state, or
-  undoes the turn.
-- `gate` holds the turn. The entity takes its next message, unless too much waits for
-  the next commit.
-- `committer` commits the waiting turns of all entities in one batch, through `tables`.
-- `gate` then runs the callbacks and sends the answers. After a failure it refuses all
-  turns of this run with `NotSaved`, and ends the entity.
+**A load** begins a run.
 
-A post from outside is a turn without a handler; `outside_posts` lets it pass a running
-one. `late_restart` lets the tasks of an entity outlast a crash. `revalidation` ends the
-entities that another node has changed. `creation` and `deletion` have the rules for a key
-without a value.
+1. `activation` asks `host`, which holds what the durable entities of a node share.
+2. `tables` reads many entities in one query. For each it gets the state, the revision,
+   and the rows of every `LoadSubquery`, such as stored answers and task records. All are
+   of the same moment.
+3. `activation` decodes the state, and runs `init` as the first turn.
 
-Anything else joins a commit through the `Turn`: `add` takes a row, `add_source` asks
-for rows when the commit begins, and `after_commit` takes a callback. An undo drops all
-three.
+**A turn** handles one message. It takes the place of an actor's `dispatch` and
+`complete`.
 
-A turn is *held* while earlier changes wait at the gate. Its messages wait then, too
-(`runtime.send.held_messages`). Writes to the store and messages to channels await
-`earlier_turns`.
+1. `activation` begins a `Turn`, and puts it into a context variable (`actors.turn`).
+2. `outcome` runs middleware and the handler. A call that has run before gets its stored
+   answer instead (`answers`).
+3. If the handler returns, `outcome` encodes the answer and the state. If it raises,
+   `outcome` restores the state, and the error becomes the answer.
+4. The turn waits at the entity's *output gate* (`OutputGate`), which holds back its
+   answer. The entity takes its next message meanwhile, unless the gate is full.
+
+**A commit** makes the waiting turns durable. An entity has at most one under way.
+
+1. `committer` takes the waiting turns of many entities. Those of one entity become one
+   `Commit`: the last state, and the rows of every `CommitStatement`.
+2. `tables` writes the batch in one transaction (`store.compare_and_set`). An entity's
+   state and rows are written together, and only if its revision is unchanged. Turns that
+   have changed nothing need only a *check*, which reads the revision.
+3. The gate then *confirms* the turns: it runs their callbacks and sends their answers.
+   After a failure it fails them and all later turns with `NotSaved`, and ends the run.
+   The next message loads the entity again.
+
+A turn may see changes that are not committed yet. So its messages to other actors wait
+for the earlier turns (`runtime.send.held_messages`). Its writes to the store and its
+messages to channels wait, too (`earlier_turns`).
+
+**A feature with rows of its own**, such as `posts`, `tasks` or `reminders`, does this:
+
+- It declares its table in `store.schema`, and removes a key's rows in `store.erasure`.
+- It writes through a `CommitStatement`. `Turn.add` takes a row at once, and
+  `Turn.add_source` asks for rows when the commit begins.
+- It acts on the outside world in `Turn.after_commit`. If the handler raises, the turn
+  drops its rows, its sources and these callbacks.
+- It reads through a `LoadSubquery`: with each load, or later with `Tables.read`. A later
+  read must first wait for the earlier turns, whose rows the store may lack.
 """

@@ -1,8 +1,9 @@
 """`Committer`: commits or checks the waiting turns of all entities of a host, in batches.
 
-Commits and checks have a task each, so a read does not wait for the writes of other keys.
-A batch takes the turns of an entity only when it begins. So a check is never older than
-the turns that it confirms.
+A check confirms turns that have changed nothing: it only compares the entity's revision
+with the store's. Commits and checks have a task each, so a read does not wait for the
+writes of other keys. A batch takes the turns of an entity only when it begins. So a check
+is never older than the turns that it confirms.
 """
 
 from __future__ import annotations
@@ -21,8 +22,8 @@ if TYPE_CHECKING:
     from clusterkit.entities.durable.tables import Tables
 
 
-class _Lane:
-    """The gates that wait for one task, in the order in which they came."""
+class _GateQueue:
+    """The output gates that wait for a commit, or for a check, in order of arrival."""
 
     def __init__(self) -> None:
         self.gates: dict[Gate, None] = {}
@@ -34,29 +35,25 @@ class _Lane:
             self._idle.unpark()
 
     async def next_gates(self, most: int) -> list[Gate]:
-        """Wait for gates, and return those that fit into a batch; they stay listed."""
+        """Wait for gates, and return those that fit into a batch; they stay queued."""
         while not self.gates:
             await self._idle.park()
         return list(islice(self.gates, most))
 
 
 class Committer:
-    """Confirms or fails the turns at the gates of one host.
-
-    Args:
-        tables: The host's.
-    """
+    """Confirms or fails the turns that wait at the output gates of one host."""
 
     def __init__(self, tables: Tables) -> None:
         self._limit = BatchLimit(tables.database)
         self._tables = tables
-        self._commits, self._checks = _Lane(), _Lane()
+        self._commits, self._checks = _GateQueue(), _GateQueue()
 
     def __repr__(self) -> str:
         return f"<Committer {len(self._commits.gates)} + {len(self._checks.gates)}>"
 
     def enlist(self, gate: Gate, waiting: Group) -> None:
-        """Note that turns wait at a gate that has no commit or check under way."""
+        """Queue a gate that has waiting turns, and no commit or check under way."""
         if waiting.needs_commit:
             self._checks.gates.pop(gate, None)
             self._commits.add(gate)
@@ -101,7 +98,7 @@ class Committer:
             results = await self._tables.commit(list(batch.values()))
         except StoreError as error:
             if len(batch) > 1 and not isinstance(error, (StoreDown, StoreReadOnly)):
-                for gate, commit in batch.items():  # only the one at fault shall fail
+                for gate, commit in batch.items():  # so that only the faulty one fails
                     await self._commit({gate: commit})
                 return
             results = [error.with_traceback(None)] * len(batch)

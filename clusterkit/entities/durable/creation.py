@@ -1,8 +1,9 @@
-"""Withholds the first turn of a key that has no value, so that looking creates nothing.
+"""Delays the creation of a key's row, so that merely watching an entity stores nothing.
 
-That turn writes what `init` has done, and any random default. For a key that was never
-deleted, it joins the commit of the first message; a watcher sends none. For a deleted key,
-it joins only a turn that changes the state, a reminder or a durable task.
+The first turn of a key without a value would write what `init` has done, and any random
+default. So that turn is withheld from the output gate. For a key that was never deleted,
+it joins the commit of the first message; a watcher of a feed sends none. For a deleted
+key, it joins only a turn that changes the state, a reminder or a durable task.
 """
 
 from __future__ import annotations
@@ -16,17 +17,17 @@ if TYPE_CHECKING:
 
 
 def withhold(activation: DurableActivation, first: Turn) -> None:
-    """Keep the first turn from the gate. Its tasks that need no row begin all the same."""
-    activation.withheld, rest = first, Turn(activation)
+    """Keep the first turn from the gate. Its tasks that are not durable still begin."""
+    activation.withheld, volatile = first, Turn(activation)
     activation.deleting = None  # or posts would wait for a commit that waits for them
     if activation.tasks is not None:
-        activation.tasks.move_volatile(first, rest)
-    if rest.has_effects:
-        activation.gate.add(rest)
+        activation.tasks.move_volatile(first, volatile)
+    if volatile.has_effects:
+        activation.gate.add(volatile)
 
 
 def release_for_change(activation: DurableActivation, turn: Turn) -> None:
-    """Commit the first turn with one that has ended, if that builds on it."""
+    """Commit the first turn together with `turn`, if `turn` has changed the entity."""
     if turn.deleted is not None:  # its posts would outlast the deletion
         discard(activation)
     elif turn.changes_value or activation.tasks in turn.sources or _reminds(turn):

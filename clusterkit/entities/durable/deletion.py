@@ -1,8 +1,9 @@
 """What `self.delete()` does to the posts and the watchers of its entity.
 
-Its commit removes the posts that the entity has sent to itself, and those that are set
-aside. That statement must see all earlier turns, so the deleting turn waits for their
-commit before it ends. The entity reads no posts until its own commit.
+The commit of a deletion removes the posts that the entity has sent to itself, and those
+that were set aside after they had failed. That statement must see all earlier turns, so
+the deleting turn waits for their commit before it ends. The entity reads no posts until
+the deletion is committed.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.entities")
 
 MAX_LOGGED: Final = 20
-"""Posts that the log names, of those that one deletion removes."""
+"""Most removed posts that the warning about one deletion lists."""
 
 
 async def finish_deletion(turn: Turn) -> None:

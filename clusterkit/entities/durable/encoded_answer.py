@@ -1,7 +1,8 @@
-"""An answer as bytes: a Reply or a Fault to call 0.
+"""Encodes the answer of a turn, as the wire's Reply or Fault with the call number 0.
 
 A turn encodes its answer when it ends, so the answer shows nothing of later turns. The
-same bytes answer each try of the call.
+same bytes are stored, and answer each attempt of the call. The real number of the call is
+filled in when they are sent.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ if TYPE_CHECKING:
     from clusterkit.wire.state.form import Retired
 
 _NUMBER_BYTES: Final = 8
-"""What the number of a call may take beyond that of call 0."""
+"""Most bytes by which an answer grows when the real call number replaces the 0."""
 
 
 def encode_value(runtime: Runtime, origin: Any, value: Any) -> bytes:
@@ -49,7 +50,7 @@ def encode_error(runtime: Runtime, origin: Any, error: BaseException) -> bytes:
 
 
 def error_in(runtime: Runtime, answer: bytes) -> BaseException | None:
-    """Return the error that an answer is; None if it is a value."""
+    """Return the error in an encoded answer; None if the answer has a value."""
     if answer[1] != m.FAULT:
         return None
     fault = decode_value(runtime.kernel.codec, answer)

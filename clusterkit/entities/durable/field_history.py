@@ -1,4 +1,7 @@
-"""The history of a kind's fields, which tells a leftover in a row from a rename.
+"""`FieldHistory`: remembers a kind's fields, to tell a removed field from a renamed one.
+
+A stored value may have a field that its class lacks. If the field was removed, a load may
+drop it. If it was renamed, that would lose data.
 
 A field is *retired* if a release has removed it from a class and has added none to that
 class. It stays so until a release declares it again. The history is one row of the store:
@@ -37,7 +40,8 @@ class FieldHistory:
     def __init__(self, host: EntityHost) -> None:
         self._host = host
         self._kinds = {n: kind for n, kind in host.kinds.items() if kind.is_durable}
-        self._departures: dict[str, float] = {}  # the last before each kind's record
+        # For each recorded kind, when one of its hosts had last left before that.
+        self._departures: dict[str, float] = {}
 
     def __repr__(self) -> str:
         return f"<FieldHistory of {[*self._kinds]}>"
@@ -68,7 +72,7 @@ class FieldHistory:
         """Keep the history current, until cancelled."""
         while True:
             await trio.sleep(INTERVAL)
-            with suppress(StoreError):  # the kinds stay due
+            with suppress(StoreError):  # the next round tries again
                 await self.record()
 
 
@@ -79,7 +83,7 @@ def read_history(kind: str, transaction: Transaction) -> bytes | None:
 
 
 def retired_of(cls: Any, history: bytes | None) -> Retired:
-    """Return the retired fields, if this class of entities is the next in a history."""
+    """Return the retired fields, as they are once a history records this entity class."""
     if history is None:
         return {}
     entries = _next(cls, history)

@@ -14,12 +14,11 @@ from clusterkit.entities.durable.field_history import FieldHistory
 from clusterkit.entities.durable.indexes import Indexes
 from clusterkit.entities.durable.posts.office import PostOffice
 from clusterkit.entities.durable.posts.sending import post_in_turn
-from clusterkit.entities.durable.revalidation import end_stale
 from clusterkit.entities.durable.tables import Tables
 from clusterkit.entities.durable.tasks.finder import Finder
 from clusterkit.entities.durable.tasks.refund import refund_attempts
 from clusterkit.entities.durable.versions import Versions
-from clusterkit.entities.revalidation import revalidate
+from clusterkit.entities.revalidation import BATCH, are_current, revalidate
 from clusterkit.errors import StoreDown
 
 if TYPE_CHECKING:
@@ -29,19 +28,16 @@ if TYPE_CHECKING:
 
 
 class DurableHost:
-    """Loads and commits for the durable kinds of a host.
-
-    Args:
-        host: The host, which has a store.
+    """Owns the services and background tasks that the durable kinds of a host need.
 
     Attributes:
-        tables: Its use of the store.
+        tables: Loads and commits its entities.
         versions: Notices the rows of a newer release.
         history: Records the fields that this release declares.
         committer: Confirms the turns of its entities.
         indexes: Builds their indexes, and reads by them.
-        posts: Finds their posts.
-        finders: Find the marks of durable tasks, by the kinds that have such tasks.
+        posts: Polls the store for their posts.
+        finders: Resume interrupted durable tasks; one for each kind that has such tasks.
     """
 
     def __init__(self, host: EntityHost) -> None:
@@ -73,7 +69,7 @@ class DurableHost:
         with suppress(StoreDown):  # the first load tries again
             await self.tables.prepare()
             await self.history.prepare()
-            await self.versions.look()
+            await self.versions.poll()
         self.indexes.start()
         runtime.hold_turns()
         runtime.spawn(self.committer.run_commits)
@@ -106,3 +102,30 @@ class DurableHost:
         loaded = await self.tables.load(kind, key)
         self.versions.check_loaded(kind, key, loaded.data)
         return loaded
+
+
+async def end_stale(host: EntityHost, kind: Kind) -> None:
+    """End the running entities of a kind whose row another node has changed.
+
+    A turn would find that out only with its commit, and a task only with its next turn.
+    `entities.revalidation` decides when to compare the revisions.
+    """
+    active = list(kind.activations.values())
+    for start in range(0, len(active), BATCH):
+        # A gate that holds turns is about to compare its revision anyway.
+        gates = {
+            a.gate: a.gate.version
+            for a in active[start : start + BATCH]
+            if isinstance(a, DurableActivation) and a.is_loaded and not a.gate.is_busy
+        }
+        versions = {gate.activation.key: version for gate, version in gates.items()}
+        current = await are_current(host, kind, versions)
+        for (gate, version), is_current in zip(gates.items(), current, strict=True):
+            is_same = gate.activation.is_loaded and gate.activation.gate is gate
+            if (
+                not is_current
+                and is_same
+                and gate.version == version
+                and not gate.is_busy
+            ):
+                gate.fail_as_stale()

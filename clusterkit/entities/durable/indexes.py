@@ -29,7 +29,7 @@ PATIENCE: Final = 3.0
 """Seconds that a query waits for the build of its index. A call has five by default."""
 
 LOOK_AGAIN: Final = 0.1
-"""Seconds between two looks of such a query."""
+"""Seconds between two checks whether that index is built."""
 
 TRY_AGAIN: Final = 60.0
 """Seconds after which a build that the store has refused is tried again."""
@@ -48,7 +48,7 @@ class Indexes:
         }
         self._building: set[StoredIndex] = set()
         self._refusals: dict[StoredIndex, str] = {}
-        self._turn = trio.StrictFIFOLock()
+        self._build_lock = trio.StrictFIFOLock()
 
     def __repr__(self) -> str:
         return f"<Indexes {len(self._stored)}, building {len(self._building)}>"
@@ -99,7 +99,7 @@ class Indexes:
     async def _build(self, stored: StoredIndex) -> None:
         while True:
             try:
-                async with self._turn:
+                async with self._build_lock:
                     await build(stored, self._database)
                 break
             except StoreError as error:

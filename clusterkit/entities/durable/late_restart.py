@@ -1,8 +1,8 @@
-"""Postpones the restart after a crash while tasks of the entity are working.
+"""`LateRestart`: postpones the restart after a crash while tasks of the entity work.
 
-An undo restores the state, but no other attribute, so the instance has to start anew. That
-would cut its tasks, and a durable one would begin again. So the instance goes on until
-they have ended.
+Undoing a turn restores the state, but no other attribute, so the instance has to start
+anew. That would cancel its tasks, and a durable task would begin again. So the instance
+goes on until they have ended.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ LONGEST_WAIT: Final = 600.0
 
 
 class LateRestart:
-    """The restart that one run of an entity owes since its first crash.
+    """A pending restart, which waits from the first crash of a run for its tasks.
 
     Args:
         tasks: The tasks of that run.

@@ -1,7 +1,8 @@
-"""`DurableMailbox`: notes the two kinds of calls that concern the turn that is running.
+"""`DurableMailbox`: a mailbox that notices calls which matter to the running turn.
 
-A post from outside does not wait for that turn (`outside_posts`). A repeat of the running
-call needs its answer, so the turn has to keep it (`answers`).
+There are two kinds. A post from outside is stored without waiting for that turn
+(`outside_posts`). A repeat of the running call will need its answer, so the turn has to
+store that answer (`answers`).
 """
 
 from __future__ import annotations

@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 
 
 class Refusal(Exception):
-    """Ends a turn with an error that is its answer, and no crash.
+    """Ends a turn with an error as its answer, without crashing the entity.
 
     Attributes:
         error: That error. Middleware and the caller get it.
@@ -105,13 +105,13 @@ def _show_if_failed(
     origin: Any,
     error: NotSaved | None,
 ) -> None:
-    """Show sampled middleware a message that it has missed, if the commit fails."""
+    """Report a failed commit to middleware whose sampling has skipped the message."""
     if error is not None:
         show(activation, handler, record, origin, error, None)
 
 
 async def run_info(turn: Turn, handle: Callable[[], Awaitable[None]]) -> None:
-    """Run a turn that has no sender, and that middleware does not see."""
+    """Run a turn for `handle_info`. It has no sender, and middleware does not see it."""
     try:
         await handle()
         await finish(turn)
@@ -123,7 +123,7 @@ async def run_info(turn: Turn, handle: Callable[[], Awaitable[None]]) -> None:
 
 
 async def finish(turn: Turn) -> None:
-    """Keep what a turn without an answer has done."""
+    """Prepare the commit of a turn that has no answer, such as `init`."""
     keep_value(turn)
     if turn.deleted is not None:
         turn.has_ended = True
@@ -140,7 +140,7 @@ def _call(turn: Turn, handler: Handler | None, record: Record) -> Awaitable[Any]
 
 
 def _keep(turn: Turn, handler: Handler | None, value: Any) -> None:
-    """Encode what a handler has returned, and the state that it has left."""
+    """Encode the result of a handler and the state after it, for the commit."""
     turn.has_ended = True
     if value is LATER:
         raise later_refused(turn.activation.entity)

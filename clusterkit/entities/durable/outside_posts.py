@@ -1,8 +1,12 @@
-"""Stores the posts that come from outside, also while a handler runs.
+"""Stores the posts that come from outside a turn, even while a handler runs.
 
-Such a post is a call whose turn only writes rows, and never touches the state. So it can
-join a commit beside the turn that is running, under the same revision. An idle entity
-takes it from its mailbox like any call. While a turn is open, a second task does that.
+A sender that is not in a turn has no commit that could write its post. So it sends the
+post as a call, and the receiver stores it. The turn of that call only writes rows, and
+never touches the state. So it can join a commit beside the turn that is running, under
+the same revision.
+
+An idle entity takes such a call from its mailbox like any other. While a turn runs, a
+second task takes it.
 """
 
 from __future__ import annotations
@@ -28,7 +32,10 @@ if TYPE_CHECKING:
 async def store_post(
     activation: DurableActivation, record: Record, origin: object, ticket: Ticket
 ) -> None:
-    """Pass a post to the gate, or its refusal. Middleware sees only its delivery."""
+    """Add a turn to the output gate that stores a post, or that answers with an error.
+
+    Middleware does not see this turn, but only the later delivery of the post.
+    """
     answers, gate, event = activation.answers, activation.gate, ticket.head.event
     turn = Turn(activation, record, origin)
     turn.is_call = turn.is_outside_post = turn.has_ended = True
@@ -69,7 +76,7 @@ async def _store_queued(activation: DurableActivation, done: trio.Event) -> None
             activation.release_senders()
             if is_wanted(activation, record, origin, deadline):
                 ticket = unwrap(record)
-                assert ticket is not None  # noqa: S101 - the mailbox has read its head
+                assert ticket is not None  # noqa: S101 - the mailbox has read its header
                 await store_post(activation, record, origin, ticket)
     finally:
         activation.storing = None

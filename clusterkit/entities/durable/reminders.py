@@ -1,7 +1,7 @@
 """The reminders of a durable entity: what a turn does to them joins its commit.
 
 A turn collects new schedules, and the commit replaces the rows by them. Only the entity
-sets or ends its reminders, so the check of its version covers what the turn has read.
+sets or ends its reminders, so the check of its revision covers what the turn has read.
 A read waits for the earlier turns, whose rows the store may not have yet.
 """
 
@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from clusterkit.actors.runner import run_method
 from clusterkit.entities.durable.answers.ticket import message_id
-from clusterkit.entities.durable.parts import reminder_rows
 from clusterkit.entities.reminders.arguments import checked_name, checked_timing
 from clusterkit.entities.reminders.reminders import listed, name_in
 from clusterkit.entities.reminders.rows import rows_of
@@ -23,21 +22,93 @@ from clusterkit.entities.reminders.schedule import (
     replaced,
 )
 from clusterkit.errors import ConfigError, NoSuchHandler, StoreError
+from clusterkit.store.parts import Part, matching_ctids
+from clusterkit.store.schema import CRON, NEXT, SEPARATOR, extra_range
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping, Sequence
 
     from clusterkit.actors.entity import Reminder
     from clusterkit.entities.durable.turn import Turn
+    from clusterkit.entities.reminders.rows import Row as ReminderRow
     from clusterkit.entities.reminders.schedule import Schedule
     from clusterkit.entities.reminders.table import ReminderTable
     from clusterkit.store.engine import Row
-    from clusterkit.store.parts import Part
 
 T = TypeVar("T")
 
+# A reminder has a main row, and may have extra rows for its cron line and its next time.
+# The scheduler locks main rows in this order, and only then writes extra rows. With a
+# join, PostgreSQL may read the whole table.
+_LOCK_REMINDERS: Final = """
+select 1 from (select kind, key from won order by kind, key) saved, lateral (
+  select 1 from ck_reminder where kind = saved.kind and key = saved.key
+  order by name for update) kept"""
 
-class Changes:
+REMINDED: Final = Part(
+    "reminded",
+    {"row_kind": str, "row_key": str, "name": str}
+    | {"due": int, "every": int, "stamp": int, "retry": int},
+    """insert into ck_reminder (kind, key, name, due, every, stamp, retry)
+    select row_kind, row_key, name, due, every, stamp, retry from given where true
+    on conflict (kind, key, name) do update set due = excluded.due,
+    every = excluded.every, stamp = excluded.stamp, retry = excluded.retry""",
+    lock=_LOCK_REMINDERS,
+    unique=3,
+)
+"""Writes rows of `ck_reminder`; see `reminder_rows`."""
+
+_SPARED, _NAMED, _ALL = range(3)
+
+_IS_CANCELLED: Final = f"""
+found.kind = given.row_kind and found.key between given.low and given.high
+and (given.which = {_ALL} or (given.which = {_NAMED} and found.name = given.name))
+and (found.kind, found.key, found.name) not in
+  (select row_kind, low, name from given spared where which = {_SPARED})"""  # noqa: S608
+
+CANCELLED: Final = Part(
+    "cancelled",
+    {"which": int, "row_kind": str, "low": str, "high": str, "name": str},
+    f"delete from ck_reminder where {matching_ctids('ck_reminder', _IS_CANCELLED)}",  # noqa: S608
+    sqlite=f"""delete from ck_reminder where (kind, key, name) in (
+    select found.kind, found.key, found.name from given cross join ck_reminder found
+    where {_IS_CANCELLED})""",  # noqa: S608
+    lock=_LOCK_REMINDERS,
+)
+"""Removes ranges of rows of `ck_reminder`, but not those that `REMINDED` writes."""
+
+
+def reminder_rows(
+    kind: str,
+    key: str,
+    changes: Mapping[str, Sequence[ReminderRow]],
+    *,
+    cleared: bool = False,
+) -> dict[Part, list[Row]]:
+    """Return the rows of each statement by which a commit changes an entity's reminders.
+
+    Args:
+        kind: The kind of the entity.
+        key: Its key.
+        changes: The rows that replace those of a reminder, by its name; none to cancel it.
+        cleared: Whether all other reminders are removed.
+    """
+    written: list[Row] = [tuple(row) for rows in changes.values() for row in rows]
+    removed: list[Row] = [(_SPARED, row[0], row[1], "", row[2]) for row in written]
+    extras = kind + CRON, kind + NEXT
+    if cleared:
+        low, high = extra_range(key)
+        removed.append((_ALL, kind, key, key, ""))
+        removed += [(_ALL, extra, low, high, "") for extra in extras]
+    else:
+        for name in changes:
+            both = key + SEPARATOR + name
+            removed.append((_NAMED, kind, key, key, name))
+            removed += [(_ALL, extra, both, both, "") for extra in extras]
+    return {REMINDED: written, CANCELLED: removed}
+
+
+class ReminderChanges:
     """What turns have done to the reminders of their entity.
 
     Attributes:
@@ -55,18 +126,18 @@ class Changes:
         """Remove all reminders."""
         self.schedules, self.is_cleared = {}, True
 
-    def extend(self, later: Changes) -> None:
+    def extend(self, later: ReminderChanges) -> None:
         """Add the changes of a later turn."""
         if later.is_cleared:
             self.clear()
         self.schedules.update(later.schedules)
 
 
-class _Rows:
-    """The `Source` of the rows of all entities."""
+class _ReminderRows:
+    """The `RowSource` for reminders. It has no state, so all entities share one."""
 
     def take_rows(self, turns: Sequence[Turn]) -> Mapping[Part, Sequence[Row]]:
-        changes, last = Changes(), turns[-1]
+        changes, last = ReminderChanges(), turns[-1]
         for turn in turns:
             if turn.reminders is not None:
                 changes.extend(turn.reminders)
@@ -81,7 +152,7 @@ class _Rows:
         return reminder_rows(kind, key, rows, cleared=changes.is_cleared)
 
 
-_ROWS: Final = _Rows()
+_ROWS: Final = _ReminderRows()
 
 
 async def remind(
@@ -153,7 +224,7 @@ async def _current(turn: Turn, name: str) -> tuple[Schedule | None, int]:
 
 def _as_changed(turn: Turn, name: str, stored: Schedule | None) -> Schedule | None:
     """Return what the turn has made of a stored reminder."""
-    changes: Changes | None = turn.reminders
+    changes: ReminderChanges | None = turn.reminders
     if changes is None:
         return stored
     return changes.schedules.get(name, None if changes.is_cleared else stored)
@@ -183,11 +254,11 @@ async def _ask(turn: Turn, request: Callable[[], Awaitable[T]]) -> T:
     return answer
 
 
-def _changes(turn: Turn) -> Changes:
+def _changes(turn: Turn) -> ReminderChanges:
     if turn.reminders is None:
-        turn.reminders = Changes()
+        turn.reminders = ReminderChanges()
         turn.add_source(_ROWS)
-    changes: Changes = turn.reminders
+    changes: ReminderChanges = turn.reminders
     return changes
 
 

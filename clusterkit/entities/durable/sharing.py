@@ -1,7 +1,9 @@
-"""Finds the mutable objects that a state shares. Only a simulation pays for the search.
+"""Finds mutable objects that a state shares with other places; only in a simulation.
 
-A node keeps the objects that a handler has put into the state, and a load makes new ones.
-So a change of a shared object shows at its other places, but only until the next load.
+The other place may be the same state, another entity's state, or a global. A node keeps
+the very objects that a handler has put into the state, but a load makes new ones. So a
+change of a shared object shows at its other places only until the next load. The search
+is too slow for a real node.
 """
 
 from __future__ import annotations
@@ -46,7 +48,7 @@ def refuse_shared(activation: DurableActivation) -> None:
     name, constants = activation.name, constants_of(activation.kind.cls)
     own: Places = {}
     before = states.get(name, {})
-    for path, part in _parts(activation.kept.value, "state"):
+    for path, part in _mutables(activation.kept.value, "state"):
         other, owner = own.get(id(part)) or constants.get(id(part)), name
         if other is None and (owner := owners.get(id(part), name)) != name:
             other = states[owner][id(part)]
@@ -59,7 +61,7 @@ def refuse_shared(activation: DurableActivation) -> None:
                 "of one would change both; assign a copy, such as copy.deepcopy(…)"
             )
         own[id(part)] = path, part
-    attributes = map(id, vars(activation.entity).values())  # they outlast a renewal
+    attributes = map(id, vars(activation.entity).values())  # `renew` keeps them
     states[name] = {each: before[each] for each in attributes if each in before} | own
     for each in before:
         del owners[each]
@@ -69,25 +71,25 @@ def refuse_shared(activation: DurableActivation) -> None:
 def has_alias(activation: DurableActivation) -> bool:
     """Return whether an attribute of the entity is a mutable part of its state."""
     attributes = vars(activation.entity).values()
-    ids = {id(each) for each in attributes if _layout(type(each))[1]}  # type: ignore[arg-type]
-    parts = _parts(activation.kept.value, "state") if ids else ()
+    ids = {id(each) for each in attributes if _shape(type(each))[1]}  # type: ignore[arg-type]
+    parts = _mutables(activation.kept.value, "state") if ids else ()
     return any(id(part) in ids for _, part in parts)
 
 
-def _parts(value: Any, path: Path) -> Iterator[tuple[Path, object]]:
+def _mutables(value: Any, path: Path) -> Iterator[tuple[Path, object]]:
     """Yield the mutable objects in a state, with their paths."""
-    names, is_mutable = _layout(type(value))  # type: ignore[arg-type]
+    names, is_mutable = _shape(type(value))  # type: ignore[arg-type]
     if is_mutable:
         yield path, value
     if names is not None:
         extra = getattr(value, "__pydantic_extra__", None) or ()
         for name in (*names, *extra):
             if type(item := getattr(value, name, None)) not in _PLAIN:
-                yield from _parts(item, (path, name, None))
+                yield from _mutables(item, (path, name, None))
     elif isinstance(value, (dict, list, tuple, deque)):
         for key, item in value.items() if isinstance(value, dict) else enumerate(value):
             if type(item) not in _PLAIN:
-                yield from _parts(item, (path, None, key))
+                yield from _mutables(item, (path, None, key))
 
 
 def _text(path: Path) -> str:
@@ -98,7 +100,7 @@ def _text(path: Path) -> str:
 
 
 @lru_cache(maxsize=1024)
-def _layout(cls: Any) -> tuple[tuple[str, ...] | None, bool]:
+def _shape(cls: Any) -> tuple[tuple[str, ...] | None, bool]:
     """Return the fields of a class, if it has any, and whether an instance can change."""
     if issubclass(cls, _CONTAINERS) or (fields := fields_of(cls)) is None:
         return None, issubclass(cls, dict | list | set | deque | bytearray)
@@ -111,9 +113,10 @@ def _layout(cls: Any) -> tuple[tuple[str, ...] | None, bool]:
 
 
 def constants_of(cls: Any) -> Places:
-    """Return what the modules and classes around an entity hold at the first call.
+    """Return the objects that an entity's class and its modules refer to.
 
-    That must precede its first turn: later they may hold what a test has collected.
+    The result is cached. The first call must precede the first turn, because later the
+    modules may hold parts of states that a test has collected.
     """
     return _constants_of(cls)
 
@@ -130,8 +133,8 @@ def _constants_of(cls: Any) -> Places:
     return found
 
 
-def _held_by(value: Any, path: str, home: str) -> Iterable[tuple[str, Any]]:
-    """Return what an object refers to. Libraries are left out, unless one is `home`."""
+def _held_by(value: Any, path: str, entity_module: str) -> Iterable[tuple[str, Any]]:
+    """Return what an object refers to. Skip libraries, except the entity's own."""
     if issubclass(type(value), Marked):
         value = value.handler.function
     cls: Any = type(value)
@@ -145,7 +148,7 @@ def _held_by(value: Any, path: str, home: str) -> Iterable[tuple[str, Any]]:
         module = sys.modules.get(owner.__module__)
     name, file = getattr(module, "__name__", ""), getattr(module, "__file__", None)
     package = name.partition(".")[0]
-    if package != home.partition(".")[0] and (
+    if package != entity_module.partition(".")[0] and (
         package == "clusterkit" or not file or file.startswith(_LIBRARIES)
     ):
         return ()
@@ -156,4 +159,4 @@ def _held_by(value: Any, path: str, home: str) -> Iterable[tuple[str, Any]]:
     held = [(f"{path}.{n}", item) for n, item in names.items() if n != "__builtins__"]
     if issubclass(cls, type):
         return [*held, (name, module), *((b.__name__, b) for b in value.__bases__)]
-    return held if names else [(_text(p), part) for p, part in _parts(value, path)]
+    return held if names else [(_text(p), part) for p, part in _mutables(value, path)]

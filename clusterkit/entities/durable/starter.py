@@ -1,4 +1,8 @@
-"""`Starter`: starts durable entities for which the store has work, without a caller."""
+"""`Starter`: starts durable entities that have posts or interrupted tasks in the store.
+
+No caller would start them. After a failed start, an entity is not started again during an
+exponential backoff.
+"""
 
 from __future__ import annotations
 
@@ -22,17 +26,15 @@ MAX_STARTING: Final = 256
 START_TIMEOUT: Final = 10.0
 """Seconds for the start of an entity."""
 
-FIRST_REST: Final = 0.5
-LONGEST_REST: Final = 30.0
+FIRST_BACKOFF: Final = 0.5
+LONGEST_BACKOFF: Final = 30.0
 """Least and most seconds between two starts that fail."""
 
 
 class Starter:
     """Starts entities that a host owns. It does not repeat a start by itself.
 
-    Args:
-        host: The host.
-        report: Gets the name of an entity that has not started, and the error.
+    `report` gets the name of each entity that has failed to start, and the error.
     """
 
     def __init__(self, host: EntityHost, report: Callable[[str, str], None]) -> None:
@@ -42,7 +44,7 @@ class Starter:
         # A plain dict finds its first key ever more slowly.
         self._queue: OrderedDict[str, None] = OrderedDict()
         self._starting: set[str] = set()
-        self._rests: dict[str, tuple[float, float]] = {}  # until when, and how long
+        self._backoffs: dict[str, tuple[float, float]] = {}  # until when, and how long
 
     def __repr__(self) -> str:
         return f"<Starter starting={len(self._starting)} queued={len(self._queue)}>"
@@ -53,28 +55,28 @@ class Starter:
         return len(self._queue)
 
     def start(self, name: str) -> None:
-        """Start `kind/key` soon, unless it is another host's, or rests after a failure."""
+        """Start `kind/key` soon, unless another host owns it or it is in a backoff."""
         if self._may_start(name):
             self._queue[name] = None
             self._start_next()
 
     def keep_rests(self, names: Iterable[str]) -> None:
         """Forget the failures of all entities but these."""
-        self._rests = {name: self._rests[name] for name in names if name in self._rests}
+        self._backoffs = {n: self._backoffs[n] for n in names if n in self._backoffs}
 
     def serves(self, name: str) -> bool:
-        """Return whether it starts an entity now, or would do so."""
+        """Return whether an entity is starting, or `start` would start it."""
         return name in self._starting or self._may_start(name)
 
     def _may_start(self, name: str) -> bool:
-        rests_until, _ = self._rests.get(name, (-inf, 0.0))
+        not_before, _ = self._backoffs.get(name, (-inf, 0.0))
         kind, runtime = self._host.kind_of(name), self._runtime
         return (
             kind is not None
             and kind.is_durable  # otherwise its work waits for a deploy
             and runtime.ending is None
             and name not in self._starting
-            and runtime.now() >= rests_until
+            and runtime.now() >= not_before
             and runtime.router.owner(name) == runtime.name
         )
 
@@ -86,15 +88,15 @@ class Starter:
                 self._runtime.spawn(self._start, name)
 
     async def _start(self, name: str) -> None:
-        """Start an entity. If that fails, as for `NewerState`, no work has had a try."""
+        """Start an entity. A failed start counts against none of its posts and tasks."""
         try:
             await self._runtime.call(OWNER, name, WAKE, (), {}, START_TIMEOUT)
         except ClusterError as error:
-            _, last = self._rests.get(name, (0.0, 0.0))
-            rest = min(2 * last or FIRST_REST, LONGEST_REST)
-            self._rests[name] = self._runtime.now() + rest, rest
+            _, last = self._backoffs.get(name, (0.0, 0.0))
+            backoff = min(2 * last or FIRST_BACKOFF, LONGEST_BACKOFF)
+            self._backoffs[name] = self._runtime.now() + backoff, backoff
             self._report(name, describe(error))
         else:
-            self._rests.pop(name, None)
+            self._backoffs.pop(name, None)
         self._starting.remove(name)
         self._start_next()

@@ -1,4 +1,8 @@
-"""`Tables`: how a host loads, commits and checks its durable entities, in batches."""
+"""`Tables`: the requests by which a host loads, commits and checks durable entities.
+
+Each request serves a batch of entities. The SQL that creates the tables is in
+`store.schema`, and `answers.pruning` deletes expired answers.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +20,7 @@ from clusterkit.store.engine import OneStatement
 from clusterkit.store.parts import to_json
 from clusterkit.store.rows import MAX_KIND, check_text
 from clusterkit.store.schema import DURABLE, TASKS, Addition, add_view, prepare_addition
-from clusterkit.store.snapshots import read_branch, read_snapshots, read_versions
+from clusterkit.store.snapshots import read_snapshots, read_subquery, read_versions
 from clusterkit.store.store_clock import StoreClock
 
 if TYPE_CHECKING:
@@ -31,8 +35,8 @@ if TYPE_CHECKING:
 PRUNE_INTERVAL: Final = 300.0
 """Seconds between two removals of expired answers by a host."""
 
-_BRANCHES: Final = (CALLERS, PAGES, KEYS)
-"""What a load reads beside the value."""
+_SUBQUERIES: Final = (CALLERS, PAGES, KEYS)
+"""What every load reads beside the value. A feature with rows of its own adds to it."""
 
 _ANSWERS: Final = {
     "postgresql": """
@@ -61,9 +65,9 @@ class Commit(NamedTuple):
     Attributes:
         kind: The entity's kind.
         key: Its key.
-        version: What its load or its last commit returned.
+        version: The revision that its load or its last commit returned.
         value: The new value, None to delete it, or `KEEP`.
-        rows: The rows for each part.
+        rows: The rows for each `CommitStatement`.
     """
 
     kind: str
@@ -76,8 +80,8 @@ class Commit(NamedTuple):
     def size(self) -> int:
         """About how many bytes it writes."""
         size = len(self.value) if isinstance(self.value, bytes) else 0
-        for part, rows in (self.rows or {}).items():
-            size += part.size(rows)
+        for statement, rows in (self.rows or {}).items():
+            size += statement.size(rows)
         return size
 
 
@@ -85,9 +89,9 @@ class Loaded(NamedTuple):
     """An entity as the store had it at one moment.
 
     Attributes:
-        version: For `Commit` and `check`. It is below 0 for a key without a row.
+        version: Its revision, for `Commit` and `check`; below 0 for a key without a row.
         data: Its value; None without one.
-        rows: The rows of each branch.
+        rows: The rows of each `LoadSubquery`.
         now: The store's time in microseconds.
         is_deleted: Whether its row is the tombstone of a deletion.
     """
@@ -100,21 +104,16 @@ class Loaded(NamedTuple):
 
 
 class Tables:
-    """One host's use of the tables of durable entities.
+    """One host's access to the stored rows of its durable entities.
 
-    Args:
-        store: The node's store.
-        has_tasks: Whether a kind of the host has durable tasks, which have a further table.
-
-    Attributes:
-        database: That of the store.
+    With `has_tasks`, it also creates and loads the table of durable tasks.
     """
 
     def __init__(self, store: Store, *, has_tasks: bool = False) -> None:
         self.database = database = store.database()
         self._rows = store.rows()
         self._additions = (DURABLE, TASKS) if has_tasks else (DURABLE,)
-        self._branches = (*_BRANCHES, MARKS) if has_tasks else _BRANCHES
+        self._subqueries = (*_SUBQUERIES, MARKS) if has_tasks else _SUBQUERIES
         self._loads = BatchQueue(database, self._load_batch)
         self._look_ups = BatchQueue(database, self._look_up_batch)
         self._reads: dict[Branch, BatchQueue[tuple[str, str], list[Row]]] = {}
@@ -126,7 +125,7 @@ class Tables:
         return f"<Tables of {self.database.location}>"
 
     async def prepare(self) -> None:
-        """Create or check the tables, and begin to prune them; once is enough.
+        """Create or check the tables, and begin to delete expired answers; only once.
 
         Raises:
             StoreError: The store is down, or this user cannot create or write the tables.
@@ -142,11 +141,11 @@ class Tables:
             self._is_prepared = True
 
     def now(self) -> int:
-        """Return the store's time in microseconds, counted on from the last load or check."""
+        """Estimate the store's time in microseconds, from the last load or check."""
         return self._clock.now()
 
     async def load(self, kind: str, key: str) -> Loaded:
-        """Return the value of an entity and the rows of the branches.
+        """Return the value of an entity and the rows of the subqueries.
 
         Raises:
             StoreError: The store does not answer, or refuses.
@@ -154,16 +153,16 @@ class Tables:
         names = check_text(kind, "kind", MAX_KIND), check_text(key, "key")
         return await self._loads.submit(names)
 
-    async def read(self, branch: Branch, kind: str, key: str) -> list[Row]:
-        """Return the rows of an entity in a branch that a load leaves out.
+    async def read(self, subquery: Branch, kind: str, key: str) -> list[Row]:
+        """Return the rows of an entity for a subquery that is not part of its load.
 
         Raises:
             StoreError: As for `load`.
         """
-        if branch not in self._reads:
-            run = partial(self._read_batch, branch)
-            self._reads[branch] = BatchQueue(self.database, run)
-        return await self._reads[branch].submit((kind, key))
+        if subquery not in self._reads:
+            run = partial(self._read_batch, subquery)
+            self._reads[subquery] = BatchQueue(self.database, run)
+        return await self._reads[subquery].submit((kind, key))
 
     async def commit(self, commits: Sequence[Commit]) -> list[int | StoreError]:
         """Run commits as one transaction, each at most once.
@@ -181,9 +180,9 @@ class Tables:
         """
         stamps = _stamps(self.database.rng, len(commits))
         return await self._rows.save_batch([
-            Save(kind, key, version, stamp, None, keeps=True, parts=rows)
+            Save(kind, key, version, stamp, None, keeps=True, rows=rows)
             if value is KEEP
-            else Save(kind, key, version, stamp_for(stamp, value), value, parts=rows)
+            else Save(kind, key, version, stamp_for(stamp, value), value, rows=rows)
             for (kind, key, version, value, rows), stamp in zip(commits, stamps, strict=True)
         ])  # fmt: skip
 
@@ -212,7 +211,7 @@ class Tables:
 
     async def _load_batch(self, keys: list[tuple[str, str]]) -> list[Loaded]:
         work = OneStatement(
-            read_snapshots, keys, self._branches, self._loads.limit.room
+            read_snapshots, keys, self._subqueries, self._loads.limit.room
         )
         found = await self.database.read_replicated(work)
         self._clock.update(found[0].now)
@@ -222,9 +221,9 @@ class Tables:
         ]
 
     async def _read_batch(
-        self, branch: Branch, keys: list[tuple[str, str]]
+        self, subquery: Branch, keys: list[tuple[str, str]]
     ) -> list[list[Row]]:
-        work = OneStatement(read_branch, keys, branch)
+        work = OneStatement(read_subquery, keys, subquery)
         return (await self.database.request(work, "read"))[0]
 
     async def _look_up_batch(
@@ -248,7 +247,7 @@ def _prepare(addition: Addition, store: str, transaction: Transaction) -> None:
 
 
 def _stamps(rng: Random, n: int) -> list[int]:
-    """Return the stamps of saves. They are drawn at once, as each draw is a system call."""
+    """Return random ids for saves. They are drawn at once, as a draw is a system call."""
     return [bits >> 2 for bits in unpack(f"<{n}Q", rng.randbytes(8 * n))]
 
 

@@ -1,8 +1,9 @@
 """`Turn`: what the handling of one message adds to a commit of its entity.
 
-    DurableActivation.begin ──► run_turn ──► end ──► the gate ──► answer, `after_commit`
+    DurableActivation.begin ──► run_turn ──► end ──► output gate ──► answer, `after_commit`
 
-`run_turn` undoes a turn whose handler raises. What is added after that is committed.
+`run_turn` undoes a turn whose handler raises. Rows that are added after the undo, such as
+the stored answer with the error, are still committed.
 """
 
 from __future__ import annotations
@@ -20,10 +21,10 @@ if TYPE_CHECKING:
 
 
 class Source(Protocol):
-    """Makes its rows once for a whole commit, and not for each turn."""
+    """Makes rows when a commit begins, once for all of its turns; see `add_source`."""
 
     def take_rows(self, turns: Sequence[Turn]) -> Mapping[Part, Sequence[Row]]:
-        """Return the rows for a commit of these turns; they are all that have ended."""
+        """Return the rows for a commit of these turns. No ended turn is left out."""
 
 
 class Turn:
@@ -37,17 +38,17 @@ class Turn:
     Attributes:
         is_call: Whether `origin` waits for an answer.
         is_cast: Whether the message is lost if the turn is not committed.
-        is_repeatable: Whether the call has come as a `_turn`. An error travels as
-            `Answered` then.
+        is_repeatable: Whether the caller may repeat the call; see `wire.turn`. An error
+            then travels as `Answered`, which ends the repeats.
         is_outside_post: Whether it only stores a post, which later turns cannot see.
-        needs_commit: Whether a check will not do, even without changes.
+        needs_commit: Whether it needs a commit even without changes, and not a check.
         answer: The encoded answer, after `run_turn`; see `encoded_answer`.
         error: What the handler or middleware has raised; the turn is undone then.
         crash: The name of that error, if the entity has to start anew.
         changes_value: Whether the commit writes `value`.
         value: The column `value` after this turn; None if it has deleted the state.
-        deleted: The encoding of the state as `delete` has left it; None without that.
-        rows: Each row that joins the commit, after its part.
+        deleted: The encoded state right after `self.delete()`; None without a deletion.
+        rows: The rows that join the commit, each with its statement.
         sources: What makes further rows for the commit.
         size: Bytes of the rows.
         reminders: The reminders that it has set or cancelled; None if there are none.
@@ -140,7 +141,7 @@ class Turn:
 
     @property
     def is_held(self) -> bool:
-        """Whether what it does directly has to wait, or to fail; see `actors.turn`."""
+        """Whether its messages must wait for earlier turns, or fail; see `actors.turn`."""
         gate = self.activation.gate
         return not self.has_ended and (gate.holds_changes or gate.failure is not None)
 
@@ -166,10 +167,10 @@ class Turn:
                 "the entity"
             )
 
-    def add(self, part: Part, row: Row) -> None:
-        """Let a row join the commit."""
-        self.rows.append((part, row))
-        self.size += part.size((row,))
+    def add(self, statement: Part, row: Row) -> None:
+        """Let the commit run a statement for a row."""
+        self.rows.append((statement, row))
+        self.size += statement.size((row,))
 
     def add_source(self, source: Source) -> None:
         """Ask a source for rows when the commit begins; once for all its turns."""
@@ -199,7 +200,7 @@ class Turn:
             observer(error)
 
     def drop_effects(self) -> None:
-        """Forget all that was added so far."""
+        """Drop the rows, sources and commit callbacks; call those of `after_undo`."""
         callbacks = self._after_undo or ()
         self.rows, self.sources, self.size = [], (), 0
         self.reminders = self.deleted = self._after_commit = self._after_undo = None

@@ -1,5 +1,8 @@
 """`Versions`: notices rows that a newer release has written, without a scan.
 
+The *version* here is that of the entity's class, with which each stored state begins. It
+is not the revision of the row.
+
 Hosts keep a *hint* in the store for each kind and each version above 1: the key of a row
 that was lately seen with that version. A host reports only what it has read in a row itself,
 so an outdated hint raises no alarm. A hint may be missing, or its row may be deleted.
@@ -28,13 +31,13 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.entities")
 
 INTERVAL: Final = 10.0
-"""Least seconds between two writes of a hint, and between two looks at the store. It is
-less than `directory.RESTART`, so a look follows the end of each newer host."""
+"""Least seconds between two writes of a hint, and between two polls of the store. It is
+less than `directory.RESTART`, so a poll follows the end of each newer host."""
 
 SAMPLE: Final = 100
-"""Rows of a kind that a look reads beside those of the hints."""
+"""Rows of a kind that a poll reads beside those of the hints."""
 
-_HEADS: Final = "select key, substr(value, 1, 24) from ck_state where kind = :kind"
+_PREFIXES: Final = "select key, substr(value, 1, 24) from ck_state where kind = :kind"
 _HINTS: Final = "select value from ck_state where kind = '_version:' || :kind"
 _WRITE_HINT: Final = """
 insert into ck_state (kind, key, version, stamp, value)
@@ -44,9 +47,6 @@ on conflict (kind, key) do update set value = excluded.value"""
 
 class Versions:
     """Compares the versions of a host's durable classes with those of the rows.
-
-    Args:
-        host: The host, which has a store.
 
     Attributes:
         own: The version of each durable kind's class.
@@ -102,17 +102,17 @@ class Versions:
             log(logger, logging.INFO, "version_not_noted", kind=kind, error=error)
 
     async def run(self) -> None:
-        """Look again while there are newer rows or newer hosts, until cancelled."""
+        """Poll again while there are newer rows or newer hosts, until cancelled."""
         while True:
             await trio.sleep(INTERVAL)
             may_read = self._host.directory.may_read
             self._due.update(
                 self._newer, (k for k, own in self.own.items() if may_read(k, own + 1))
             )
-            with suppress(StoreError):  # the kinds stay due
-                await self.look()
+            with suppress(StoreError):  # the next poll tries again
+                await self.poll()
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         """Read the store for the kinds that are due.
 
         Raises:
@@ -146,7 +146,7 @@ class Versions:
 def _newest(kind: str, transaction: Transaction) -> tuple[int, str]:
     """Return the highest version among some rows of a kind, and the key of its row."""
     execute = partial(transaction.execute, kind=kind)
-    rows = execute(f"{_HEADS} order by key limit :size", size=SAMPLE)
+    rows = execute(f"{_PREFIXES} order by key limit :size", size=SAMPLE)
     for (key,) in execute(_HINTS):
-        rows += execute(f"{_HEADS} and key = :key", key=key.decode())
-    return max(((version_of(head), key) for key, head in rows), default=(0, ""))
+        rows += execute(f"{_PREFIXES} and key = :key", key=key.decode())
+    return max(((version_of(prefix), key) for key, prefix in rows), default=(0, ""))

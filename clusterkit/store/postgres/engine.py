@@ -39,7 +39,7 @@ LINGER: Final = 60.0
 
 POOLED_LINGER: Final = 2.0
 """The same behind a pooler, where connecting is cheap. It outlasts the pause between two
-looks for reminders."""
+polls for reminders."""
 
 _LONGEST: Final = 86_400.0  # seconds; the server takes no infinite limits
 _DISK_FULL: Final = "53100"
@@ -257,7 +257,7 @@ def _transact(
         # The work may have found the commit of an earlier attempt, which the standby lacks.
         if mode == "transaction" and session.attempt.follows_doubt:
             for statement in _WRITE_NOTHING:
-                transaction.execute(statement, name=f"\n{session.mark}")
+                transaction.execute(statement, name=f"\n{session.tag}")
         if mode not in READS:
             session.attempt.before_commit()
     except BaseException:

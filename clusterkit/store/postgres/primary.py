@@ -168,13 +168,13 @@ class Primary:
         for session, since in silent.items():
             if session.is_readable or session.silent_since != since:
                 continue
-            if session.mark not in waits:
+            if session.tag not in waits:
                 # What has cut off one session has probably cut off the idle ones, too.
                 for other in self._all():
-                    if other.mark not in waits:
+                    if other.tag not in waits:
                         other.sever()
                 return True
-            if _is_useless(session, waits[session.mark]):
+            if _is_useless(session, waits[session.tag]):
                 session.sever()
         return False
 

@@ -1,6 +1,6 @@
 """`Session`: an open connection that knows for how long its server has been silent.
 
-A session marks its backend with a shared advisory lock, so that another connection can
+A session tags its backend with a shared advisory lock, so that another connection can
 ask what the backend does. Behind a pooler each transaction takes that lock anew.
 """
 
@@ -15,11 +15,14 @@ import threading
 import time
 from contextlib import suppress
 from functools import partial
+from struct import Struct, pack
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 import psycopg
 import trio
-from psycopg.pq import TransactionStatus
+from psycopg.adapt import Dumper
+from psycopg.postgres import types
+from psycopg.pq import Format, TransactionStatus
 from psycopg.types.numeric import (
     Int8BinaryDumper,
     Int8Dumper,
@@ -36,7 +39,6 @@ from clusterkit.store.engine import (
     Unavailable,
     unfit_psycopg,
 )
-from clusterkit.store.postgres.arrays import ColumnDumper
 from clusterkit.store.postgres.exchange import Exchange
 from clusterkit.store.postgres.plans import Plans
 
@@ -56,7 +58,7 @@ _EVENTS: Final = {
     Wait.W: select.POLLOUT,
     Wait.RW: select.POLLIN | select.POLLOUT,
 }
-_MARKS: Final = int.from_bytes(b"ckit")  # the first key of the advisory locks
+_TAGS: Final = int.from_bytes(b"ckit")  # the first key of the advisory locks
 _STATE: Final = "pg_is_in_recovery(), current_setting('transaction_read_only') = 'on'"
 
 # A pooler reports another process number than its backend has.
@@ -65,7 +67,7 @@ select {_STATE}, pg_backend_pid() <> %(pid)s,
   extract(epoch from pg_postmaster_start_time())::text,
   case when pg_backend_pid() = %(pid)s then set_config('lock_timeout', %(ms)s, false) end,
   case when pg_backend_pid() = %(pid)s
-    then pg_advisory_lock_shared({_MARKS}, %(mark)s::int) end"""  # noqa: S608
+    then pg_advisory_lock_shared({_TAGS}, %(tag)s::int) end"""  # noqa: S608
 
 # The name of a file of the log begins with the timeline, in eight hexadecimal digits.
 _TIMELINE: Final = """
@@ -80,7 +82,7 @@ select set_config('enable_bitmapscan', 'off', true),
 _AT_WORK: Final = f"""
 select objid::bigint, coalesce(wait_event_type, '')
 from pg_locks join pg_stat_activity using (pid)
-where locktype = 'advisory' and classid = {_MARKS} and state not like 'idle%'"""  # noqa: S608
+where locktype = 'advisory' and classid = {_TAGS} and state not like 'idle%'"""  # noqa: S608
 
 
 def reason_of(error: psycopg.Error) -> str:
@@ -96,10 +98,56 @@ def _hold(text: str, parameters: dict[str, Any]) -> list[Row]:
     raise _Held(text, parameters)
 
 
-def _in_turn(statements: list[PQGen[Any]]) -> PQGen[None]:
+def _in_sequence(statements: list[PQGen[Any]]) -> PQGen[None]:
     """`Plans` may put a statement of its own first."""
     for steps in statements:
         yield from steps
+
+
+# An array's dimensions, whether it has nulls, its items' type and number, its first index.
+_HEADER: Final = Struct(">iiIii")
+_LENGTH: Final = Struct(">i").pack
+_NAMES: Final = {bool: "bool", int: "int8", str: "text", bytes: "bytea"}
+_OIDS: Final = {cls: types[name].oid for cls, name in _NAMES.items()}
+_FIXED: Final = {bool: ("i?", 1), int: ("iq", 8)}
+_ONE: Final = {cls: _HEADER.pack(1, 0, oid, 1, 1) for cls, oid in _OIDS.items()}
+_AS_BYTES: Final[dict[type, Any]] = {
+    bool: Struct("?").pack,
+    int: Struct(">q").pack,
+    str: str.encode,
+    bytes: bytes,
+}
+
+
+class _ColumnDumper(Dumper):
+    """Writes a tuple whose items all have one type: `bool`, `int`, `str` or `bytes`.
+
+    psycopg's own dumper of arrays allows for any nesting, type and null. In a batch of
+    saves that took most of the node's time. The parameter has no type of its own, so the
+    statement must cast it.
+    """
+
+    format = Format.BINARY
+
+    def dump(self, obj: tuple[Any, ...]) -> bytes:
+        """Return the array in PostgreSQL's binary form."""
+        size, cls = len(obj), type(obj[0])
+        if size == 1 and cls in _ONE:
+            item: bytes = _AS_BYTES[cls](obj[0])
+            return _ONE[cls] + _LENGTH(len(item)) + item
+        if cls not in _OIDS:
+            cls = next(base for base in _OIDS if issubclass(cls, base))
+        header = _HEADER.pack(1, 0, _OIDS[cls], size, 1)
+        if cls in _FIXED:
+            code, length = _FIXED[cls]
+            fields: list[Any] = [length] * (2 * size)
+            fields[1::2] = obj
+            return header + pack(f">{code * size}", *fields)
+        items = list(map(str.encode, obj)) if cls is str else obj
+        fields = [header] * (2 * size + 1)
+        fields[1::2] = map(_LENGTH, map(len, items))
+        fields[2::2] = items
+        return b"".join(fields)
 
 
 class _WholeNumber(NumericBinaryLoader):
@@ -111,7 +159,7 @@ class Session(psycopg.Connection["Row"]):
     """One thread uses a session at a time; any thread may watch and sever it.
 
     Attributes:
-        mark: The second key of its advisory lock.
+        tag: The second key of its advisory lock.
         server: Identifies the server and its start.
         system: Identifies a primary together with its standbys; "" if it is unknown.
         timeline: A number that rises with each promotion in that system.
@@ -149,7 +197,7 @@ class Session(psycopg.Connection["Row"]):
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
-        self.mark = secrets.randbits(31)
+        self.tag = secrets.randbits(31)
         self.server = self.system = ""
         self.timeline = 0
         self.is_pooled = False
@@ -227,7 +275,7 @@ class Session(psycopg.Connection["Row"]):
             self._held = None
         if mode == "save":
             attempt.before_commit()
-        self.attempt, self.begun = attempt, Exchange(self, cursor, _in_turn(steps))
+        self.attempt, self.begun = attempt, Exchange(self, cursor, _in_sequence(steps))
         return self.begun
 
     def rows_by_index(self, text: str, parameters: dict[str, Any]) -> list[Row]:
@@ -249,7 +297,7 @@ class Session(psycopg.Connection["Row"]):
             return
         cursor = self.execute(
             f"{text}; set local lock_timeout = {self._lock_ms}; "
-            f"select {_STATE}, pg_advisory_xact_lock_shared({_MARKS}, {self.mark})"
+            f"select {_STATE}, pg_advisory_xact_lock_shared({_TAGS}, {self.tag})"
         )
         while cursor.nextset():
             pass
@@ -272,7 +320,7 @@ class Session(psycopg.Connection["Row"]):
             self._check_state(is_standby=False, is_read_only=setting == b"on")
 
     def backends_at_work(self) -> dict[int, str]:
-        """Return the kind of wait of each backend that runs a statement, by its mark."""
+        """Return the kind of wait of each backend that runs a statement, by its tag."""
         return dict(self.rows(_AT_WORK))
 
     def wait(self, gen: PQGen[R], *_: Any, **__: Any) -> R:
@@ -328,7 +376,7 @@ class Session(psycopg.Connection["Row"]):
         # Integers as in SQLite: parameters have 64 bits, and a sum is an `int`.
         self.adapters.register_dumper(int, Int8Dumper)
         self.adapters.register_dumper(int, Int8BinaryDumper)
-        self.adapters.register_dumper(tuple, ColumnDumper)
+        self.adapters.register_dumper(tuple, _ColumnDumper)
         self.adapters.register_loader("numeric", IntLoader)
         self.adapters.register_loader("numeric", _WholeNumber)
         self.add_notice_handler(self._note_warning)
@@ -340,7 +388,7 @@ class Session(psycopg.Connection["Row"]):
         self.on_silence = partial(self._sever_after, connect_limit(timeout))
         given = {"pid": self.info.backend_pid, "ms": str(self._lock_ms)}
         self._has_waited = False
-        [row] = self.rows(_GREET, given | {"mark": self.mark})
+        [row] = self.rows(_GREET, given | {"tag": self.tag})
         if not self._has_waited:
             raise unfit_psycopg("it runs statements without Connection.wait")
         is_standby, is_read_only, self.is_pooled, self.server, *_ = row

@@ -1,8 +1,14 @@
-"""Calls that take effect once: what a durable entity remembers of its callers.
+"""Deduplication: the stored answers by which a repeated call takes effect only once.
 
-`ticket` unwraps a call before middleware sees it. `answers` then refuses the try, gives
-it a stored answer, or lets it run. The store has a row for each caller (`callers`), and
-one for each idempotency key (`keys`).
+A caller repeats a call whose answer it has not received. All *attempts* of a call have
+the same caller id and call number (`CallAttempt`). The `DeduplicationCache` refuses an
+attempt, gives it the stored answer, or lets it run. A new answer is committed together
+with the changes of its turn.
+
+The store has a row for each caller (`CallerRow`), and one for each idempotency key
+(`IdempotencyKeys`). A caller sends its *low-water mark*, the lowest call number that it
+still awaits, and the answers below that are dropped. A call also has an *end*, a time
+after which the entity refuses it. Its answer expires then, and `pruning` deletes it.
 
 A load grows with the number of processes that have changed the entity in the last ten
 minutes. Each takes about 450 bytes of memory beside its answers. An idle entity with a

@@ -1,9 +1,10 @@
-"""`Answers`: decides whether a try of a call runs, and records what it has answered.
+"""`DeduplicationCache`: decides whether an attempt of a call runs, and stores its answer.
 
-    unwrap ──► middleware ──► recall ──► handler ──► record ──► the gate
+    unwrap ──► middleware ──► recall ──► handler ──► record ──► output gate
 
-So a guard sees each try, also one that gets a stored answer. A try that a guard or `recall`
-refuses is recorded nowhere, and its error does not settle a call that is in doubt.
+So middleware sees each attempt, also one that gets a stored answer. An attempt that
+middleware or `recall` refuses is recorded nowhere. Its error does not tell the caller
+whether an earlier attempt has taken effect.
 """
 
 from __future__ import annotations
@@ -14,8 +15,8 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.entities.durable.answers.callers import (
+    AnswerPage,
     CallerRow,
-    Page,
     answers_in,
     caller_of,
     pack_rows,
@@ -47,19 +48,15 @@ if TYPE_CHECKING:
 _SECOND: Final = 1_000_000
 
 FURTHEST_END: Final = int(LONGEST_CALL + 2 * LINGER) * _SECOND
-"""A later end comes from a clock that is ahead, and would keep its row for too long."""
+"""How far ahead the end of a call may be. A later one comes from a clock that is ahead,
+and would keep its row for too long."""
 
 PRUNE_INTERVAL: Final = 300 * _SECOND
-"""Between two searches of an entity's memory for callers that have expired."""
+"""Microseconds between two searches of an entity's memory for expired callers."""
 
 
 class Answers:
-    """The answers that one run of an entity knows of. Times are the store's microseconds.
-
-    Args:
-        activation: The entity.
-        loaded: What it has loaded.
-    """
+    """The stored answers of one running entity. Times are the store's microseconds."""
 
     __slots__ = (
         "_activation",
@@ -76,7 +73,7 @@ class Answers:
         self._activation = activation
         self._rows: dict[bytes, CallerRow] | bytes = {}  # see `compact`
         self._changed: dict[bytes, CallerRow] | None = None
-        self._last_page: tuple[Page, dict[int, bytes]] | None = None
+        self._last_page: tuple[AnswerPage, dict[int, bytes]] | None = None
         self._is_recalling = False
         self._next_recall: trio.lowlevel.ParkingLot | None = None
         self._pruned_at = loaded.now  # what had expired by then may be gone
@@ -94,7 +91,7 @@ class Answers:
         return self._rows
 
     def compact(self) -> None:
-        """Keep the callers' rows as bytes until the next call; not during a turn."""
+        """Pack the callers' rows into bytes to save memory; not during a turn."""
         rows = self._rows
         if self._changed or isinstance(rows, bytes):
             return
@@ -105,7 +102,7 @@ class Answers:
         for row_id, expires, data in loaded.rows[CALLERS]:
             self._row_of(caller_of(row_id)).load(expires, data)
         for row_id, expires in loaded.rows[PAGES]:
-            caller, page = Page.parse(row_id, expires)
+            caller, page = AnswerPage.parse(row_id, expires)
             self._row_of(caller).add_page(page)
 
     def _row_of(self, caller: bytes) -> CallerRow:
@@ -116,10 +113,10 @@ class Answers:
     # Before the handler.
 
     async def recall(self, turn: Turn, ticket: Ticket, handler: Handler | None) -> bool:
-        """Give a turn its stored answer; return False if its handler shall run.
+        """Give a turn its stored answer; return False if its handler has to run.
 
         Raises:
-            Refusal: The try may not run, or the stored answer is an error.
+            Refusal: The attempt may not run, or the stored answer is an error.
         """
         if self._is_recalling:  # a post is stored beside a turn
             self._next_recall = self._next_recall or trio.lowlevel.ParkingLot()
@@ -160,12 +157,12 @@ class Answers:
         return True
 
     def _refuse_below_floor(self, row: CallerRow, head: Head) -> None:
-        """Refuse a late try of a call whose answer may be forgotten."""
+        """Refuse a late attempt of a call whose answer may be forgotten."""
         if head.number < row.floor:
             raise Refusal(ActorDown("the caller no longer awaits this call"))
 
     def _refuse_past_end(self, end: int, now: int) -> None:
-        """Refuse a late try of a call whose row may be pruned."""
+        """Refuse a late attempt of a call whose row may have expired."""
         if end <= now:
             raise Refusal(WrongTime(now // 1000))
 
@@ -174,11 +171,11 @@ class Answers:
             raise Refusal(WrongTime(now // 1000))
 
     def _now(self) -> int:
-        """Return the store's time. If that goes back, what is pruned stays past."""
+        """Return the store's time, but none before the expiry of a deleted answer."""
         return max(self._activation.durables.tables.now(), self._pruned_at)
 
     async def _earlier_answer(self, row: CallerRow, number: int) -> bytes | None:
-        """Return the answer of an earlier try of a call."""
+        """Return the answer of an earlier attempt of a call."""
         if number in row.answers:
             return row.answers[number]
         if (pages := row.pages) is None:
@@ -192,7 +189,7 @@ class Answers:
                 return answers[number]
         return None
 
-    async def _read_page(self, page: Page) -> dict[int, bytes] | None:
+    async def _read_page(self, page: AnswerPage) -> dict[int, bytes] | None:
         """Return the answers in a page. Repeats come together, so they share a read."""
         activation, last = self._activation, self._last_page
         if last is None or last[0] is not page:
@@ -206,10 +203,11 @@ class Answers:
             last = self._last_page = page, answers_in(rows[0][2])
         return last[1]
 
-    def _note_missing(self, page: Page) -> None:
-        """Refuse the calls that may have had their answer in a page that is pruned.
+    def _note_missing(self, page: AnswerPage) -> None:
+        """Refuse the calls whose answer may have been in a page that has expired.
 
-        If another host has removed it, no turn of this run is confirmed any more.
+        If another host's commit has removed the page instead, the revision has changed,
+        and no turn of this run is confirmed any more.
         """
         self._pruned_at = max(self._pruned_at, page.expires)
 
@@ -262,7 +260,7 @@ class Answers:
     # After the handler.
 
     def record(self, turn: Turn, ticket: Ticket) -> None:
-        """Let the answer of a turn join its commit, if a further try would need it."""
+        """Let the answer of a turn join its commit, if a later attempt needs it."""
         head, keys, mailbox = ticket.head, self._keys, self._activation.mailbox
         is_repeated = mailbox.forget_repeat(head)
         if ticket.found is not None:
@@ -297,18 +295,18 @@ class Answers:
         return not self._activation.gate.has_committed
 
     def _is_awaited_by_repeat(self, turn: Turn, *, is_repeated: bool) -> bool:
-        """Return whether the caller has lost this try, and will ask or has asked again."""
+        """Return whether the caller has given up this attempt, and so repeats the call."""
         return is_repeated or abandoned(turn.record or [], turn.origin)
 
     def _is_kept_by_key(self, turn: Turn) -> bool:
-        """Return whether the outcome is the handler's decision, and no failure."""
+        """Return whether a key stores this outcome: a result or a rejection, no failure."""
         return turn.error is None or isinstance(turn.error, Rejected)
 
     def _may_have_rival(self, head: Head) -> bool:
-        """Return whether another try, or its commit, may still be on its way.
+        """Return whether another attempt, or its commit, may still be on its way.
 
-        Even an error is written then. The commit fences the other one, and the row
-        answers the other try.
+        Even an error is stored then. This commit raises the revision, so the other commit
+        fails, and the other attempt gets the stored answer.
         """
         return head.is_repeat
 
@@ -318,9 +316,9 @@ class Answers:
         written: list[Row] = []
         removed: list[Row] = []
         for caller, row in changed.items():
-            own, passed = row.rows(caller)
+            own, obsolete = row.rows(caller)
             written += own
-            removed += passed
+            removed += obsolete
         if self._activation.task is None:  # it has hibernated before this commit
             self.compact()
         return (

@@ -1,9 +1,10 @@
-"""`CallerRow`: the floor of one caller, and its answers from there on.
+"""`CallerRow`: the low-water mark of one caller, and its answers from that number on.
 
-The row is written anew by each commit that adds an answer. So it stays small: answers that
-would make it large move to a *page*, a row that is written once and read only for a
-duplicate. That bounds the cost of a commit and of a load, and the memory of an entity,
-however large the answers are and however long one slow call holds the floor.
+The row is written anew by each commit that adds an answer, so it has to stay small.
+Answers that would make it large move to a *page*, a row that is written once and read
+only for a duplicate. That bounds the cost of a commit and of a load, and the memory of an
+entity. The bound holds however large the answers are, and however long one slow call
+keeps the low-water mark from rising.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ _ENTRY_BYTES: Final = 8
 """About what an answer takes beside its own bytes."""
 
 
-class Page(NamedTuple):
+class AnswerPage(NamedTuple):
     """A row with answers of one caller. Pages sort by the number at which they end."""
 
     last: int
@@ -39,25 +40,25 @@ class Page(NamedTuple):
     id: str
 
     @classmethod
-    def parse(cls, id: str, expires: int) -> tuple[bytes, Page]:
-        """Return the caller and the page that a stored row is."""
+    def parse(cls, id: str, expires: int) -> tuple[bytes, AnswerPage]:
+        """Return the caller and the page that the id of a stored row names."""
         caller, first, last = id[1:].split(".")
         return bytes.fromhex(caller), cls(int(last), int(first), expires, id)
 
 
-class Pages:
-    """The pages of one caller. It knows their numbers once it has written or read them."""
+class AnswerPages:
+    """The pages of one caller, with the call numbers in those that were written or read."""
 
     __slots__ = ("_heap", "_last_unread", "_numbers", "_page_of", "_unread")
 
     def __init__(self) -> None:
-        self._heap: list[Page] = []
-        self._unread: dict[str, Page] = {}
+        self._heap: list[AnswerPage] = []
+        self._unread: dict[str, AnswerPage] = {}
         self._last_unread = -1
         self._numbers: dict[str, list[int]] = {}
-        self._page_of: dict[int, Page] = {}
+        self._page_of: dict[int, AnswerPage] = {}
 
-    def add(self, page: Page, numbers: Iterable[int] | None) -> None:
+    def add(self, page: AnswerPage, numbers: Iterable[int] | None) -> None:
         """Note a page with its numbers; None for a loaded one, which has only a range."""
         heappush(self._heap, page)
         if numbers is None:
@@ -66,16 +67,16 @@ class Pages:
         else:
             self._index(page, numbers)
 
-    def note_read(self, page: Page, numbers: Iterable[int]) -> None:
+    def note_read(self, page: AnswerPage, numbers: Iterable[int]) -> None:
         """Note the numbers that a read has found in a page."""
         if self._unread.pop(page.id, None) is not None:
             self._index(page, numbers)
 
-    def _index(self, page: Page, numbers: Iterable[int]) -> None:
+    def _index(self, page: AnswerPage, numbers: Iterable[int]) -> None:
         self._numbers[page.id] = listed = list(numbers)
         self._page_of.update(dict.fromkeys(listed, page))
 
-    def candidates(self, number: int) -> list[Page]:
+    def candidates(self, number: int) -> list[AnswerPage]:
         """Return the pages that may have the answer for a number."""
         if number in self._page_of:
             return [self._page_of[number]]
@@ -84,15 +85,15 @@ class Pages:
         return [p for p in self._unread.values() if p.first <= number <= p.last]
 
     def remove_below(self, floor: int) -> list[Row]:
-        """Forget the pages that the floor has passed; return their ids."""
-        passed: list[Row] = []
+        """Forget the pages below the low-water mark; return their ids."""
+        obsolete: list[Row] = []
         while self._heap and self._heap[0].last < floor:
             page = heappop(self._heap)
             self._unread.pop(page.id, None)
             for number in self._numbers.pop(page.id, ()):
                 del self._page_of[number]
-            passed.append((page.id,))
-        return passed
+            obsolete.append((page.id,))
+        return obsolete
 
 
 class CallerRow:
@@ -110,20 +111,20 @@ class CallerRow:
     def __init__(self) -> None:
         self.floor = self.expires = 0
         self.answers: dict[int, bytes] = {}
-        self.pages: Pages | None = None
+        self.pages: AnswerPages | None = None
 
     def __repr__(self) -> str:
         return f"<CallerRow floor={self.floor} answers={len(self.answers)}>"
 
     def load(self, expires: int, data: bytes) -> None:
-        """Take in its stored row."""
+        """Set the fields from the stored row."""
         self.floor, self.answers, *_ = unpack(data)
         self.expires = expires
 
-    def add_page(self, page: Page, numbers: Iterable[int] | None = None) -> None:
-        """Note a page of this caller; see `Pages.add`."""
+    def add_page(self, page: AnswerPage, numbers: Iterable[int] | None = None) -> None:
+        """Note a page of this caller; see `AnswerPages.add`."""
         if self.pages is None:
-            self.pages = Pages()
+            self.pages = AnswerPages()
         self.pages.add(page, numbers)
         # An erasure may leave only pages.
         self.expires = max(self.expires, page.expires)
@@ -133,7 +134,7 @@ class CallerRow:
         written: list[Row] = []
         answers = {n: answer for n, answer in self.answers.items() if n >= self.floor}
         if _is_large(answers):
-            _, page = Page.parse(page_id(caller, answers), self.expires)
+            _, page = AnswerPage.parse(page_id(caller, answers), self.expires)
             written.append((page.id, page.expires, pack(answers)))
             self.add_page(page, answers)
             answers = {}
@@ -145,12 +146,12 @@ class CallerRow:
 
 
 def pack_rows(rows: dict[bytes, CallerRow]) -> bytes:
-    """Return rows that have no pages in a sixth of their memory."""
+    """Pack rows that have no pages into bytes, which take a sixth of the memory."""
     return pack([(c, row.floor, row.expires, row.answers) for c, row in rows.items()])
 
 
 def unpack_rows(data: bytes) -> dict[bytes, CallerRow]:
-    """Return the rows that `pack_rows` has got."""
+    """Return the rows that `pack_rows` has packed."""
     rows = {}
     for caller, *fields in unpack(data):
         row = rows[caller] = CallerRow()

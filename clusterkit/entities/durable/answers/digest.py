@@ -154,7 +154,7 @@ class _Canonical:
     def _instance(self, cls: Any, name: str, content: Any, *, level: int) -> bytes:
         if type(content) is not dict:
             return b"i" + self.of(name, level) + self.of(content, level)
-        # What stands beside the fields is not the caller's: the class sets it.
+        # Leave out what the class sets by itself, such as private attributes.
         defaults = _field_defaults(cls)
         own = {
             field: value
@@ -177,5 +177,5 @@ def _normal(value: Any) -> Any:
     return value
 
 
-def _joined(mark: bytes, forms: Iterable[bytes]) -> bytes:
-    return b"".join((mark, *forms, b"."))
+def _joined(tag: bytes, forms: Iterable[bytes]) -> bytes:
+    return b"".join((tag, *forms, b"."))

@@ -1,7 +1,8 @@
-"""`Keys`: the idempotency keys of one entity. Each has a row, with its digest and answer.
+"""`IdempotencyKeys`: finds and stores the idempotency keys of one entity.
 
-While they are few, a Bloom filter of their ids stays in memory. So a new key seldom needs
-a read at a small entity, and one read serves all keys in the mailbox of a large one.
+Each key has a row, with the digest and the answer of its first call. While the keys are
+few, a Bloom filter of their ids stays in memory, so a new key seldom needs a read. With
+many keys, one read serves all calls that wait in the mailbox.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
     from clusterkit.entities.durable.turn import Turn
 
 MAX_KNOWN: Final = 1024
-"""Keys from which on an entity reads, and no longer keeps a filter."""
+"""With so many keys an entity drops its filter, and asks the store for each key."""
 
 FILTER_BITS: Final = 4096
 """With 256 keys the filter causes a needless read for 1 new key in 70; with 1,024, in 6."""
@@ -32,12 +33,7 @@ LOOK_AHEAD: Final = 1000
 
 
 class Keys:
-    """The idempotency keys of one run of an entity.
-
-    Args:
-        activation: The entity.
-        loaded: The ids that its load has returned.
-    """
+    """The idempotency keys of one running entity; `loaded` has the ids from its load."""
 
     __slots__ = ("_activation", "_count", "_known", "_read", "_unconfirmed")
 

@@ -1,7 +1,7 @@
-"""Removes the answers that have expired.
+"""Deletes expired answers from the store, in a background task of each host.
 
-An index finds them, so a host pays only for the rows that it removes. A store of 0.2.0
-lacks that index. Until it is built, the answers are swept like tombstones.
+An index finds them, so a host pays only for the rows that it deletes. A store of 0.2.0
+lacks that index. Until it is built, `store.sweep` reads the table in batches.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""`Ticket`: what is left of `_turn` once its record is the call of a handler."""
+"""`CallAttempt`: one attempt of a call to a durable entity, as its host sees it.
+
+Such a call travels as the event `_turn`, with a header after its arguments (`wire.turn`).
+`unwrap` takes the header off, so that middleware and the handler see an ordinary call.
+"""
 
 from __future__ import annotations
 
@@ -13,15 +17,12 @@ if TYPE_CHECKING:
 
 
 class Ticket:
-    """One try of a call that takes effect once.
-
-    Args:
-        head: What the caller has sent.
+    """The header of an attempt, and what the `DeduplicationCache` has found for it.
 
     Attributes:
         digest: Of the handler and the arguments, if the call has an idempotency key.
         found: The stored answer that it gets in place of a run of its handler.
-        is_duplicate: Whether that is the answer of an earlier try of this very call.
+        is_duplicate: Whether that is the answer of an earlier attempt of this call.
         takes_key: Whether it is the first call with its idempotency key.
     """
 
@@ -37,7 +38,7 @@ class Ticket:
         return f"<Ticket {self.head.caller.hex()} number={self.head.number}>"
 
     def message_id(self, entity: str) -> str:
-        """Return an id that all tries of the call share, and all calls with its key."""
+        """Return an id that is the same for all attempts, and all calls with its key."""
         head = self.head
         if head.key is None:
             return message_id("call", entity, head.caller.hex(), head.number)
@@ -48,7 +49,7 @@ def unwrap(record: Record) -> Ticket | None:
     """Turn a `_turn` into the call of its handler, in place; None for any other record.
 
     Raises:
-        BadArguments: It has no valid head.
+        BadArguments: It has no valid header.
     """
     if not _is_turn(record):
         return None
@@ -58,7 +59,7 @@ def unwrap(record: Record) -> Ticket | None:
 
 
 def head_of(record: Record) -> turn.Head | None:
-    """Return the head of a `_turn` that waits in the mailbox; None without a valid one."""
+    """Return the header of a `_turn` in the mailbox; None without a valid one."""
     try:
         return turn.unwrap(record[m.ARGS])[0] if _is_turn(record) else None
     except BadArguments:  # it is refused when it is taken
@@ -70,5 +71,5 @@ def _is_turn(record: Record) -> bool:
 
 
 def message_id(*parts: str | int) -> str:
-    """Return 32 hex digits for the things that tell one message from all others."""
+    """Return 32 hex digits: a hash of the values that identify a message."""
     return blake2b("\0".join(map(str, parts)).encode(), digest_size=16).hexdigest()
