@@ -10,26 +10,26 @@ from __future__ import annotations
 
 import logging
 from math import inf
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from clusterkit.client.older_nodes import followed_by_commands
 from clusterkit.client.partition import choose_side, is_store_failure
 from clusterkit.client.view import read_members
-from clusterkit.cluster.reserved_names import CLIENTS
+from clusterkit.cluster.reserved_names import CLIENTS, COMMAND
 from clusterkit.core.backoff import Backoff
-from clusterkit.errors import ClusterError, NodeDown, NoSuchActor
+from clusterkit.errors import ClusterError, NodeDown, NoSuchActor, ProtocolError
 from clusterkit.inspection.sender import EarlierRelease
 from clusterkit.logs import log
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Collection, Sequence
+    from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 
     from clusterkit.actors.stream import OpenStream
     from clusterkit.client.view import Seen, View
     from clusterkit.names import NodeInfo
     from clusterkit.runtime.runtime import Runtime
+
 
 logger = logging.getLogger("clusterkit.client")
 
@@ -57,6 +57,9 @@ STAND_INS: Final = 3
 
 RETRY: Final = 1.0
 """Seconds before a subscription that the node has refused is asked for again."""
+
+EVERY: Final = 2.0
+"""Seconds between two questions."""
 
 
 class Contact:
@@ -461,3 +464,28 @@ class Contact:
             self._left = None
             log(logger, logging.INFO, "contact", peer=node)
         self.wake()
+
+
+async def followed_by_commands(runtime: Runtime, node: str) -> AsyncIterator[list[Any]]:
+    """Yield the members in the form of `ClientServer.members`, without end.
+
+    Raises:
+        ClusterError: The node does not answer.
+    """
+
+    async def ask(command: str) -> Any:
+        return await runtime.call(node, COMMAND, command, (), {}, None)
+
+    factors = await ask("inspect")
+    while True:
+        weights, members = await ask("weights"), await ask("members")
+        try:
+            rows = [
+                [m["id"], m["host"], m["port"], weights[m["id"]], m["state"]]
+                for m in members
+                if m["id"] in weights
+            ]
+            yield ["ring" if rows else "", factors["rfactor"], factors["pfactor"], rows]
+        except (TypeError, LookupError) as error:
+            raise ProtocolError(f"the answer of {node} is not valid") from error
+        await trio.sleep(EVERY)

@@ -8,31 +8,36 @@ from __future__ import annotations
 
 import time
 from functools import partial
+from traceback import format_tb
 from typing import TYPE_CHECKING, Final
 from weakref import WeakValueDictionary
 
+import trio
 from opentelemetry import context, trace
-from opentelemetry.trace import SpanKind
+from opentelemetry.trace import Span, SpanKind, StatusCode
 
+from clusterkit import errors
 from clusterkit.actors.middleware import Middleware
+from clusterkit.actors.secrecy import is_secret
 from clusterkit.config import VERSION
 from clusterkit.errors import ClusterError, Moved, NoSuchActor, NoSuchHandler, Rejected
-from clusterkit.runtime.faults import text_of, to_fault
+from clusterkit.net.kernel import Kernel
+from clusterkit.runtime.faults import describe, text_of, to_fault, traceback_of
 from clusterkit.runtime.middleware.outcome import (
     UNKNOWN,
     handler_of,
     outcome_of,
     when_settled,
 )
-from clusterkit.tracing import log_records, propagation, task_roots
-from clusterkit.tracing.failures import add_traceback, set_error
+from clusterkit.runtime.runtime import Runtime
+from clusterkit.text.tracebacks import MAX_TRACEBACK
+from clusterkit.tracing import log_records, propagation
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from clusterkit.actors.middleware import Message
     from clusterkit.client.client import ClusterClient
-    from clusterkit.net.kernel import Kernel
     from clusterkit.node.node import ClusterNode
 
 MAX_NAMES: Final = 512
@@ -43,6 +48,13 @@ MAX_TEXT: Final = 256
 
 _OUTCOME: Final = "clusterkit.outcome"
 _OTHER: Final = "_other"
+
+_NURSERY_OWNERS: Final = (Runtime.run.__code__, Kernel.run.__code__)
+
+_QUOTE_A_HANDLER: Final = (
+    *(errors.RemoteFault, errors.Rejected, errors.BadArguments, errors.BadMessage),
+    *(errors.ActorDown, errors.NotSaved, errors.ChildGaveUp),
+)
 
 
 class Tracing(Middleware):
@@ -105,7 +117,7 @@ class Tracing(Middleware):
     def attach(self, node: ClusterNode | ClusterClient) -> None:
         """Keep the lasting tasks of the `node` out of the traces that start them."""
         self._kernels[node.name] = node.kernel
-        task_roots.install()
+        trio.lowlevel.add_instrument(_INSTRUMENT)  # idempotent
 
     def outgoing(self, message: Message) -> Iterator[None]:
         """Make the sender's span; see `Middleware.outgoing`."""
@@ -239,3 +251,65 @@ def _is_redirect(message: Message, error: BaseException) -> bool:
     """Return whether an entity is on another node, where the call is tried next."""
     to_entity = message.kind == "call" and "/" in message.actor
     return to_entity and isinstance(error, (Moved, NoSuchActor))
+
+
+class _TaskRoots(trio.abc.Instrument):
+    """Keeps the lasting tasks of a node out of the trace that happened to start them.
+
+    A task inherits the current span. All timers of an actor that a request has started, and
+    all log lines of a link that it has dialled, would belong to that request for ever.
+    """
+
+    def task_spawned(self, task: trio.lowlevel.Task) -> None:
+        nursery = task.parent_nursery
+        owner = None if nursery is None else nursery.parent_task.coro
+        if getattr(owner, "cr_code", None) in _NURSERY_OWNERS:
+            task.context.run(context.attach, context.Context())
+
+
+_INSTRUMENT: Final = _TaskRoots()
+
+
+def set_error(span: Span, message: Message, error: BaseException) -> None:
+    """Set the status of a span, without the error text of a secret handler.
+
+    Only the node of a handler knows whether it is secret. So the text of a handler's error
+    is at most in that handler's own span, never in those of its callers.
+    """
+    name = type(error).__name__
+    span.set_attribute("error.type", name)
+    span.set_status(
+        StatusCode.ERROR, name if _may_be_secret(message, error) else describe(error)
+    )
+
+
+def add_traceback(span: Span, message: Message, error: BaseException) -> None:
+    """Add the traceback. `record_exception` has no limits, and trusts `str(error)`."""
+    if not span.is_recording():
+        return
+    name = type(error).__name__
+    details = {"exception.type": name}
+    if _may_be_secret(message, error):
+        frames = "".join([*format_tb(error.__traceback__), name])
+        details["exception.stacktrace"] = text_of(frames, MAX_TRACEBACK)
+    else:
+        details["exception.message"] = text_of(error)
+        details["exception.stacktrace"] = traceback_of(error)
+    span.add_event("exception", details)
+
+
+def _may_be_secret(message: Message, error: BaseException) -> bool:
+    if message.type is not None and is_secret(message.type, message.event):
+        return True
+    causes: list[BaseException | None] = [error]
+    seen = set()
+    while causes:
+        cause = causes.pop()
+        if isinstance(cause, _QUOTE_A_HANDLER):
+            return True
+        if cause is not None and id(cause) not in seen:
+            seen.add(id(cause))
+            causes += [cause.__cause__, cause.__context__]
+            if isinstance(cause, BaseExceptionGroup):
+                causes += cause.exceptions
+    return False

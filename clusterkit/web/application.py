@@ -18,7 +18,6 @@ from clusterkit.errors import ConfigError, StateError
 from clusterkit.httpcluster.cluster import HttpCluster
 from clusterkit.logs import log
 from clusterkit.web.bearer_auth import BearerAuth, offers_secret
-from clusterkit.web.client_pages import client_routes
 from clusterkit.web.gossip import gossip_page
 from clusterkit.web.health import members_by_status, phase, why_not_ready
 from clusterkit.web.metrics import metrics_page
@@ -47,6 +46,11 @@ waits for open responses before it ends its lifespan, and so the node."""
 
 _ALREADY_DONE: Final = ("drain", "ending")
 """A control request that is accepted in this phase, because it is already done."""
+
+PROBES_ONLY: Final = (
+    "a client serves only /livez, /startupz and /readyz; ask a node for this page, or "
+    "use create_cluster in place of create_client"
+)
 
 
 def app(
@@ -269,3 +273,28 @@ class Pages:
         ((name, value),) = order.items()
         possible = name == "online" or (name == "drain" and value is True)
         return (name, value) if possible and isinstance(value, bool) else None
+
+
+def client_routes(client: ClusterClient, *, ui: bool) -> list[Route]:
+    """Return the routes of a client. It is ready while it is connected to a node."""
+    from starlette.routing import Route  # noqa: PLC0415 - an extra
+
+    async def runs(_: Request) -> Response:
+        return answer({"status": "ok"})
+
+    async def ready(request: Request) -> Response:
+        if client.connected_to is None:
+            return unable("the client is connected to no node")
+        return await runs(request)
+
+    async def refuse(_: Request) -> Response:
+        return answer({"error": PROBES_ONLY}, 501)
+
+    of_nodes = ["/health", "/metrics", "/list", *["/ui"] * ui]
+    return [
+        Route("/livez", runs),
+        Route("/startupz", runs),
+        Route("/readyz", ready),
+        Route("/control", refuse, methods=["POST"]),
+        *(Route(path, refuse) for path in of_nodes),
+    ]

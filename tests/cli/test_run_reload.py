@@ -17,10 +17,9 @@ import watchfiles
 
 from clusterkit.cli.output.printer import Output
 from clusterkit.cli.run import watcher
-from clusterkit.cli.run.reloader import Reloader
+from clusterkit.cli.run.reloader import Reloader, TemporaryStore
 from clusterkit.cli.run.settings import run_settings
 from clusterkit.cli.run.supervisor import Worker
-from clusterkit.cli.run.temporary_store import TemporaryStore
 from clusterkit.errors import ClusterError, StoreDown
 from tests.cli.conftest import TIMEOUT
 from tests.cli.test_run_workers import Run

@@ -13,9 +13,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.cli.output.actor_report import actor_report, with_values_as_text
 from clusterkit.cli.output.bench_picture import bench_picture
-from clusterkit.cli.output.post_list import post_list
 from clusterkit.cli.output.ring_picture import BAR, WIDTH, bar, draw, marks
-from clusterkit.cli.output.store_lists import job_list, lock_list, reminder_list
+from clusterkit.cli.output.store_lists import (
+    job_list,
+    lock_list,
+    post_list,
+    reminder_list,
+)
 from clusterkit.cli.output.tables import NOTHING, Style, fits, table
 from clusterkit.frozen import frozen
 from clusterkit.names import NodeInfo

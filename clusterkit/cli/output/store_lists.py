@@ -1,4 +1,4 @@
-"""The results of `reminders`, `jobs` and `locks` as text."""
+"""The results of `posts`, `reminders`, `jobs` and `locks` as text."""
 
 from __future__ import annotations
 
@@ -12,6 +12,9 @@ if TYPE_CHECKING:
 _REMINDERS: Final = ("ENTITY", "NAME", "STATE", "DUE", "EVERY", "FAILURES")
 _JOBS: Final = ("NAME", "STATE", "EVERY", "LAST", "NEXT", "MISSED", "NODES")
 _LOCKS: Final = ("NAME", "TYPE", "LEASE", "HOLDERS", "WAITERS")
+
+_POSTS: Final = ("ID", "STATE", "TRIES", "POSTED", "HANDLER", "FROM", "TO")
+_DONE: Final = {"retry": "tried again", "drop": "dropped"}
 
 
 def reminder_list(data: Mapping[str, Any], style: Style) -> str:
@@ -125,3 +128,42 @@ def _lock_type(lock: Mapping[str, Any]) -> str:
 def _nodes(claims: Sequence[Mapping[str, Any]], more: int) -> str:
     names = ", ".join(each["node"] for each in claims) or NOTHING
     return f"{names} and {more} more" if more else names
+
+
+def post_list(data: Mapping[str, Any], style: Style) -> str:
+    """Return a table of posts and their errors, or how many were changed."""
+    posts, done = data["posts"], _DONE.get(data["action"])
+    if not posts:
+        parts = ["no such post is set aside" if done else "no posts"]
+    elif done:
+        parts = [f"{len(posts)} {'posts are' if posts[1:] else 'post is'} {done}"]
+    else:
+        rows = [_post_cells(post) for post in posts]
+        errors = [f"{post['id']}: {post['error']}" for post in posts if post["error"]]
+        parts = [table(_POSTS, rows, style, numbers=("TRIES",)), "\n".join(errors)]
+        parts.append("\n".join(_next_try(post) for post in posts if post["next_try"]))
+    if count := data.get("retrying"):
+        parts.append(
+            f"{count} posts are still retrying by themselves; `posts --failed` says when"
+            if count > 1
+            else "1 post is still retrying by itself; `posts --failed` says when"
+        )
+    if data["after"] is not None:
+        parts.append(f"there are more; add --after {data['after']}")
+    return "\n\n".join(filter(None, parts))
+
+
+def _next_try(post: Mapping[str, Any]) -> str:
+    return f"post {post['id']} has its next try at {time_cell(post['next_try'])}"
+
+
+def _post_cells(post: Mapping[str, Any]) -> list[str]:
+    return [
+        str(post["id"]),
+        post["state"].replace("_", " "),
+        str(post["tries"]),
+        time_cell(post["posted"]),
+        post["handler"],
+        post["sender"],
+        f"{post['kind']}/{post['key']}",
+    ]

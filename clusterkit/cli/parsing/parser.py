@@ -21,11 +21,11 @@ from clusterkit.cli.parsing.command_table import (
     OUTPUT_OPTIONS,
     TIME_OPTIONS,
 )
-from clusterkit.cli.parsing.entity_words import check_entity_words
 from clusterkit.cli.parsing.values import read
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
-from clusterkit.names import NodeInfo
+from clusterkit.names import NodeInfo, check_name, entity_name, is_place
+from clusterkit.node.commands.entity_row import ACTIONS, ENTITY
 from clusterkit.node.commands.spec import (
     Argument,
     Command,
@@ -431,3 +431,33 @@ class _Parser(argparse.ArgumentParser):
         if missing != message:
             message = f"missing{missing}{self._missing_hint}"
         raise UsageError(message, self._hint)
+
+
+def check_entity_words(values: Mapping[str, Any]) -> None:
+    """Check the arguments and options that were given.
+
+    Raises:
+        UsageError: The action does not take one of them.
+    """
+    typed, name = f"entity {values['action']}", values["name"]
+    action = ACTIONS[values["action"]]
+    kind, slash, key = name.partition("/")
+    if values["action"] == "check" and not is_place(values.get("file", "")):
+        raise UsageError(
+            f"{typed} takes a kind and module:Class, as in order shop:Order"
+        )
+    if values["action"] == "import" and "file" not in values:
+        raise UsageError(f"{typed} needs a file, or - for standard input")
+    if action.of_key and not key:
+        raise UsageError(f"{typed} takes one entity, as {kind}/<key>, not {name!r}")
+    if slash and not action.of_key:
+        raise UsageError(f"{typed} takes a kind, as {kind}, not {name!r}")
+    try:
+        entity_name(kind, key) if slash else check_name(kind, "kind")
+    except ConfigError as error:
+        raise UsageError(str(error)) from error
+    if "file" in values and "file" not in action.takes:
+        raise UsageError(f"too many words: {values['file']}")
+    for option in ENTITY.options:
+        if option.name in values and option.name not in action.takes:
+            raise UsageError(f"{typed} does not take {option.flags[-1]}")

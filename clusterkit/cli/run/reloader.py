@@ -8,9 +8,12 @@ from __future__ import annotations
 
 import logging
 import os
+import sys
 from contextlib import suppress
 from importlib.util import cache_from_source
 from pathlib import Path
+from subprocess import DEVNULL, Popen
+from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any, Final
 
 import trio
@@ -19,7 +22,6 @@ from clusterkit.cli.output.printer import OK
 from clusterkit.cli.run.factories import CLOSE_TIME
 from clusterkit.cli.run.settings import run_settings
 from clusterkit.cli.run.supervisor import Supervisor, Worker
-from clusterkit.cli.run.temporary_store import TemporaryStore
 from clusterkit.cli.run.watcher import named_paths, require_watchfiles, watch
 from clusterkit.cli.run.worker import EXIT_TIME
 from clusterkit.errors import ClusterError, StoreDown
@@ -42,6 +44,8 @@ NO_STORE: Final = (
     "there is no --store, so a restart loses the entities that no other host takes; give "
     "all hosts the same store"
 )
+
+_CLEANER: Final = "import shutil, sys; sys.stdin.read(); shutil.rmtree(sys.argv[1])"
 
 
 class Reloader(Supervisor):
@@ -173,3 +177,44 @@ class Reloader(Supervisor):
         reason = f"a worker has not ended in {seconds:g} s; a handler may block it"
         log(logger, logging.ERROR, "killing_workers", reason=reason)
         self._kill()
+
+
+class TemporaryStore:
+    """A path for SQLite, in a folder that lasts as long as its users.
+
+    It is the store without `--store`. A process that is killed cannot delete it. So a small
+    process waits for the end of a pipe that the supervisor and its workers hold, and
+    deletes what is left.
+
+    Attributes:
+        path: The value for `--store`.
+        descriptor: Each process that uses the store has to inherit it.
+
+    Raises:
+        ClusterError: The folder cannot be created.
+    """
+
+    def __init__(self) -> None:
+        try:
+            self._folder = TemporaryDirectory(prefix="clusterkit-reload-")
+            theirs, self.descriptor = os.pipe()
+            self._cleaner = Popen(  # noqa: S603 - the command is ours
+                [sys.executable, "-I", "-S", "-c", _CLEANER, self._folder.name],
+                stdin=theirs,
+                stdout=DEVNULL,
+                stderr=DEVNULL,
+                start_new_session=True,  # a signal to the whole group must not reach it
+            )
+        except OSError as error:
+            raise ClusterError(
+                f"cannot create a temporary store: {error}; name a file with --store"
+            ) from error
+        os.close(theirs)
+        self.path = str(Path(self._folder.name, "store.db"))
+
+    def delete(self) -> None:
+        """Delete the folder, and end the process that would."""
+        self._folder.cleanup()
+        self._cleaner.kill()
+        self._cleaner.wait()
+        os.close(self.descriptor)

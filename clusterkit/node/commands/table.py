@@ -11,10 +11,8 @@ from typing import Final
 
 from clusterkit.node.commands.bench import MIN_SECONDS, SECONDS
 from clusterkit.node.commands.bench_target import MAX_SECONDS
-from clusterkit.node.commands.entity_row import ENTITY
-from clusterkit.node.commands.listing_rows import LISTINGS
-from clusterkit.node.commands.posts_row import POSTS
-from clusterkit.node.commands.show_row import SHOW
+from clusterkit.node.commands.entity_row import ENTITY, SHOW
+from clusterkit.node.commands.listing_rows import LISTINGS, POSTS
 from clusterkit.node.commands.spec import Argument, Command, Kind, Option, View
 
 KEYS: Final = 100
