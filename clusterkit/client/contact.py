@@ -66,8 +66,6 @@ class Contact:
     """Keeps a connection to one of several nodes.
 
     Args:
-        nodes: The nodes.
-        runtime: Calls them.
         view: Learns who the members are.
 
     Attributes:

@@ -33,8 +33,6 @@ class ClientEvents(Events[E_co]):
     begun: events may be missing, and nobody knows how many.
 
     Args:
-        event_bus: The client's.
-        kinds: The classes of events.
         size: Events that may wait.
     """
 

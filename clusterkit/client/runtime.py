@@ -31,11 +31,7 @@ class ClientRuntime(Runtime):
     """Sends the messages of a client, and is their `Resolver`.
 
     Args:
-        name: The client's name.
-        config: Limits and timeouts.
         first_call_id: A random number.
-        notify: Publishes an event.
-        middleware: Runs around the messages.
 
     Attributes:
         contact: Knows the connected node.

@@ -114,9 +114,7 @@ class View:
     Args:
         kernel: Learns the addresses of the members.
         given: The nodes that the program gave, whose addresses it knows better.
-        notify: Publishes an event.
         router: Learns the hosts of entities.
-        durable: Learns their durable kinds.
 
     Attributes:
         ring: The members and their weights.

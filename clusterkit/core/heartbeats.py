@@ -143,8 +143,6 @@ class Heartbeats:
     """The counters of all nodes, as one node knows them.
 
     Args:
-        name: This node.
-        incarnation: Incarnation of this node.
         interval: Seconds in which this node's counter rises.
         most: Largest number of other nodes that are remembered.
         latest: Returns the highest incarnation accepted for any node. It has to rise
@@ -262,9 +260,6 @@ class Heartbeats:
 
         The peer's own counter is always included. So a peer that restarted with a lower
         one, or about which another node lied, learns that it has to continue above it.
-
-        Args:
-            to: The peer.
         """
         living = {name: self._counters[name] for name in self if self.is_alive(name)}
         if to in self._counters:

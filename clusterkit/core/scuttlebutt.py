@@ -30,7 +30,6 @@ class Scuttlebutt:
 
     Args:
         name: This node, the only one whose keys are written here.
-        incarnation: Incarnation of this node.
         cost: Returns the size of a change, in bytes.
         most: Bytes that the keys of one node may take; the owner keeps to it. A copy
             may have old and new values side by side while it is updated, so it may take

@@ -112,8 +112,6 @@ class SwimState:
     """One node's view of all members: the highest claim about each.
 
     Args:
-        name: This node.
-        incarnation: Incarnation of this node.
         now: The time, in seconds.
         interval: Seconds between two checks of a member, SWIM's protocol period. The
             time to refute is a multiple of it.

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterable
 
     from clusterkit.discovery.allowlist import Allowlist
-    from clusterkit.discovery.source import Keeper
+    from clusterkit.discovery.source import ListedNode
 
 MAX_ENTRIES: Final = 10_000
 """Maximum number of entries that are read from one list; a ring has as many names at
@@ -97,7 +97,7 @@ async def report_allowed(
     addresses: list[Any],
     allowed: Allowlist,
     found: Callable[[Any], None],
-    node: Keeper,
+    node: ListedNode,
 ) -> None:
     """Report the allowed addresses to the node, in random order.
 

@@ -79,7 +79,6 @@ class Http:
 
     Args:
         client: An `httpx.AsyncClient`.
-        url: The URL.
     """
 
     def __init__(self, client: Any, url: str) -> None:

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
 
     from clusterkit.discovery.http import Answer, Http
-    from clusterkit.discovery.source import Keeper, Place
+    from clusterkit.discovery.source import ListedNode, Place
 
 UPLOADS: Final = 5
 """How often an upload is tried in one round while other nodes upload first."""
@@ -120,7 +120,7 @@ class MasterList:
     def __repr__(self) -> str:
         return f"<MasterList {self._url} upload={self._upload}>"
 
-    async def run(self, found: Callable[[Any], None], node: Keeper) -> None:
+    async def run(self, found: Callable[[Any], None], node: ListedNode) -> None:
         """Read the list at intervals; see `Source.run`."""
         async with open_http(self._url, self._auth) as http:
             try:
@@ -135,7 +135,7 @@ class MasterList:
                         await self._end(http, node)
 
     async def _round(
-        self, http: Http, found: Callable[[Any], None], node: Keeper
+        self, http: Http, found: Callable[[Any], None], node: ListedNode
     ) -> float | None:
         """Read the list, and update it if asked to.
 
@@ -152,18 +152,18 @@ class MasterList:
             return pause_of(error.retry_after, node.wall_clock())
         return None
 
-    async def _end(self, http: Http, node: Keeper) -> None:
+    async def _end(self, http: Http, node: ListedNode) -> None:
         try:
             await self._put(http, node, await _download(http), without=node.info())
         except RequestFailed as error:
             self._failed(error, node)
 
-    def _failed(self, error: RequestFailed, node: Keeper) -> None:
+    def _failed(self, error: RequestFailed, node: ListedNode) -> None:
         node.count("list_failed")
         node.say("master_list_failed", url=self._url, error=error)
 
     async def _report(
-        self, listing: _Listing, found: Callable[[Any], None], node: Keeper
+        self, listing: _Listing, found: Callable[[Any], None], node: ListedNode
     ) -> None:
         addresses: list[Any] = []
         wrong: list[str] = []
@@ -180,7 +180,7 @@ class MasterList:
     async def _put(
         self,
         http: Http,
-        node: Keeper,
+        node: ListedNode,
         listing: _Listing,
         without: Place | None = None,
     ) -> None:
@@ -246,7 +246,7 @@ class _Listing:
 
 def merged(
     entries: list[Any],
-    node: Keeper,
+    node: ListedNode,
     without: Place | None,
     others: Mapping[str, Any],
 ) -> list[Any] | None:

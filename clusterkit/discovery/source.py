@@ -96,7 +96,7 @@ class Place(Protocol):
         """Return the entry for the list."""
 
 
-class Keeper(Protocol):
+class ListedNode(Protocol):
     """The node that keeps a list: the part of `Surroundings` that the list needs."""
 
     @property

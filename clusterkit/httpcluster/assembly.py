@@ -44,7 +44,6 @@ class Assembly:
 
     Args:
         identity: Name and credentials of the node.
-        platform: Random numbers and clock.
         config: Has the times after which data is forgotten.
         interval: Seconds between two rounds of gossip.
         allowlist: Decides which URLs may be dialled.
@@ -101,12 +100,7 @@ class Assembly:
         return int((self.wall_clock() + MAX_AHEAD) * 1000)
 
     def gossip_loop(self, post: Post, seeds: list[str]) -> GossipLoop:
-        """Return the gossip loop.
-
-        Args:
-            post: Sends HTTP requests.
-            seeds: URLs of other nodes.
-        """
+        """Return the gossip loop."""
         client = GossipClient(
             self.identity,
             self.members,

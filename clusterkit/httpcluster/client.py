@@ -56,7 +56,6 @@ class GossipClient:
     Args:
         identity: Name and credentials of the node.
         members: Has the URLs of members, and the heartbeat counters to exchange.
-        post: Sends HTTP requests.
         now: Returns the time in seconds, from a clock that never goes back.
         rng: Random numbers for nonces.
         refused: Counts refused answers by reason: `answer`, `name_taken`.

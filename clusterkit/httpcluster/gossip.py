@@ -54,14 +54,11 @@ class GossipLoop:
     """Runs the exchanges of one node.
 
     Args:
-        name: Name of the node.
         members: The members of the cluster.
-        client: Sends the requests.
         reconciliation: Takes the steps of an exchange.
         store: The published state, from which the loop removes what has expired.
         seeds: URLs from the options, at which other nodes may be.
         interval: Seconds between two rounds, varied at random by up to a tenth.
-        rng: Random numbers.
         refused: Counts failed exchanges, as `failed`.
 
     Attributes:

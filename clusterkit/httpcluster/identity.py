@@ -17,8 +17,6 @@ class Identity:
     """Identifies a node to the others; a `Holder` of cookies for a `Keyring`.
 
     Args:
-        ring: Name of the cluster.
-        name: Name of the node.
         life: Random bytes that identify this process of the node.
         cookies: The first signs requests; all are accepted. `stretch` must have been
             called for each, because here it would block the event loop.

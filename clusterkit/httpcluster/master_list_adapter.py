@@ -36,13 +36,12 @@ LISTED_FOR: Final = 86_400.0
 
 
 class MasterListAdapter:
-    """Gives a master list what it needs of the node, a `discovery.source.Keeper`.
+    """Gives a master list what it needs of the node, a `discovery.source.ListedNode`.
 
     Args:
         node: Name and URL of the node.
         members: The members of the cluster.
         allowlist: Admits the URLs that a list has named.
-        rng: Random numbers.
         wall_clock: Returns the seconds since 1970.
         refused: Counts errors by reason.
     """

@@ -56,9 +56,6 @@ PROBE_TIMEOUT: float = 1.0
 class Acceptor:
     """Performs the handshakes of accepted connections.
 
-    Args:
-        kernel: The node's.
-
     Attributes:
         total: How many connections were accepted so far.
         latest_clients: Names and incarnations of the tools that were admitted last.

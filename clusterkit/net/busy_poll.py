@@ -52,7 +52,7 @@ CLOCK_NOISE: Final = 5e-6
 """Seconds of CPU time up to which other threads count as idle."""
 
 CHECK_EVERY: Final = 16
-"""Passes between two looks at the clocks."""
+"""Passes between two checks of the clocks."""
 
 
 class BusyPoll:
@@ -104,7 +104,7 @@ class BusyPoll:
         self._is_polling = False
 
     def _have_others_run(self) -> bool:
-        """Return whether another thread of this process has run since the last look."""
+        """Return whether another thread of this process has run since the last check."""
         before, self._others_time = self._others_time, process_time() - thread_time()
         return self._others_time - before > CLOCK_NOISE
 

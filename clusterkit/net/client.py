@@ -42,8 +42,6 @@ class ServingNode(Peer):
     """The node that a tool is connected to.
 
     Args:
-        name: The node's name.
-        config: Has the limits.
         client: The identity with which this tool is connected.
 
     Attributes:

@@ -27,7 +27,6 @@ class ClientPeer(Peer):
 
     Args:
         name: The name that the tool gave.
-        kernel: The node's.
     """
 
     role: ClassVar[Role] = "client"

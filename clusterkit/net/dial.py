@@ -36,7 +36,6 @@ class Dial:
 
     Args:
         link: The link that needs a connection.
-        kernel: The node's.
         address: Where to dial.
 
     Attributes:

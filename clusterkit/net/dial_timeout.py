@@ -80,7 +80,6 @@ class TimedDial:
     `timeout_text` says why.
 
     Args:
-        times: Has the limits.
         connector: Opens the stream.
 
     Attributes:

@@ -45,7 +45,6 @@ class Link(Peer):
     """The link to one node of the cluster.
 
     Args:
-        name: The node's name.
         kernel: The kernel of this node.
         address: Where to dial the node, None if that is not known.
 
@@ -417,11 +416,7 @@ class Link(Peer):
         self._kernel.observer.notify(LinkGivenUp(self.name, reason))
 
     def cut_off(self, reason: str) -> None:
-        """Give up the link to a peer that misbehaves; it would do so again.
-
-        Args:
-            reason: The peer's offence.
-        """
+        """Give up the link to a peer that misbehaves; it would do so again."""
         self.give_up(reason)
 
     def close(self, reason: str) -> None:

@@ -156,8 +156,6 @@ class Peer:
     """The common part of `Link` and `ClientPeer`.
 
     Args:
-        name: The peer's name.
-        config: Has the limits.
         assembly: Memory that all peers share for incomplete large messages.
 
     Attributes:
@@ -405,11 +403,7 @@ class Peer:
         return self.outbox.small_count > self.max_waiting
 
     def cut_off(self, reason: str) -> None:
-        """Disconnect a peer that misbehaves.
-
-        Args:
-            reason: The peer's offence.
-        """
+        """Disconnect a peer that misbehaves."""
         if self.connection is not None:
             self.connection.detach(reason)
 

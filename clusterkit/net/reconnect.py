@@ -27,7 +27,6 @@ class Reconnect:
 
     Args:
         link: The link without a session.
-        config: Has the times.
         rng: Source of the jitter between dials.
     """
 

@@ -123,7 +123,6 @@ class UdpDatagrams:
         sender: The socket that sends. If an interface was chosen it is bound to the
             interface's address, because a broadcast leaves by the interface of its
             source address. Otherwise it is `sock` itself.
-        reach: The addresses of both.
     """
 
     def __init__(

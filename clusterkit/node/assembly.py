@@ -98,9 +98,6 @@ class Plan:
 class Assembly:
     """Builds and runs one node.
 
-    Args:
-        plan: The node's options.
-
     Attributes:
         node: The node, inside the block of `running`. It sends nothing about its ring
             before `start_ring`.

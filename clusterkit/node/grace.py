@@ -23,8 +23,8 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("clusterkit.cluster")
 
-LOOKS_AGAIN: Final = 0.1
-"""Seconds between two looks at the tasks and the other nodes."""
+POLL_INTERVAL: Final = 0.1
+"""Seconds between two checks of the tasks and the other nodes."""
 
 
 class Grace:
@@ -66,7 +66,7 @@ class Grace:
     async def wait_while_alone(self) -> None:
         """Wait for the tasks of those actors that have no successor."""
         while not all(map(self._has_successor, self._awaited())):  # noqa: ASYNC110
-            await trio.sleep(LOOKS_AGAIN)
+            await trio.sleep(POLL_INTERVAL)
 
     async def wait(self, timeout: float) -> float:
         """Wait for all tasks. Those that start afterwards get no grace.
@@ -85,7 +85,7 @@ class Grace:
             if not any(self._awaited()):
                 break
             has_waited = True
-            await trio.sleep(LOOKS_AGAIN)
+            await trio.sleep(POLL_INTERVAL)
         if entities is not None:
             entities.holds.limit(-inf)
         return self._runtime.now() - before if has_waited else 0.0

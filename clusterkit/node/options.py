@@ -27,9 +27,6 @@ if TYPE_CHECKING:
 def checked_actors(actors: object) -> dict[str, ActorFactory]:
     """Return the actors to start, by name.
 
-    Args:
-        actors: The option.
-
     Raises:
         ConfigError: It does not map names to actors, or a name is invalid.
         NameTaken: A name is reserved for the node.

@@ -60,13 +60,6 @@ class Features:
     """The features of one node that build on its links and its ring.
 
     Args:
-        name: Name of the node.
-        kernel: Its links.
-        runtime: Its actors.
-        gossip: Its ring.
-        ring_sync: Anti-entropy for the ring.
-        event_bus: Publishes its events.
-        rng: Its random numbers.
         clock: Returns the time since 1970 in ms.
 
     Attributes:

@@ -17,20 +17,14 @@ if TYPE_CHECKING:
     from clusterkit.cluster.ring.gossip_ring import GossipRing
     from clusterkit.net.kernel import Kernel
 
-LOOKS_AGAIN: Final = 0.005
-"""Seconds between two looks at the links and the ring."""
+POLL_INTERVAL: Final = 0.005
+"""Seconds between two checks of the links and the ring."""
 
 
 class Arrival:
     """Lets tasks wait for a node's first exchange with its neighbours.
 
     It sends nothing unless a task waits.
-
-    Args:
-        kernel: The node's links.
-        gossip: Knows the seeds.
-        neighbourhood: Knows the neighbours.
-        anti_entropy: Exchanges data with them.
     """
 
     def __init__(
@@ -79,7 +73,7 @@ class Arrival:
     async def _run(self, over: trio.Event) -> None:
         with trio.move_on_at(self._deadline):
             while self._is_searching():  # noqa: ASYNC110 - no event tells all of it
-                await trio.sleep(LOOKS_AGAIN)
+                await trio.sleep(POLL_INTERVAL)
             async with trio.open_nursery() as nursery:
                 for peer in self._neighbourhood.neighbours():
                     nursery.start_soon(self._catch_up, peer)
@@ -91,7 +85,7 @@ class Arrival:
         while self._neighbourhood.is_member(peer) and self._may_answer(peer):
             if self._kernel.is_connected(peer) and await self._anti_entropy.sync(peer):
                 return
-            await trio.sleep(LOOKS_AGAIN)
+            await trio.sleep(POLL_INTERVAL)
 
     def _is_searching(self) -> bool:
         neighbours = self._neighbourhood.neighbours()

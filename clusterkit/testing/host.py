@@ -31,7 +31,6 @@ class MemoryTransport:
 
     Args:
         network: The network of the host.
-        name: The host's name.
 
     Attributes:
         network: The network of the host.

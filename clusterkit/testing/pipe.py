@@ -35,7 +35,6 @@ class Pipe:
 
     Args:
         route: Determines the delays.
-        courier: Delivers the segments.
         number: The pipe's number, for the checksum of the traffic.
         room: Size of the buffer.
 

@@ -30,7 +30,6 @@ class Route:
     """The way from one host to another, in this direction only.
 
     Args:
-        rng: Source of the randomness.
         delay: Least seconds that a segment takes.
         spread: Most seconds that are added at random.
         loss: Probability that an attempt to send a segment fails.

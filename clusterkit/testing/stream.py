@@ -128,11 +128,7 @@ class MemoryStream:
         self._release()
 
     def reset(self, reason: str) -> None:
-        """Break this end; a random part of the unread bytes can still be read.
-
-        Args:
-            reason: The text for `StreamBroken`.
-        """
+        """Break this end; a random part of the unread bytes can still be read."""
         if self.gone:
             return
         self.broken, self.gone = reason, True
@@ -185,12 +181,7 @@ class MemoryStream:
 
 
 class MemoryListener:
-    """Accepts connections on a port of a simulated host.
-
-    Args:
-        transport: The host.
-        address: The bound address.
-    """
+    """Accepts connections on a port of a simulated host."""
 
     def __init__(self, transport: MemoryTransport, address: Address) -> None:
         self._transport = transport

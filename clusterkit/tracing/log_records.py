@@ -29,8 +29,8 @@ class _RecordFactory:
     def __call__(self, *args: Any, **kwargs: Any) -> logging.LogRecord:
         record = self._former(*args, **kwargs)
         error = logged_error.get()
-        marks = () if error is None else (vars(e).get(_IDS) for e in leaves(error))
-        ids = next(filter(None, marks), None) or _ids(trace.get_current_span())
+        attached = () if error is None else (vars(e).get(_IDS) for e in leaves(error))
+        ids = next(filter(None, attached), None) or _ids(trace.get_current_span())
         record.otelTraceID, record.otelSpanID = ids
         return record
 
@@ -42,7 +42,7 @@ def install() -> None:
         logging.setLogRecordFactory(_RecordFactory(former))
 
 
-def mark(error: BaseException, span: trace.Span) -> None:
+def attach_ids(error: BaseException, span: trace.Span) -> None:
     """Note the span in an error, since its crash is logged after the span has ended."""
     for leaf in leaves(error):  # a group may be split before that
         vars(leaf)[_IDS] = _ids(span)

@@ -194,7 +194,7 @@ def _end_handling(
         outcome = outcome_of(message, error)
         span.set_attribute(_OUTCOME, outcome)
         if outcome == "error":
-            log_records.mark(error, span)
+            log_records.attach_ids(error, span)
             set_error(span, message, error)
             add_traceback(span, message, error)
     span.end()

@@ -196,7 +196,6 @@ class Pages:
     """The handlers of the routes.
 
     Args:
-        node: The node.
         gate: Authenticates operators.
     """
 

@@ -292,7 +292,7 @@ async def watching(folder):
 async def test_the_watcher_sees_links_and_moved_folders_beside_odd_names(
     tmp_path, monkeypatch, request
 ):
-    monkeypatch.setattr(watcher, "LOOK_MS", 20)
+    monkeypatch.setattr(watcher, "POLL_MS", 20)
     project, far = tmp_path / "project", tmp_path / "far"
     for folder in (project, far / "shop", project / "closed"):
         folder.mkdir(parents=True)

@@ -124,8 +124,6 @@ class Demo:
 
     Args:
         nodes: The three nodes by name.
-        cookie: Their cookie.
-        tell: Prints a line.
     """
 
     def __init__(
@@ -276,9 +274,6 @@ class Demo:
 
 async def run_demo(output: Output) -> int:
     """Run the demo; on a terminal, open a prompt for the running cluster at the end.
-
-    Args:
-        output: Prints the steps.
 
     Returns:
         The exit status.

@@ -27,7 +27,6 @@ class Progress:
     If its block ends by an error or Ctrl-C, it notes how far the action has come.
 
     Args:
-        invocation: The action.
         outcomes: The names of the counts, beside `failed`.
         if_stopped: What a user has to know after an early end.
 

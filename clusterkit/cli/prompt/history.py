@@ -27,12 +27,7 @@ def state_folder(environ: Mapping[str, str] = os.environ) -> Path:
 
 
 def is_secret(line: str, cookies: Iterable[bytes]) -> bool:
-    """Whether a line must not be saved, because it contains a cookie or may do so.
-
-    Args:
-        line: The typed line.
-        cookies: The cookies in use.
-    """
+    """Whether a line must not be saved, because it contains a cookie or may do so."""
     words = line.replace("=", " ").split()
     if any(word == flag for word in words for flag in _GIVES_COOKIE):
         return True

@@ -50,7 +50,6 @@ class Repl:
 
     Args:
         to: The node, and how to connect to it.
-        output: Prints results and notes.
     """
 
     def __init__(self, to: Destination, output: Output) -> None:

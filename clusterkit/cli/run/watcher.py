@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from clusterkit.settings.values import Settings
 
-LOOK_MS: Final = 200
+POLL_MS: Final = 200
 """The longest wait of the watcher's thread. Changes in that time count as one."""
 
 _INSTALLED: Final = frozenset({"node_modules", "site-packages", "dist-packages"})
@@ -161,8 +161,8 @@ async def _next_events(scan: Scan, roots: Callable[[], list[Path]]) -> set[str]:
     batches = watchfiles.watch(
         *scan.folders,
         watch_filter=None,  # otherwise a busy store would keep the thread from returning
-        debounce=LOOK_MS,
-        rust_timeout=LOOK_MS,
+        debounce=POLL_MS,
+        rust_timeout=POLL_MS,
         yield_on_timeout=True,
         recursive=False,
     )
@@ -173,7 +173,7 @@ async def _next_events(scan: Scan, roots: Callable[[], list[Path]]) -> set[str]:
     try:
         with closing(batches):
             paths = await trio.to_thread.run_sync(look)
-            # The first look has started the watch. A second scan finds what came before.
+            # The first wait has started the watch. A second scan finds what came before.
             again = await trio.to_thread.run_sync(Scan, scan.roots)
             if (again.stamps, again.folders) == (scan.stamps, scan.folders):
                 while not paths and roots() == scan.roots:
@@ -183,7 +183,7 @@ async def _next_events(scan: Scan, roots: Callable[[], list[Path]]) -> set[str]:
         # A folder has gone since the scan, or a name is not UTF-8: the next scan will do.
         passes = isinstance(error, FileNotFoundError | PermissionError | UnicodeError)
         if passes or "Unable to decode path" in str(error):
-            await trio.sleep(LOOK_MS / 1000)
+            await trio.sleep(POLL_MS / 1000)
             return set()
         raise ClusterError(
             f"--reload cannot watch {scan.roots[0]}: {error}; run it in a smaller folder, "

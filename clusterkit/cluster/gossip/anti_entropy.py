@@ -74,7 +74,6 @@ class AntiEntropy:
         runtime: Calls other members; its configuration has the interval.
         background: Runs a task for each round and each repair.
         neighbourhood: Chooses the member for each round.
-        event_bus: Reports new links.
         rng: Jitter, so that nodes do not poll in step.
 
     Attributes:

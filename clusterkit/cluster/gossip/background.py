@@ -28,12 +28,7 @@ class Background:
         return f"<Background {count} tasks>"
 
     def spawn(self, task: Callable[..., Awaitable[Any]], *args: Any) -> None:
-        """Start a task. Do nothing after `stop` or a cancellation.
-
-        Args:
-            task: An async function.
-            args: Its arguments.
-        """
+        """Start a task. Do nothing after `stop` or a cancellation."""
         if self._nursery is not None:
             self._nursery.start_soon(_run_unless_cancelled, task, *args)
 

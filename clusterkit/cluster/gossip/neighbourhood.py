@@ -53,8 +53,6 @@ class Neighbourhood:
     """Chooses a node's neighbours and keeps links to them.
 
     Args:
-        name: The node's name.
-        kernel: The node's links.
         config: Has `full_mesh`, the size from which a ring is large.
         rng: Chooses the partner of an anti-entropy round.
 

@@ -64,7 +64,6 @@ class FailureDetector:
         reasons: Records why a member was suspected.
         runtime: Calls other members; has the links.
         background: Runs a task for each probe.
-        neighbourhood: Knows the neighbours.
         rng: Chooses the members to ask.
     """
 

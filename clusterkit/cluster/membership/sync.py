@@ -54,8 +54,6 @@ class MembershipSync:
     """Keeps the claims about members equal on all nodes; a `Sync`.
 
     Args:
-        liveness: This node's claims.
-        runtime: Calls other members.
         background: Runs a task for each neighbour with unsent claims.
         neighbourhood: Knows the neighbours and the members.
         rng: Jitter, and the choice of members to pass a claim on to.

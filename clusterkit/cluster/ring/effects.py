@@ -99,12 +99,9 @@ class RingEffects:
         kernel: The node's links.
         neighbourhood: Gets the members after each change, and keeps links to some of
             them.
-        config: Has the timeouts.
-        name: The ring's name.
         ring: The hash ring of the members that the node starts with.
         file: The state file; None to save nothing.
         hooks: Run after each change of the members.
-        notify: Publishes an event.
         wall_clock: Returns the seconds since 1970.
 
     Attributes:

@@ -51,7 +51,6 @@ class RingSender:
     """Sends gossip messages to other nodes.
 
     Args:
-        kernel: The node's links.
         membership: Has the addresses of members that the kernel does not know.
         dropped: Counts the messages that could not be encoded, as `unsent`.
     """

@@ -70,8 +70,6 @@ class Meetings:
     """The meetings that this node has asked for.
 
     Args:
-        membership: The ring's state machine.
-        effects: Carries out its effects.
         runtime: The node's actors and links.
         seeks_company: Whether seeds may be met; see `GossipRing.seeks_company`.
 

@@ -25,12 +25,7 @@ it."""
 
 
 class Partings:
-    """The rings that this node has parted with, and which of them keep it alone.
-
-    Args:
-        membership: The ring's state machine.
-        runtime: Has the node's links.
-    """
+    """The rings that this node has parted with, and which of them keep it alone."""
 
     def __init__(self, membership: Membership, runtime: Runtime) -> None:
         self._membership = membership

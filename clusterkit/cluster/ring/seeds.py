@@ -15,10 +15,6 @@ if TYPE_CHECKING:
 def checked_seeds(seeds: object, what: str = "seeds") -> list[NodeInfo]:
     """Return the seeds as `NodeInfo`s.
 
-    Args:
-        seeds: The option.
-        what: Its name.
-
     Raises:
         ConfigError: They are not a list, or one of them is not `name@host:port`.
     """

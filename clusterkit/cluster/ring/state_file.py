@@ -25,7 +25,6 @@ class RingStateFile:
 
     Args:
         disk: The disk that has it.
-        path: Its path.
     """
 
     def __init__(self, disk: Disk, path: str) -> None:

@@ -29,8 +29,6 @@ class StrayLinks:
 
     Args:
         membership: Knows the members, and the nodes that have left.
-        kernel: The node's links.
-        config: Has the timeouts.
     """
 
     def __init__(self, membership: Membership, kernel: Kernel, config: Config) -> None:

@@ -21,8 +21,6 @@ class RingSync:
     """Exchanges the ring with other members; a `Sync`.
 
     Args:
-        membership: The ring's state machine.
-        effects: Carries out its effects.
         wall_clock: Returns the seconds since 1970.
     """
 

@@ -43,8 +43,8 @@ itself is asked. Asking at once would make all members of a large ring dial it."
 HIDDEN_FOR: Final = 10.0
 """Seconds after which the announcements of a live node count without its answer."""
 
-LOOKS_AGAIN: Final = 0.02
-"""Seconds between two looks for the keys of a new incarnation. The store does not
+POLL_INTERVAL: Final = 0.02
+"""Seconds between two checks for the keys of a new incarnation. The store does not
 report them if they are the same as before."""
 
 
@@ -156,7 +156,7 @@ class Announcements:
             while True:
                 with trio.move_on_after(ASKS_AFTER):
                     while self._is_in_doubt(node):  # noqa: ASYNC110 - there is no event
-                        await trio.sleep(LOOKS_AGAIN)
+                        await trio.sleep(POLL_INTERVAL)
                     break
                 with suppress(ClusterError, ValueError):  # then it is asked again
                     await self._fetch(node)

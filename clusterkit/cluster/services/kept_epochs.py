@@ -24,7 +24,6 @@ class KeptEpochs:
     A message has a number, which is unique among those of its node.
 
     Args:
-        name: This node.
         announcements: The epochs that each node has announced.
         masters: Knows which epochs are valid.
     """

@@ -48,7 +48,7 @@ ELECTION_TIMEOUT: Final = 1.0
 SITS_OUT: Final = 5.0
 """Seconds after a demotion during which the node is not chosen again."""
 
-LOOKS_AGAIN: Final = 0.25
+POLL_INTERVAL: Final = 0.25
 """Seconds between two checks of whether the next master knows its ring yet."""
 
 
@@ -378,7 +378,7 @@ class Masters:
         with scope:
             await trio.sleep(self._patience)
             while not self._is_settled():  # noqa: ASYNC110 - there is no event for it
-                await trio.sleep(LOOKS_AGAIN)
+                await trio.sleep(POLL_INTERVAL)
             if self._promotion is scope:
                 self._promotion = None
                 self.promote()

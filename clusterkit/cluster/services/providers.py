@@ -72,7 +72,6 @@ class Provider:
     """One node's offer of a service.
 
     Args:
-        runtime: Runs the hooks.
         hooks: Returns the hooks of a service.
         on_change: Called with the previous and the present `active` service, when that
             may have changed or a hook has run.

@@ -30,7 +30,6 @@ class StateSync:
 
     Args:
         store: This node's copies of all keys.
-        runtime: Calls other members.
         background: Runs a task for each neighbour with unsent changes.
         neighbourhood: Knows the neighbours and the members.
         rng: Jitter, so that nodes do not send in step.

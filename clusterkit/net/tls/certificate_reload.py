@@ -50,7 +50,6 @@ class CredentialsReloader:
     """Loads credentials from files, and again when the files change.
 
     Args:
-        tls: The files.
         host: As for `load`.
 
     Raises:

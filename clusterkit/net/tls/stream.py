@@ -46,7 +46,6 @@ class TlsStream:
 
     Args:
         inner: Carries the ciphertext.
-        credentials: Have the `ssl` contexts.
         dialled: The host that was dialled; None if the peer has dialled.
     """
 

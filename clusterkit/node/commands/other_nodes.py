@@ -46,13 +46,6 @@ async def expect_cast(
     Nothing is checked if the actor's node cannot be reached now, or runs an earlier
     release: such a cast is sent as programs send it.
 
-    Args:
-        runtime: Asks the node.
-        node: The actor's node.
-        actor: The actor's name.
-        event: The cast.
-        args: Its arguments.
-
     Raises:
         NoSuchActor, NoSuchHandler, BadArguments: Nothing takes the cast.
     """

@@ -47,8 +47,6 @@ class RemindersCommand:
     """One `reminders` command.
 
     Args:
-        node: The connected node.
-        runtime: Its runtime.
         requester: Who asks, for middleware and the log.
         values: The command's argument and options.
 

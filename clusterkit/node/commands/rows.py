@@ -49,10 +49,6 @@ def state_rows(state: StateKeys, members: Iterable[str]) -> dict[str, dict[str, 
     """Return the published keys and values of each member.
 
     A value that this node cannot decode, or JSON cannot show, is `{"error": …}`.
-
-    Args:
-        state: The node's `state`.
-        members: Names of the members.
     """
     return {m: {key: _value(state, m, key) for key in state.keys(m)} for m in members}
 

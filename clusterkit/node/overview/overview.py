@@ -54,9 +54,6 @@ class Overview:
     """Gathers snapshots for all viewers at one node.
 
     Args:
-        node: The node.
-        runtime: Its runtime.
-        reporter: Makes its own report.
         shares: Returns each member's share of a ring.
         wall_clock: Returns the seconds since 1970.
 

@@ -33,11 +33,11 @@ MAX_KEPT: Final = 32
 MAX_WAITING: Final = 200
 """Requests that may wait for their turn to be rendered."""
 
-REST: Final = 4
+PAUSE_FACTOR: Final = 4
 """The pause after a rendering, as a multiple of its time. Whatever viewers ask for,
 rendering takes at most a fifth of the node's time."""
 
-MAX_REST: Final = 0.5
+MAX_PAUSE: Final = 0.5
 """Longest pause in seconds: the process may have been stopped while it rendered."""
 
 TREND: Final = 60
@@ -73,7 +73,6 @@ class Renderer:
     """Renders the pictures of one node.
 
     Args:
-        node: The node.
         has_operators: Whether the page offers to enter a secret.
 
     Attributes:
@@ -89,7 +88,7 @@ class Renderer:
         self._totals: deque[Totals] = deque(maxlen=TREND)
         self._band: Band | None = None
         self._turn = trio.Lock()
-        self._rested = -inf
+        self._paused_until = -inf
 
     def __repr__(self) -> str:
         return f"<Renderer rendered={self.rendered} kept={len(self._kept)}>"
@@ -113,7 +112,7 @@ class Renderer:
             if not compiled_templates.cache_info().currsize:
                 await trio.to_thread.run_sync(compiled_templates)
             if view not in self._kept:
-                await trio.sleep_until(self._rested)
+                await trio.sleep_until(self._paused_until)
                 self._render(self._latest(snapshot), view, details)
             return self._kept[view]
 
@@ -141,7 +140,7 @@ class Renderer:
         self._kept[view] = gzip.compress(html.encode(errors="replace"), 3)
         self.rendered += 1
         now = trio.current_time()
-        self._rested = now + min(REST * (now - began), MAX_REST)
+        self._paused_until = now + min(PAUSE_FACTOR * (now - began), MAX_PAUSE)
 
     def _context(self, snapshot: Snapshot, view: View) -> dict[str, Any]:
         members, choices = snapshot.members, view.choices

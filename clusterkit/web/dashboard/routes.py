@@ -55,19 +55,18 @@ class Dashboard:
     """The handlers of the routes. It does nothing while no page is open.
 
     Args:
-        node: The node.
-        gate: Authenticates operators.
+        auth: Authenticates operators.
         stream_seconds: How long one stream of events lasts at most.
     """
 
     def __init__(
-        self, node: ClusterNode, gate: BearerAuth, stream_seconds: float
+        self, node: ClusterNode, auth: BearerAuth, stream_seconds: float
     ) -> None:
         self._node = node
-        self._gate = gate
+        self._auth = auth
         self._timeline = Timeline(node)
         self.streams = Streams(self._timeline, stream_seconds)
-        self.renderer = Renderer(node, has_operators=gate.is_there)
+        self.renderer = Renderer(node, has_operators=auth.is_there)
 
     def __repr__(self) -> str:
         return f"<Dashboard of {self._node.name} pages={self.streams.open}>"
@@ -92,8 +91,8 @@ class Dashboard:
 
     async def _html(self, route: str, template: str, request: Request) -> Response:
         # Another bearer token may be a proxy's, so it gets the public page. It may also
-        # be a guess, so the gate counts it.
-        is_operator = offers_secret(request) and self._gate.admits_request(
+        # be a guess, so `BearerAuth` counts it.
+        is_operator = offers_secret(request) and self._auth.admits_request(
             request, route
         )
         if HEADER in request.headers and not is_operator:
@@ -113,11 +112,11 @@ class Dashboard:
         return Response(body, 200, _HEADERS | {"content-encoding": "gzip"}, "text/html")
 
     async def _check_secret(self, request: Request) -> Response:
-        is_operator = self._gate.admits_request(request, "/ui/operator")
+        is_operator = self._auth.admits_request(request, "/ui/operator")
         return answer({"ok": True}) if is_operator else refused(request)
 
     async def _act(self, request: Request) -> Response:
-        if not self._gate.admits_request(request, "/ui/action"):
+        if not self._auth.admits_request(request, "/ui/action"):
             return refused(request)
         order = await read_object(request, MAX_ACTION) or {}
         action, node, actor = (order.pop(k, "") for k in ("action", "node", "actor"))

@@ -39,7 +39,6 @@ class Streams:
     """The ASGI application of `/ui/events`.
 
     Args:
-        timeline: Has the snapshots.
         seconds: How long one stream lasts at most. The page then opens the next.
 
     Attributes:
