@@ -11,7 +11,7 @@ from clusterkit.client.channels import ClientChannels
 from clusterkit.client.client import ClusterClient
 from clusterkit.client.contact import Contact
 from clusterkit.client.events import ClientEventBus
-from clusterkit.client.runtime import ClientRuntime, made_ref
+from clusterkit.client.runtime import ClientRuntime, decode_ref
 from clusterkit.client.view import View
 from clusterkit.cluster.cookies.keyring import Keyring
 from clusterkit.cluster.cookies.lookup import found_cookies
@@ -75,7 +75,7 @@ async def running_client(
     codec = Codec(
         limits.max_message,
         take_ref=runtime.take_ref,
-        make_ref=lambda parts: made_ref(runtime, parts),
+        make_ref=lambda parts: decode_ref(runtime, parts),
     )
     kernel = Kernel(
         me,

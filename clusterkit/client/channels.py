@@ -41,9 +41,6 @@ class ClientChannels:
         missed, and so are those of the moment in which the members learn that another
         node receives them for this client. Messages that senders keep arrive later all
         the same, if `join` asks for them.
-
-    Args:
-        runtime: The client's.
     """
 
     def __init__(self, runtime: ClientRuntime) -> None:

@@ -1,9 +1,12 @@
 """The contact of a client: a connection to one of the nodes that the program gave.
 
 The client learns from this node who the members are, and gets events and messages of
-channels through it. When the node goes, another one takes its place. While none of the
-given nodes is connected, any other member stands in, but only to tell the members. A
-stand-in also does that if the connected node is cut off, and no given node is better.
+channels through it. When the node goes, another given node takes its place.
+
+While none of the given nodes is connected, the client gets the list of members from any
+other member, the *stand-in*. It also uses a stand-in if the connected node is cut off by a
+partition, and no given node is on a better side. The *source* is the node whose list of
+members the client uses: the connected node, or the stand-in.
 """
 
 from __future__ import annotations
@@ -26,7 +29,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 
     from clusterkit.actors.stream import OpenStream
-    from clusterkit.client.view import Seen, View
+    from clusterkit.client.view import MemberSnapshot, View
     from clusterkit.names import NodeInfo
     from clusterkit.runtime.runtime import Runtime
 
@@ -41,32 +44,30 @@ AFTER_LEAVING: Final = 1.0
 """Seconds for which the other nodes come first after the client has left one, because
 that one shuts down, is cut off, or is alone in its ring."""
 
-LOOK_AGAIN: Final = 10.0
-"""Seconds between two searches for a stand-in, or for a way out of a side that is cut off."""
+SEARCH_INTERVAL: Final = 10.0
+"""Seconds between two searches for a stand-in, or for a better side of a partition."""
 
 SETTLE: Final = 0.5
 """Seconds for which the members must not change before sides are compared. When a
-partition heals, each side briefly believes the other's word that its own members are dead."""
+partition heals, each side briefly accepts the other's report that its own members are
+dead."""
 
 LONGEST_PAUSE: Final = 300.0
 """Most seconds between two comparisons of sides. The pauses double from `RETRY`, so a
 cluster whose members have really died costs next to nothing."""
 
 STAND_INS: Final = 3
-"""Members that are dialled at a time to find a stand-in, for `LOOK_AGAIN` seconds."""
+"""Members that are dialled at a time to find a stand-in, for `SEARCH_INTERVAL` seconds."""
 
 RETRY: Final = 1.0
-"""Seconds before a subscription that the node has refused is asked for again."""
+"""Seconds before a subscription that the node has refused is requested again."""
 
-EVERY: Final = 2.0
-"""Seconds between two questions."""
+POLL_INTERVAL: Final = 2.0
+"""Seconds between two requests for the members to a node of an earlier release."""
 
 
 class Contact:
     """Keeps a connection to one of several nodes.
-
-    Args:
-        view: Learns who the members are.
 
     Attributes:
         node: The name of the connected node; None without one.
@@ -84,15 +85,19 @@ class Contact:
         self._lost_at = trio.current_time()
         self._hurried_at = -inf
         self._pauses = trio.lowlevel.ParkingLot()
-        self._number = 0
+        self._connection_number = 0
         self._left: str | None = None
         self._changed = trio.lowlevel.ParkingLot()
-        self._uses: dict[trio.CancelScope, None] = {}
-        self._seen: Seen | None = None  # by the connected node
-        self._source: tuple[str, Seen] | None = None  # that node, or the stand-in
-        self._better: NodeInfo | None = None  # a node on a better side than that one
-        self._is_believed = False  # whether a source that is alone knows most
-        self._storeless = ""  # the last host that has failed a try for its store
+        self._subscriptions: dict[trio.CancelScope, None] = {}
+        self._seen: MemberSnapshot | None = None  # from the connected node
+        self._source: tuple[str, MemberSnapshot] | None = (
+            None  # its name and its members
+        )
+        self._better: NodeInfo | None = None  # a node on a better side than the source
+        self._trusts_lone_source = False  # whether to trust a source that is alone
+        self._host_without_store = (
+            ""  # the last host that failed a call for lack of its store
+        )
         self._failed_tries = trio.lowlevel.ParkingLot()
         self._checking = trio.CancelScope()
         self._following = trio.CancelScope()
@@ -115,7 +120,7 @@ class Contact:
     def note_failed_try(self, host: str, failure: BaseException | None) -> None:
         """Compare the sides of a possible partition soon, since a try has failed."""
         if is_store_failure(failure):
-            self._storeless = host
+            self._host_without_store = host
         self._failed_tries.unpark_all()
 
     async def run(self) -> None:
@@ -222,21 +227,21 @@ class Contact:
         while True:
             while self.node is None:
                 await self._changed.park()
-            node, number = self.node, self._number
+            node, number = self.node, self._connection_number
             try:
                 with trio.CancelScope() as scope:
-                    self._uses[scope] = None
+                    self._subscriptions[scope] = None
                     try:
                         await use(node)
                     finally:
-                        del self._uses[scope]
+                        del self._subscriptions[scope]
             except ClusterError as error:
-                if self._number == number and self.node is not None:
+                if self._connection_number == number and self.node is not None:
                     fields = {"peer": node, "error": error}
                     log(logger, logging.WARNING, "subscription_failed", **fields)
-            if self._number == number:
+            if self._connection_number == number:
                 with trio.move_on_after(inf if self.is_older else RETRY):
-                    while self._number == number:
+                    while self._connection_number == number:
                         await self._changed.park()
 
     async def _first_up(self, order: Sequence[NodeInfo]) -> str:
@@ -304,7 +309,7 @@ class Contact:
                         self._take(name, table)
             except NoSuchActor:
                 self.is_older = True
-                async for table in followed_by_commands(self._runtime, name):
+                async for table in _poll_members(self._runtime, name):
                     self._take(name, table)
 
     def _take(self, name: str, table: object) -> None:
@@ -314,23 +319,29 @@ class Contact:
             self._return_to(name, seen)
         self._set(name)
 
-    def _return_to(self, name: str, seen: Seen) -> None:
+    def _return_to(self, name: str, seen: MemberSnapshot) -> None:
         """Make the connected node the source, in place of any stand-in."""
         self._better = None
         self._standing_in.cancel()
         self._learn(name, seen)
 
-    def _learn(self, name: str, seen: Seen) -> None:
+    def _learn(self, name: str, seen: MemberSnapshot) -> None:
         """Take over the members as the source sees them.
 
-        A node that is alone may have left the ring, or been removed from it. So this is
-        believed only when no other node knows more.
+        A node that is alone may have left the ring, or been removed from it. So its list is
+        used only when no other node knows more members.
         """
         if self._source == (name, seen):
             return
         self._source = name, seen
-        self._is_believed = seen.is_alone and (self._is_believed or self._is_only(name))
-        if not seen.is_alone or self._is_believed or not self._view.ring.number_nodes():
+        self._trusts_lone_source = seen.is_alone and (
+            self._trusts_lone_source or self._is_only(name)
+        )
+        if (
+            not seen.is_alone
+            or self._trusts_lone_source
+            or not self._view.ring.number_nodes()
+        ):
             self._view.update(seen)
         self._checking.cancel()
         self.wake()
@@ -342,19 +353,18 @@ class Contact:
                 self._runtime.router.cut_off = None
                 if self._source is not None:
                     name, seen = self._source
-                    if (
-                        self._storeless not in seen.dead
-                    ):  # else it speaks against a return
-                        self._storeless = ""
+                    # Remember a host without a store only while it is on another side.
+                    if self._host_without_store not in seen.dead:
+                        self._host_without_store = ""
                     while seen.dead or (seen.is_alone and not self._is_only(name)):
                         self._move_to(await self._find_better(name, seen))
-                        await trio.sleep(RETRY)  # that node may fail before it tells
+                        await trio.sleep(RETRY)  # it may fail before it sends a list
                 await trio.sleep_forever()
 
     def _is_only(self, name: str) -> bool:
         return all(node.id == name for node in self._nodes)
 
-    async def _find_better(self, name: str, seen: Seen) -> NodeInfo:
+    async def _find_better(self, name: str, seen: MemberSnapshot) -> NodeInfo:
         """Return a node on a better side than the source, as soon as one answers."""
         runtime, pause = self._runtime, RETRY
         text = f"{name} reaches neither the store nor most members"
@@ -362,7 +372,7 @@ class Contact:
         await trio.sleep(0.0 if seen.is_alone else SETTLE)
         while True:
             others = [*self._nodes, *self._stand_ins(seen.dead)]
-            failed = self._storeless
+            failed = self._host_without_store
             choice = await choose_side(runtime, name, seen, others, self._ask, failed)
             await trio.lowlevel.checkpoint()  # the source may have changed meanwhile
             if choice.better is not None:
@@ -370,14 +380,16 @@ class Contact:
                 log(logger, logging.INFO, "contact_left", **fields)
                 return choice.better
             if failed in seen.present:  # its store may be back by the next comparison
-                self._storeless = ""
+                self._host_without_store = ""
             runtime.router.cut_off = cut_off if choice.is_cut_off else None
-            self._is_believed = seen.is_alone
+            self._trusts_lone_source = seen.is_alone
             self._view.update(seen)
-            pause = min(2 * pause, LOOK_AGAIN if choice.is_cut_off else LONGEST_PAUSE)
+            pause = min(
+                2 * pause, SEARCH_INTERVAL if choice.is_cut_off else LONGEST_PAUSE
+            )
             with trio.move_on_after(pause):
                 await trio.sleep(RETRY)
-                if self._storeless not in seen.present:
+                if self._host_without_store not in seen.present:
                     await self._failed_tries.park()
 
     def _move_to(self, node: NodeInfo) -> None:
@@ -391,7 +403,7 @@ class Contact:
             self._return_to(node.id, self._seen)
         self.wake()
 
-    async def _ask(self, node: NodeInfo) -> Seen | None:
+    async def _ask(self, node: NodeInfo) -> MemberSnapshot | None:
         """Return the members as a node sees them; None if it does not answer in time."""
         with trio.move_on_after(self._runtime.config.down_after):
             try:
@@ -403,9 +415,9 @@ class Contact:
         return None
 
     async def _keep_stand_in(self) -> None:
-        """Follow the members through one of them while no given node can tell them.
+        """Follow the members through one of them while no given node can send them.
 
-        Only so can the client learn where keys have gone, and where the given nodes are.
+        Otherwise the client could not learn where keys and given nodes have moved.
         """
         while True:
             with trio.CancelScope() as self._standing_in:
@@ -415,7 +427,7 @@ class Contact:
                     await self._changed.park()
                 else:
                     await trio.sleep(STAGGER * len(self._nodes))  # these come first
-                    with trio.move_on_after(LOOK_AGAIN) as search:
+                    with trio.move_on_after(SEARCH_INTERVAL) as search:
                         name = await self._first_up(self._stand_ins())
                         search.deadline = inf
                         await self._follow_stand_in(name)
@@ -444,28 +456,31 @@ class Contact:
             self._drop_source()
 
     def _drop_source(self) -> None:
-        self._source, self._is_believed = None, False
+        self._source, self._trusts_lone_source = None, False
         self._checking.cancel()
 
     def _set(self, node: str | None) -> None:
-        """Note which node is connected; end what used the one before."""
+        """Note which node is connected; cancel the subscriptions at the previous one."""
         if node == self.node:
             return
         self.node = node
         if node is None:
             self._drop_source()
             self._lost_at = trio.current_time()
-            for scope in self._uses:
+            for scope in self._subscriptions:
                 scope.cancel()
         else:
-            self._number += 1
+            self._connection_number += 1
             self._left = None
             log(logger, logging.INFO, "contact", peer=node)
         self.wake()
 
 
-async def followed_by_commands(runtime: Runtime, node: str) -> AsyncIterator[list[Any]]:
+async def _poll_members(runtime: Runtime, node: str) -> AsyncIterator[list[Any]]:
     """Yield the members in the form of `ClientServer.members`, without end.
+
+    It is for a node whose release has no actor for clients. It polls that node with the
+    commands of `cluster-cli`.
 
     Raises:
         ClusterError: The node does not answer.
@@ -486,4 +501,4 @@ async def followed_by_commands(runtime: Runtime, node: str) -> AsyncIterator[lis
             yield ["ring" if rows else "", factors["rfactor"], factors["pfactor"], rows]
         except (TypeError, LookupError) as error:
             raise ProtocolError(f"the answer of {node} is not valid") from error
-        await trio.sleep(EVERY)
+        await trio.sleep(POLL_INTERVAL)

@@ -94,14 +94,14 @@ class ClientEvents(Events[E_co]):
     def _take(self, message: Any) -> None:
         match message:
             case [str(name), [*values], *_] if name in _BY_NAME:
-                self._add(_made(_BY_NAME[name], values))
+                self._add(_decode_event(_BY_NAME[name], values))
             case [] if self._began.is_set():
                 self._add(EventsLost(0))
             case []:
                 self._began.set()
 
 
-def _made(kind: type[Event], values: list[Any]) -> Event:
+def _decode_event(kind: type[Event], values: list[Any]) -> Event:
     """Return an event; a later release may have sent more fields than it has here."""
     try:
         return kind(*values[: len(fields(kind))])

@@ -1,8 +1,8 @@
-"""Chooses the side of a partition that a client believes.
+"""Chooses the side of a partition that a client uses.
 
 A node cannot tell whether the others are dead or it is cut off. A client that reaches both
-sides can. It prefers a side with hosts that reaches the store, and then the larger one. In
-a tie it stays where it is.
+sides can. It prefers a side that has hosts and reaches the store, and then the larger one.
+In a tie it stays where it is.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from clusterkit.errors import (
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
 
-    from clusterkit.client.view import Seen
+    from clusterkit.client.view import MemberSnapshot
     from clusterkit.names import NodeInfo
     from clusterkit.runtime.runtime import Runtime
 
-GATHER: Final = 0.2
-"""Seconds that other nodes have to answer after one that no side can beat."""
+LATE_ANSWER_WAIT: Final = 0.2
+"""Seconds to wait for further answers after one from the best possible side."""
 
 
 class Choice(NamedTuple):
@@ -46,25 +46,25 @@ class Choice(NamedTuple):
 async def choose_side(
     runtime: Runtime,
     name: str,
-    seen: Seen,
+    seen: MemberSnapshot,
     others: Sequence[NodeInfo],
-    ask: Callable[[NodeInfo], Awaitable[Seen | None]],
-    storeless: str,
+    ask: Callable[[NodeInfo], Awaitable[MemberSnapshot | None]],
+    host_without_store: str,
 ) -> Choice:
     """Compare the side of a node with those of others.
 
     Args:
-        runtime: The client's.
+        runtime: Calls the nodes.
         name: The node that the client follows.
         seen: The members as it sees them.
-        others: The nodes to ask. Of equals the first is chosen.
+        others: The nodes to ask. In a tie the first one is chosen.
         ask: Returns the members as a node sees them; None without an answer.
-        storeless: A host that has failed a call for lack of the store, or "".
+        host_without_store: A host that has failed a call for lack of the store, or "".
     """
     ranks: dict[str, tuple[bool, int]] = {}
 
-    async def rank(node: str, side: Seen) -> bool:
-        guess = storeless in side.present
+    async def rank(node: str, side: MemberSnapshot) -> bool:
+        guess = host_without_store in side.present
         can_work = bool(side.hosts) and not await _lacks_store(
             runtime, node, guess=guess
         )
@@ -73,7 +73,7 @@ async def choose_side(
 
     async def rank_other(node: NodeInfo) -> None:
         side = await ask(node)
-        # While it counts `name` as alive, it knows of no partition yet, or any more.
+        # A node that counts `name` as alive sees no partition, so it is on no other side.
         if (
             side is None
             or side.is_alone
@@ -81,7 +81,7 @@ async def choose_side(
         ):
             return
         if await rank(node.id, side) and side.has_majority:
-            scope.deadline = min(scope.deadline, trio.current_time() + GATHER)
+            scope.deadline = min(scope.deadline, trio.current_time() + LATE_ANSWER_WAIT)
 
     if seen.has_majority and (await rank(name, seen) or not seen.hosts):
         return Choice()
@@ -101,7 +101,7 @@ async def choose_side(
 
 
 async def _lacks_store(runtime: Runtime, node: str, *, guess: bool) -> bool:
-    """Return whether a node has lost its store; `guess` if its release does not tell."""
+    """Return whether a node has lost its store; `guess` if its release cannot answer."""
     timeout = runtime.config.store_timeout
     try:
         return await runtime.call(node, CLIENTS, "lacks_store", (), {}, timeout) is True

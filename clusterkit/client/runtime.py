@@ -77,7 +77,7 @@ class ClientRuntime(Runtime):
         )
 
     def _need_contact(self, envelope: Envelope) -> Wait | None:
-        """Wait for a connected node if it is meant, or if only it can know the way."""
+        """Wait for a connected node if it is the target, or if the route is unknown."""
         contact = self.contact
         if contact.node is None and envelope.may_wait:
             contact.hurry()
@@ -91,7 +91,7 @@ class ClientRuntime(Runtime):
         return str(self.contact.error()) if self.contact.node is None else None
 
     def _knows(self, node: str) -> bool:
-        """Return whether a message can go on its way without news of the members."""
+        """Return whether a message can be routed without a new list of members."""
         if node == OWNER:
             return bool(self.router.placement.hosts)
         if node in self.absent:
@@ -111,7 +111,7 @@ class ClientRuntime(Runtime):
         return self.contact.node
 
 
-def made_ref(runtime: ClientRuntime, parts: Any) -> ActorRef[Any]:
-    """Return the reference that stands in a received message."""
+def decode_ref(runtime: ClientRuntime, parts: Any) -> ActorRef[Any]:
+    """Return the reference for its encoded form in a received message."""
     name, node = parts
     return ActorRef(runtime, name, node)

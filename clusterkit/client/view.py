@@ -40,7 +40,7 @@ _CHANGES: Final[dict[str, Callable[[str], Event]]] = {
 
 
 @frozen
-class Seen:
+class MemberSnapshot:
     """The members of a ring, as one node sees them.
 
     Attributes:
@@ -48,7 +48,7 @@ class Seen:
         ring: The members and their weights.
         states: The state of each member, by name.
         hosts: The members that take entities.
-        durable: Those with durable kinds; None if the node's release does not tell.
+        durable: The hosts with durable kinds; None if the node's release does not send them.
     """
 
     name: str
@@ -78,7 +78,7 @@ class Seen:
         return not self.is_alone and len(self.present) > len(self.dead)
 
 
-def read_members(table: Any) -> Seen:
+def read_members(table: Any) -> MemberSnapshot:
     """Return what a message of the stream `members` says; see `ClientServer`.
 
     Raises:
@@ -96,7 +96,7 @@ def read_members(table: Any) -> Seen:
         )
         durable = _durable_hosts(table[5]) if len(table) > 5 else None
         ring = HashRing.of(nodes, rfactor, pfactor)
-        return Seen(str(name), ring, states, hosts, durable)
+        return MemberSnapshot(str(name), ring, states, hosts, durable)
     except (ValueError, TypeError, LookupError) as error:
         raise ProtocolError(f"the list of members is not valid: {error}") from error
 
@@ -109,11 +109,12 @@ def _durable_hosts(table: Any) -> dict[str, DurableKinds]:
 
 
 class View:
-    """The cluster as the connected node or its stand-in sees it, or has seen it last.
+    """The cluster according to the latest list of members that the client has received.
 
     Args:
         kernel: Learns the addresses of the members.
-        given: The nodes that the program gave, whose addresses it knows better.
+        given: The nodes that the program gave, whose addresses take precedence over
+            the advertised ones.
         router: Learns the hosts of entities.
 
     Attributes:
@@ -154,8 +155,8 @@ class View:
             )
         return owners
 
-    def update(self, seen: Seen) -> None:
-        """Take over what a node has sent, and publish what has changed."""
+    def update(self, seen: MemberSnapshot) -> None:
+        """Apply the members that a node has sent, and publish what has changed."""
         ring, states = seen.ring, seen.states
         old = self.ring
         if ring != old:  # else keep the old one, whose positions are sorted
@@ -170,7 +171,7 @@ class View:
         if self._router.place(Placement(seen.hosts)) and before:
             self._notify(HostsChanged(tuple(host.node.id for host in seen.hosts)))
         if not before:
-            return  # these are no changes
+            return  # the first list is no change
         if ring != old:
             self._notify(RingChanged(old, ring, "merge"))
         self._publish_changes(before)

@@ -1,8 +1,9 @@
 """Autosave: saves the changed values of running entities in the background.
 
-A message costs nothing here. A sweep compares each entity's count of messages with that
-of the sweep before, and takes the value of each entity that has handled one. The entity
-goes on while another task writes that value. The next sweep repeats a save that failed.
+Autosave adds no work to a message. A periodic sweep compares each entity's count of
+handled messages with the count at the previous sweep. If it has grown, the sweep dumps the
+entity's value. The entity keeps running while another task writes that value. The next
+sweep repeats a save that has failed.
 """
 
 from __future__ import annotations
@@ -26,23 +27,19 @@ if TYPE_CHECKING:
 
 INTERVAL: Final = 3.0
 """Seconds between two sweeps. A crash loses the changes of about this time, and each
-busy entity costs one save in it."""
+busy entity costs one save for each sweep."""
 
-# Values of `StoredValue.seen`.
-_UNSEEN: Final = -1
-_QUEUED: Final = -2
+# Special values of `StoredValue.seen`.
+_UNSEEN: Final = -1  # the next sweep has to dump the value in any case
+_QUEUED: Final = -2  # a dump waits in the entity's mailbox
 
 
 class Autosave:
-    """Saves the entities of one host that do not save themselves.
-
-    Args:
-        host: The host; its node has a store.
-    """
+    """Saves the entities of one host that do not save themselves."""
 
     def __init__(self, host: EntityHost) -> None:
         self._host = host
-        self._saves = self._bytes = 0  # under way
+        self._saves = self._bytes = 0  # of the saves that are under way
         self._progress = trio.lowlevel.ParkingLot()
 
     def __repr__(self) -> str:
@@ -62,7 +59,7 @@ class Autosave:
             if index % YIELD_EVERY == 0 or (has_dumped and now() >= until):
                 await trio.lowlevel.checkpoint()
                 until = now() + TURN_SECONDS
-            # So a save that a handler awaits has at most one batch of these before it.
+            # A save that a handler awaits then queues behind one batch at most.
             while self._saves >= BATCH or self._bytes >= BATCH_BYTES:
                 await self._progress.park()
 
@@ -81,19 +78,19 @@ class Autosave:
         return False
 
     def _save_changes(self, activation: Activation, stored: StoredValue) -> None:
-        """Take the value of an entity that is between two handlers, and begin its save."""
+        """Dump the value of an entity that is between two handlers, and begin its save."""
         # A concurrent handler may change the value long after its message was counted.
         stored.seen = _UNSEEN if activation.has_open_calls() else activation.handled
         is_valid, data = activation.kind.dumper.try_dump(activation)
         if not is_valid or stored.is_fenced or not stored.differs_from(data):
             return
-        if outage := self._host.outage():  # a try would delay a move of the key
-            _look_again(stored)
+        if outage := self._host.outage():  # a save would delay a move of the key
+            _retry_at_next_sweep(stored)
             self._host.report_postponed(activation.kind, activation.name, outage)
             return
         save = stored.begin_save(self._host.store, activation.name, data)
         if save is None:
-            _look_again(stored)
+            _retry_at_next_sweep(stored)
             return
         size = len(data or b"")
         self._saves += 1
@@ -112,7 +109,7 @@ class Autosave:
         except Stale:
             activation.close("stale")  # its last save reports what is lost
         except StoreError as error:
-            _look_again(stored)
+            _retry_at_next_sweep(stored)
             self._host.report_postponed(activation.kind, activation.name, error)
         finally:
             self._saves -= 1
@@ -120,5 +117,5 @@ class Autosave:
             self._progress.unpark_all()
 
 
-def _look_again(stored: StoredValue) -> None:
+def _retry_at_next_sweep(stored: StoredValue) -> None:
     stored.seen = min(stored.seen, _UNSEEN)

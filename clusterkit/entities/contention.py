@@ -1,8 +1,9 @@
-"""`Contention`: the entities whose stored work a host leaves to others for a while.
+"""`Contention`: a host backs off from an entity that another host works on, too.
 
-In a partition both sides may reach the store, and each commit fails the turn that runs on
-the other side. So the side that has lost a turn pauses, and the other one can finish.
-A lost turn is not the fault of its post or reminder, so only this host remembers it.
+In a partition, both sides may reach the store and run the same post or reminder. Each
+commit then makes the turn on the other side fail. So the host whose turn has failed
+pauses, and the other host can finish. Such a failure is not the fault of the post or
+reminder, so the pause is kept in this host's memory and not in the store.
 """
 
 from __future__ import annotations
@@ -16,48 +17,49 @@ if TYPE_CHECKING:
     from clusterkit.runtime.runtime import Runtime
 
 LOSSES: Final = (Stale, StoreDown, StoreFull, StoreReadOnly)
-"""The errors of a lost race and of an outage. Neither counts as a try."""
+"""Errors that use up no try: another host has committed first, or the store fails."""
 
 
 class _Pause(NamedTuple):
-    losses: int
+    failures: int
     seconds: float
     end: float
 
 
 class Contention:
-    """Keeps a pause for each entity. All end when the hosts change, as after a partition.
-
-    Args:
-        runtime: The host's.
-    """
+    """Keeps a pause for each entity. A change of the hosts ends all pauses."""
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
         self._placement = runtime.router.placement
-        self._pauses: dict[str, _Pause] = {}  # the one that began first comes first
+        self._pauses: dict[str, _Pause] = {}  # ordered by their start
 
     def __repr__(self) -> str:
         return f"<Contention of {len(self._pauses)} entities>"
 
-    def lose(self, name: str, rival_needs: float = 0.0) -> None:
-        """Begin a pause that grows with each loss, plus the seconds that a rival needs."""
-        if self.left(name):  # the turns of one commit are one loss
+    def lose(self, name: str, rival_seconds: float = 0.0) -> None:
+        """Pause an entity, since its turn has failed. Each further failure pauses longer.
+
+        Args:
+            name: The entity, as `kind/key`.
+            rival_seconds: How long the other host needs for its turn. It is added.
+        """
+        if self.left(name):  # all turns of one failed commit count as one failure
             return
         last = self._pauses.get(name)
-        losses = 1 if last is None else last.losses + 1
-        pause = retry_pause(losses, self._runtime.kernel.rng)
-        # Its random part has to be as long as the work, or both sides stay in step.
-        pause = min(pause * max(rival_needs, 1.0), LONGEST_PAUSE)
-        self._begin(name, losses, pause + rival_needs)
+        failures = 1 if last is None else last.failures + 1
+        pause = retry_pause(failures, self._runtime.kernel.rng)
+        # The jitter has to be as long as a turn, or both hosts keep colliding.
+        pause = min(pause * max(rival_seconds, 1.0), LONGEST_PAUSE)
+        self._begin(name, failures, pause + rival_seconds)
 
     def extend(self, name: str) -> None:
-        """Begin a pause that is under way again, since a rival makes progress."""
+        """Restart the current pause of an entity, since the other host makes progress."""
         if self.left(name):
             self._begin(name, *self._pauses[name][:2])
 
     def win(self, name: str) -> None:
-        """Forget the losses of an entity."""
+        """Forget the failures of an entity."""
         self._pauses.pop(name, None)
 
     def left(self, name: str) -> float:
@@ -65,10 +67,10 @@ class Contention:
         pause = self._current().get(name)
         return 0.0 if pause is None else max(0.0, pause.end - self._runtime.now())
 
-    def _begin(self, name: str, losses: int, seconds: float) -> None:
+    def _begin(self, name: str, failures: int, seconds: float) -> None:
         pauses, now = self._pauses, self._runtime.now()
         pauses.pop(name, None)
-        pauses[name] = _Pause(losses, seconds, now + seconds)
+        pauses[name] = _Pause(failures, seconds, now + seconds)
         while pauses[oldest := next(iter(pauses))].end < now - 4 * LONGEST_PAUSE:
             del pauses[oldest]
 

@@ -1,14 +1,16 @@
 """The directory of hosts: which members host which kinds, and which may hold a key.
 
-Every node has one, and gives its router a `Placement` from it. Only hosts announce
-anything, so a cluster without entities pays nothing.
+Every node has a directory. It gives the node's router a `Placement`, which computes the
+owner of a key; see `core/key_placement.py`. Only hosts announce anything, so the directory
+costs nothing in a cluster without entities.
 
-A *holder* is a live member that hosts a kind. It takes no keys while it is offline or on
-its way out, but it may still have some. A holder is *settled* when it has no keys left
+A *holder* is a live member that hosts a kind. It takes no new keys while it is offline or
+leaving, but it may still have some. A holder is *settled* when it has handed over all keys
 that belong to others. It announces that with the digest of its placement.
 
-A host that is *cut off* from the store announces fewer kinds, which 0.1.0
-understands, too. It counts as a holder of every kind meanwhile.
+A host that is *cut off* from the store stops announcing the kinds that need the store.
+Nodes of release 0.1.0 understand that, too. Meanwhile the host counts as a holder of every
+kind, because it may still have keys of the kinds that it has given up.
 """
 
 from __future__ import annotations
@@ -58,7 +60,7 @@ DURABLE: Final = "_durable"
 """Announces the id of a host's store, followed by its durable kinds, if it has any."""
 
 VERSIONS: Final = "_versions"
-"""Announces the versions of the classes of those kinds, in the same order. A host of an
+"""Announces the class versions of the durable kinds, in the same order. A host of an
 earlier clusterkit lacks it, so it may have any version."""
 
 RESTART: Final = 20.0
@@ -66,28 +68,24 @@ RESTART: Final = 20.0
 `durable_timeout`, so that calls do not wait for it until their deadline."""
 
 UNSETTLED: Final = bytes(DIGEST_BYTES)
-"""As long as a digest, so that there is room for that in a full `node.state`."""
+"""Announced by a host that is not settled. It is as long as a digest, so that the digest
+still fits when `node.state` is full."""
 
-FRESH: Final = 1.0
+SETTLE_DELAY: Final = 1.0
 """Seconds for which no holder counts as settled in a new placement. A placement can
 change and change back before the first change is announced."""
 
 MAX_FORMER: Final = 1024
-"""Former holders that are remembered."""
+"""How many former holders are remembered."""
 
 
 class Directory:
     """What one node knows of the hosts in its ring.
 
-    Args:
-        announcements: Those of all live members.
-        liveness: Which members are alive.
-        gossip: The ring.
-        runtime: Has the router.
-
     Attributes:
         holders: The kinds of each holder, this node included.
-        changes: How often the hosts have changed, here or in the view of others.
+        changes: How often the hosts have changed. It also grows when this node learns
+            that others took it for dead.
     """
 
     def __init__(
@@ -105,21 +103,21 @@ class Directory:
         self._liveness = liveness
         self._gossip = gossip
         self._runtime = runtime
-        self._said: dict[str, dict[str, Any]] = {
+        self._announced: dict[str, dict[str, Any]] = {
             key: {} for key in (STATUS, LEAVING, SETTLED, SAVES, CUT_OFF)
         }
         self._former: dict[str, None] = {}
         self._versions: dict[str, list[int]] = {}
         self._gone_at: dict[str, dict[float, float]] = {}  # by kind and version
-        self._last_of: set[str] | None = None
+        self._last_host_of: set[str] | None = None
         self._digest = UNSETTLED
-        self._fresh_until = -inf
+        self._recent_until = -inf
         self._unsettled: dict[tuple[str, bool], tuple[str, ...]] = {}
         announcements.follow(HOSTS, self._on_hosts)
         announcements.follow(DURABLE, self._on_durable)
         announcements.follow(VERSIONS, self._on_versions)
-        for key in self._said:
-            announcements.follow(key, partial(self._on_said, key))
+        for key in self._announced:
+            announcements.follow(key, partial(self._on_announcement, key))
 
     def __repr__(self) -> str:
         return f"<Directory of {len(self.holders)} holders>"
@@ -140,7 +138,7 @@ class Directory:
         self._announcements.announce(HOSTS, sorted(kinds))
 
     def announce_kept(self, kinds: Iterable[str], *, is_cut_off: bool) -> None:
-        """Say which kinds this host takes now, and whether it has given up others.
+        """Announce the kinds that this host still takes, and whether it is cut off.
 
         Raises:
             MessageTooLarge: `node.state` has no room for more kinds than before.
@@ -154,41 +152,41 @@ class Directory:
         self._announcements.announce(CUT_OFF, is_cut_off, use_reserve=True)
 
     def announce_settled(self, *, settled: bool) -> None:
-        """Say whether this node is settled in its present placement."""
+        """Announce whether this node is settled in its present placement."""
         digest = self._digest if settled else UNSETTLED
         self._announcements.announce(SETTLED, digest, use_reserve=True)
 
     def announce_leaving(self, *, leaving: bool) -> None:
-        """Say whether this node is about to leave the ring."""
+        """Announce whether this node is about to leave the ring."""
         self._announcements.announce(LEAVING, leaving, use_reserve=True)
 
     def possible_holders(self, kind: str) -> list[str]:
         """Return the holders of a kind, and those that are cut off and may have it."""
-        cut_off = self._said[CUT_OFF]
+        cut_off = self._announced[CUT_OFF]
         return [
             n for n, kinds in self.holders.items() if kind in kinds or cut_off.get(n)
         ]
 
     def unsettled(self, kind: str) -> tuple[str, ...]:
         """Return the other holders that may have keys which belong to this node."""
-        is_fresh = self._runtime.now() < self._fresh_until
-        found = self._unsettled.get((kind, is_fresh))
+        is_recent = self._runtime.now() < self._recent_until
+        found = self._unsettled.get((kind, is_recent))
         if found is None:
-            found = self._unsettled[kind, is_fresh] = tuple(
+            found = self._unsettled[kind, is_recent] = tuple(
                 node
                 for node in self.possible_holders(kind)
                 if node != self._runtime.name
-                and (is_fresh or self._said[SETTLED].get(node) != self._digest)
+                and (is_recent or self._announced[SETTLED].get(node) != self._digest)
             )
         return found
 
     def holders_with_store(self, kind: str) -> list[str]:
         """Return the holders of a kind that have a store."""
-        return [n for n in self._said[SAVES] if kind in self.holders.get(n, ())]
+        return [n for n in self._announced[SAVES] if kind in self.holders.get(n, ())]
 
     def can_stand_in(self, node: str | None) -> bool:
-        """Return whether a host can probe the store for another, and take its saves."""
-        return node in self._said[CUT_OFF]
+        """Return whether a host can probe the store for another, and take over its saves."""
+        return node in self._announced[CUT_OFF]
 
     def may_read(self, kind: str, version: int) -> bool:
         """Return whether a host, perhaps one that restarts, may read rows of a version."""
@@ -219,7 +217,7 @@ class Directory:
 
     def is_last_host(self, kind: str) -> bool:
         """Return whether this node shuts down, and no other holds keys of a kind."""
-        return kind in (self._last_of or ())
+        return kind in (self._last_host_of or ())
 
     async def changed(self) -> None:
         """Wait until `changes` grows."""
@@ -231,7 +229,7 @@ class Directory:
         if not self.holders and not router.placement.hosts:
             return
         self._unsettled.clear()
-        placement = Placement((*self._open_hosts(), *self._as_last_host()))
+        placement = Placement((*self._available_hosts(), *self._as_last_host()))
         before = tuple(host.node.id for host in router.placement.hosts)
         is_new = router.place(placement)
         # A node that refutes its death sees the same hosts, but others had its keys.
@@ -241,20 +239,23 @@ class Directory:
             self._changed.unpark_all()
         if is_new:
             self._digest = placement.digest()
-            self._fresh_until = self._runtime.now() + FRESH
+            self._recent_until = self._runtime.now() + SETTLE_DELAY
             names = tuple(host.node.id for host in placement.hosts)
             if (
-                names != before or not self._last_of
+                names != before or not self._last_host_of
             ):  # the last host stays until it ends
                 log(logger, logging.INFO, "hosts_changed", hosts=",".join(names))
             self._runtime.notify(HostsChanged(names))
 
-    def _open_hosts(self) -> Iterable[Host]:
-        ring, said = self._gossip.ring, self._said
+    def _available_hosts(self) -> Iterable[Host]:
+        """Yield the holders that take keys: they are online, and not leaving."""
+        ring, announced = self._gossip.ring, self._announced
         for name, kinds in self.holders.items() if self._gossip.name else ():
             node, weight = ring.get(name), ring.weight(name)
-            is_open = name not in said[STATUS] and not said[LEAVING].get(name)
-            if is_open and node is not None and weight is not None:
+            is_available = name not in announced[STATUS] and not announced[LEAVING].get(
+                name
+            )
+            if is_available and node is not None and weight is not None:
                 yield Host(node, weight, self._liveness.claim(name).incarnation, kinds)
 
     def _as_last_host(self) -> Iterable[Host]:
@@ -263,16 +264,18 @@ class Directory:
         Its own actors can then use these entities until they have stopped.
         """
         name = self._runtime.name
-        if self._last_of is None:
-            if self._said[STATUS].get(name) != ENDING:
+        if self._last_host_of is None:
+            if self._announced[STATUS].get(name) != ENDING:
                 return
-            self._last_of = set(self.holders.get(name, ()) if self._gossip.name else ())
+            self._last_host_of = set(
+                self.holders.get(name, ()) if self._gossip.name else ()
+            )
         for other, kinds in self.holders.items():
             if other != name:
-                self._last_of.difference_update(kinds)
-        if self._last_of:
+                self._last_host_of.difference_update(kinds)
+        if self._last_host_of:
             me = NodeInfo(name, *self._runtime.kernel.address)
-            yield Host(me, 1, 0, tuple(sorted(self._last_of)))
+            yield Host(me, 1, 0, tuple(sorted(self._last_host_of)))
 
     def _on_hosts(self, node: str, rest: str, kinds: Any) -> None:
         if rest:
@@ -311,13 +314,13 @@ class Directory:
         for kind, version in self._versions_at(node).items():
             self._gone_at.setdefault(kind, {})[version] = self._runtime.now()
 
-    def _on_said(self, key: str, node: str, rest: str, value: Any) -> None:
+    def _on_announcement(self, key: str, node: str, rest: str, value: Any) -> None:
         if rest:
             return
         if value is GONE:
-            self._said[key].pop(node, None)
+            self._announced[key].pop(node, None)
         else:
-            self._said[key][node] = value
+            self._announced[key][node] = value
         if key == SETTLED:
             self._unsettled.clear()
         elif node in self.holders:

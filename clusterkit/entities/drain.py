@@ -1,7 +1,7 @@
-"""The drain of a host: it gets rid of its entities before it leaves or shuts down.
+"""The drain of a host: it moves or stops its entities before it leaves or shuts down.
 
-The rebalancer moves the keys that other hosts take. The drain waits for that, since a node
-outside of the ring reaches nobody, and stops the entities that no host takes.
+The rebalancer moves the keys that other hosts take. The drain waits for that, because a
+node outside of the ring reaches nobody. It stops the entities that no host takes.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import trio
 
 from clusterkit.entities.rebalancer import (
     BATCH_SECONDS,
-    LOOKS_AGAIN,
+    POLL_INTERVAL,
     YIELD_EVERY,
 )
 from clusterkit.logs import log
@@ -31,21 +31,21 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.entities")
 
 LINGER: Final = 0.25
-"""Seconds without a message after which a host that has handed over its keys goes. Casts
-may still be on their way to it, or the news of a host that has just started."""
+"""Seconds that a host stays after the last message for a key that it has handed over. Casts
+may still be on their way to it, and so may the announcement of a new host."""
 
 LEAVE_SHARE: Final = 0.25
 """Share of `drain_timeout` for the handover before `gossip.leave`."""
 
 HANDLER_SHARE: Final = 0.25
-"""Share of a drain's time for which it waits, while no task runs, for handlers that may
-start one."""
+"""Share of a drain's time for which it waits for handlers while no background task runs.
+Such a handler may still start a task."""
 
-REFUND_SHARE: Final = 0.5
-"""Share of a handover in which it waits for the store to take back attempts."""
+RELEASE_SHARE: Final = 0.5
+"""Share of a handover's time for releasing the attempts of durable tasks in the store."""
 
 MAILBOX_SHARE: Final = 0.5
-"""Share of a drain in which entities without a next host handle their messages."""
+"""Share of a drain in which entities that no host takes handle their queued messages."""
 
 CLOSE_BATCH: Final = 100
 """Entities that stop together. Each needs up to 40 objects meanwhile; those of a larger
@@ -56,12 +56,7 @@ CLOSE_SECONDS: Final = 0.005
 
 
 class Drain:
-    """Empties one host.
-
-    Args:
-        host: The host.
-        members: Those of its ring.
-    """
+    """Empties one host."""
 
     def __init__(self, host: EntityHost, members: Members) -> None:
         self._host = host
@@ -89,11 +84,14 @@ class Drain:
             directory.announce_leaving(leaving=False)
 
     async def until_released(self, since: float, timeout: float) -> bool:
-        """Wait until no key of another host is held, or the grace from `since` is over.
+        """Wait for the background tasks of the entities that have to move.
+
+        The wait ends when their grace is over.
 
         Args:
-            since: The beginning of the drain.
-            timeout: Its seconds apart from the grace; a handler that hangs gets a share.
+            since: The beginning of the drain. The grace counts from it.
+            timeout: The drain's seconds apart from the grace. A handler that hangs delays
+                the drain by `HANDLER_SHARE` of them.
 
         Returns:
             Whether it has waited for a task.
@@ -121,7 +119,7 @@ class Drain:
         return last_task > began
 
     async def refund_attempts(self) -> None:
-        """Let the shutdown use up no attempt of the durable tasks that run now."""
+        """Release the attempts of running durable tasks, so the shutdown uses up none."""
         if self._host.durables is not None:
             await self._host.durables.refund_attempts()
 
@@ -135,7 +133,7 @@ class Drain:
             self._host.durables.posts.refund_tries()
         if self._host.durables is not None and self._host.durables.finders:
             seconds = max(0.0, deadline - self._runtime.now())
-            with trio.move_on_after(seconds * REFUND_SHARE):
+            with trio.move_on_after(seconds * RELEASE_SHARE):
                 await self.refund_attempts()
         with trio.move_on_at(deadline):
             await self._stop_the_rest(deadline)
@@ -144,14 +142,14 @@ class Drain:
     async def finish(self, deadline: float) -> None:
         """End all entities, and log the values that end with this node.
 
-        Call it after the node's actors have stopped, which may have started some again.
+        Call it after the node's actors have stopped, since they may start entities again.
         """
         host = self._host
         with trio.move_on_at(deadline):
             await self._stop_the_rest(deadline)
         host.has_ended = True
         for kind in host.kinds.values():
-            self._log_left(kind)
+            self._log_lost(kind)
         for activation in host.activations():
             activation.drop_last_save()
         with trio.move_on_at(deadline):  # cancelling many tasks at once takes longer
@@ -188,16 +186,18 @@ class Drain:
             with trio.move_on_after(CLOSE_SECONDS):
                 await _wait_while(batch, _is_closing)
 
-    async def _select(self, holds: Callable[[Activation], bool]) -> list[Activation]:
+    async def _select(
+        self, condition: Callable[[Activation], bool]
+    ) -> list[Activation]:
         found = []
         for index, activation in enumerate(list(self._host.activations()), 1):
-            if holds(activation):
+            if condition(activation):
                 found.append(activation)
             if index % YIELD_EVERY == 0:
                 await trio.lowlevel.checkpoint()
         return found
 
-    def _log_left(self, kind: Kind) -> None:
+    def _log_lost(self, kind: Kind) -> None:
         left = kind.activations.values()
         n = sum(
             bool(a.values or a.last_save) or (a.is_running and kind.has_value)
@@ -217,14 +217,14 @@ class Drain:
 
 
 async def _wait_while(
-    left: list[Activation], holds: Callable[[Activation], bool]
+    left: list[Activation], condition: Callable[[Activation], bool]
 ) -> None:
-    """Wait until each activation is gone, or something has ceased to hold for it."""
-    pause = LOOKS_AGAIN
+    """Wait until each activation is gone, or `condition` is false for it."""
+    pause = POLL_INTERVAL
     while left:
         await trio.sleep(pause)
         pause = min(2 * pause, BATCH_SECONDS)
-        while left and (left[-1].state == "gone" or not holds(left[-1])):
+        while left and (left[-1].state == "gone" or not condition(left[-1])):
             left.pop()
 
 

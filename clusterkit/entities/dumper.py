@@ -1,7 +1,7 @@
-"""`Dumper`: encodes what `dump` returns, and reports a `dump` that cannot be kept.
+"""`Dumper`: encodes what `dump` returns, and reports a value that cannot be restored.
 
-A `Counter`, a `defaultdict` and their kin are encoded as the plain value. A spare instance
-of the class shows whether `load` can take that.
+A `Counter`, a `defaultdict` and similar classes are encoded as the plain value, such as a
+`dict`. To see whether `load` accepts that, the dumper loads it into a temporary instance.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _CONVERT: Final = "let load convert it, as in self.counts = Counter(value)"
 
 
 class Dumper:
-    """Takes the values of the entities of one kind.
+    """Dumps the values of the entities of one kind.
 
     Attributes:
         is_checked: Whether `try_dump` has seen a value, or has reported an error.
@@ -85,11 +85,11 @@ class Dumper:
     def _try_load(
         self, process: EntityProcess, data: bytes, classes: list[str]
     ) -> None:
-        """Load a value in which these classes have become plain, into a spare instance."""
+        """Check that `load` accepts a value whose `classes` were encoded as plain values."""
         try:
-            spare = process.create()
-            object.__setattr__(spare, "_clusterkit_process", process)  # for its key
-            call_method(spare, spare.load, process.decode(data))
+            instance = process.create()
+            object.__setattr__(instance, "_clusterkit_process", process)  # for its key
+            call_method(instance, instance.load, process.decode(data))
         except Exception as error:
             raise EncodeError(
                 f"dump returns a {' and a '.join(classes)}, and load cannot take the "
@@ -98,10 +98,10 @@ class Dumper:
         restored = classes
         with suppress(Exception):  # `dump` may need `init`, which must not run here
             _, restored = process.host.store.encode_plain(
-                call_method(spare, spare.dump)
+                call_method(instance, instance.dump)
             )
         if plain := [name for name in classes if name not in restored]:
-            # The value is kept all the same, so a corrected `load` finds all of it.
+            # The value is saved anyway, so a corrected `load` finds all of it.
             error_text = (
                 f"dump returns a {' and a '.join(plain)}, and after load the entity has "
                 "the plain value instead"

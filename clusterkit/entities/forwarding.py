@@ -1,7 +1,8 @@
-"""Forwarding addresses of keys: the hosts that lately got a key or asked for it.
+"""Forwarding addresses of keys: the hosts that recently got a key or asked for it.
 
-A host that looks up a key asks the others one by one, while the key may move from
-one that it has not asked to one that it has. A lead sends it back there.
+A host that looks up a key asks the other hosts. Meanwhile the key may move from a host that
+has not answered yet to one that has. The first host then answers with a forwarding
+address, so the second one is asked again.
 """
 
 from __future__ import annotations
@@ -10,11 +11,11 @@ from itertools import count
 from typing import Final
 
 KEPT_FOR: Final = 15.0
-"""Seconds for which a lead is kept at least; at most twice as long."""
+"""Seconds for which a forwarding address is kept at least; at most twice as long."""
 
 
 class Forwarding:
-    """The leads that one host has. Each has a number, so that it is followed once."""
+    """The forwarding addresses of one host. Each has a number, so it is followed once."""
 
     def __init__(self) -> None:
         self._numbers = count(1)
@@ -29,9 +30,9 @@ class Forwarding:
         self._new.setdefault(name, {})[node] = next(self._numbers)
 
     def leads(self, name: str) -> dict[str, int]:
-        """Return the nodes on which an entity may be, each with its lead's number."""
+        """Return the nodes on which an entity may be, each with its address's number."""
         return self._old.get(name, {}) | self._new.get(name, {})
 
     def expire(self) -> None:
-        """Forget the leads from before the last call; call it every `KEPT_FOR`."""
+        """Forget the addresses from before the last call. Call it every `KEPT_FOR`."""
         self._old, self._new = self._new, {}

@@ -1,8 +1,9 @@
 """The handover of one key: its value and its casts go to the next host.
 
-Calls are not passed on. Their callers learn where to send them, after the casts have
-arrived there. Casts are, since nobody waits for them. They stay in the mailbox until a
-host that owns the key accepts them, so they neither circle nor overrun it.
+Calls are not forwarded. Their callers get `Moved` and send them to the next host, after the
+earlier casts have arrived there. Casts are forwarded, because no sender waits for them.
+They stay in the mailbox until a host that owns the key accepts them. So they do not travel
+in circles, and they do not overload that host.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ if TYPE_CHECKING:
 
 
 async def hand_over(activation: Activation, node: str) -> bool:
-    """Try once to bring what a stopped entity has to a node.
+    """Try once to send the value and the casts of a stopped entity to a node.
 
     Returns:
         Whether nothing is left here.
@@ -49,7 +50,7 @@ async def hand_over(activation: Activation, node: str) -> bool:
         _report_undelivered(activation, node, items)
         raise
     if request.answer == OK:
-        if activation.mailbox.choked:  # their held casts follow the Unchoke
+        if activation.mailbox.choked:  # paused senders send more casts after Unchoke
             activation.host.last_stray = activation.runtime.now()
         activation.host.forwarding.add(activation.name, node)
         activation.values, activation.last_save = (), None
@@ -63,7 +64,11 @@ async def hand_over(activation: Activation, node: str) -> bool:
 
 
 def _redirect_first_calls(activation: Activation, node: str) -> None:
-    """Redirect the calls that no cast precedes. For a held key, casts keep coming."""
+    """Redirect the calls that are ahead of all casts in the mailbox.
+
+    They cannot wait until no cast is left: while another host holds the key for its tasks,
+    new casts keep arriving here.
+    """
     later = activation.mailbox.take_from_oldest_cast()
     activation.refuse_calls(Moved(node))
     activation.mailbox.put_back(later)

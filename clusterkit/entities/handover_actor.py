@@ -1,6 +1,6 @@
 """The actor `_entities`: answers the `take`, `seek` and `give` of other hosts.
 
-None of them waits. What cannot be done at once is answered with `wait`.
+None of these handlers blocks. If one cannot do its work at once, it answers `wait`.
 """
 
 from __future__ import annotations
@@ -32,15 +32,11 @@ if TYPE_CHECKING:
     from clusterkit.entities.kind import Kind
 
 MAX_RECEIPTS: Final = 1024
-"""Hosts whose last `give` is remembered."""
+"""For how many hosts the answer to the last `give` is remembered."""
 
 
 class Exchange(GenServer):
-    """Hands out and takes in the keys of one host.
-
-    Args:
-        host: The host.
-    """
+    """Gives keys to other hosts and accepts keys from them."""
 
     mailbox_policy: ClassVar[Policy | None] = "wait"
 
@@ -55,19 +51,19 @@ class Exchange(GenServer):
 
     @call
     async def take(self, names: Any) -> list[Any]:
-        """Send off these entities to the caller; answer with leads for those not here."""
+        """Move these entities to the caller; return forwarding addresses for absent ones."""
         asker = self._sender_of(names)
         return [self._take(name, asker, may_hold=False) for name in names]
 
     @call
     async def seek(self, names: Any) -> list[Any]:
-        """As `take`, but keep the entities whose tasks have grace, and say so."""
+        """As `take`, but answer `held` for entities that stay while their tasks run."""
         asker = self._sender_of(names)
         return [self._take(name, asker, may_hold=True) for name in names]
 
     @call
     async def give(self, items: Any, number: Any) -> list[str]:
-        """Take in the keys that this node owns or holds; say for each whether it has."""
+        """Accept the keys that this node owns or holds; answer `ok` or `wait` for each."""
         giver = self._sender_of(items)
         transfers = map(read_transfer, items)
         answers = [OK if t is not None and self._accept(t) else WAIT for t in transfers]
@@ -131,10 +127,10 @@ class Exchange(GenServer):
                     activation.close("moved")
                 return WAIT
             if activation.state == "asking" and host.runtime.name < asker:
-                return WAIT  # of two that ask each other, the first by name goes on
-        leads = host.forwarding.leads(name).items()
+                return WAIT  # if two ask each other, the lower name gets the key
+        known = host.forwarding.leads(name).items()
         host.forwarding.add(name, asker)
-        return {n: i for n, i in leads if n != asker and not host.directory.is_gone(n)}
+        return {n: i for n, i in known if n != asker and not host.directory.is_gone(n)}
 
     def _accept(self, transfer: Transfer) -> bool:
         host, name = self._host, transfer.name
@@ -148,7 +144,7 @@ class Exchange(GenServer):
         ):
             return False
         if activation is None:
-            if host.make_room() or has_value:  # a value has no other place
+            if host.make_room() or has_value:  # a refused value could get lost
                 activation = host.add(kind, name)
             elif self._giver_stays():
                 return False
@@ -161,8 +157,8 @@ class Exchange(GenServer):
         if transfer.values:
             activation.receive(transfer.values)
         if transfer.last_save:
-            version, value, doubts = transfer.last_save
-            row = StoredValue(version, tuple(doubts))
+            version, value, unconfirmed = transfer.last_save
+            row = StoredValue(version, tuple(unconfirmed))
             activation.receive_last_save(LastSave(row, value))
         for data in transfer.casts:
             self._deliver(activation, data)
@@ -184,7 +180,7 @@ class Exchange(GenServer):
         fields = decode_value(runtime.kernel.codec, data)
         record = [m.CAST, activation.name, *(fields if type(fields) is list else ())]
         if m.well_formed(record):
-            match record[m.KWARGS + 2 :]:  # middleware must see who has sent it first
+            match record[m.KWARGS + 2 :]:  # middleware must see the original sender
                 case [str(name), "member" | "client" | "tool" as role, *_]:
                     origin = LocalPeer(name, role)
             activation.mailbox.put((record, origin, len(data), inf))

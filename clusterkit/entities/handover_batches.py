@@ -1,7 +1,7 @@
-"""Sends the `take`, `seek` or `give` of many keys to a host in batches, one at a time.
+"""Sends the `take`, `seek` or `give` of many keys to a host, one batch at a time.
 
-What is queued while a batch travels goes into the next. A call for each key would exceed
-the receiver's `inbound_calls` when thousands of keys move.
+Items that are queued while a batch is under way go into the next batch. One call for each
+key would exceed the receiver's `inbound_calls` when thousands of keys move.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from clusterkit.runtime.runtime import Runtime
 
 OVERHEAD: Final = 280
-"""Bytes of an item beside its values and casts, at most: mostly the entity's name."""
+"""Most bytes of an item apart from its values and casts. The entity's name takes most."""
 
 RETRY: Final = 0.1
 """Seconds between two tries to reach a host."""
@@ -41,7 +41,7 @@ RETRY: Final = 0.1
 TIMEOUT: Final = 5.0
 """Seconds for the answer to a batch, however short `call_timeout` is."""
 
-_PASSING: Final = (LinkError, CallTimeout, MailboxFull, OutboxFull)
+_TEMPORARY: Final = (LinkError, CallTimeout, MailboxFull, OutboxFull)
 
 
 class NoAnswer(Enum):
@@ -72,18 +72,13 @@ class Request:
 
 
 class Batches:
-    """The queues of one host's requests to the others.
-
-    Args:
-        runtime: Calls the hosts.
-        directory: Knows which of them are gone.
-    """
+    """Queues the items for each other host, and sends them in batches."""
 
     def __init__(self, runtime: Runtime, directory: Directory) -> None:
         self._runtime = runtime
         self._directory = directory
         self._queues: dict[tuple[str, str], deque[Request]] = {}
-        # Random, so that a receipt for a former process matches no batch of this one.
+        # Random, so that no receipt from before a restart matches a new batch.
         self._numbers = count(runtime.kernel.rng.getrandbits(48))
 
     def __repr__(self) -> str:
@@ -96,15 +91,15 @@ class Batches:
         return min(MAX_BYTES, min(limit, link.max_message if link else limit) // 2)
 
     def send(self, node: str, event: str, request: Request) -> Request:
-        """Queue a request for the next batch of an event; return it."""
+        """Queue an item for the next batch to a node's handler `event`; return the item."""
         queue = self._queues.get((node, event))
         if queue is None:
             queue = self._queues[node, event] = deque()
-            self._runtime.spawn(self._empty, queue, node, event)
+            self._runtime.spawn(self._send_all, queue, node, event)
         queue.append(request)
         return request
 
-    async def _empty(self, queue: deque[Request], node: str, event: str) -> None:
+    async def _send_all(self, queue: deque[Request], node: str, event: str) -> None:
         while queue:
             batch = [queue.popleft()]
             room = self.room(node) - batch[0].size
@@ -132,7 +127,7 @@ class Batches:
             return NoAnswer.TOO_LARGE if is_final else NoAnswer.NOT_SENT
         except ClusterError as error:
             if event == "seek" and isinstance(error, NoSuchHandler):
-                return await self._deliver(node, "take", items)  # a host of 0.1.0
+                return await self._deliver(node, "take", items)  # release 0.1.0
             if has_not_run(error) or isinstance(error, (MailboxFull, OutboxFull)):
                 return NoAnswer.NOT_SENT
         return (
@@ -140,16 +135,16 @@ class Batches:
         )
 
     async def _receipt(self, node: str, number: int) -> Any:
-        """Return the answers to a `give` that were lost, if the node still has them.
+        """Ask a node again for the answers to a `give`, since they were lost.
 
-        Until that is known the values go to no other host, or there would be two of each.
+        The values go to no other host meanwhile, or two hosts could end up with them.
         """
         while not self._directory.is_gone(node):
             try:
                 return await self._call(node, "receipt", number)
             except ClusterError as error:
                 if (
-                    not isinstance(error, _PASSING)
+                    not isinstance(error, _TEMPORARY)
                     or node not in self._directory.holders
                 ):
                     break

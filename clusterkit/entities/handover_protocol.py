@@ -3,8 +3,8 @@
 `take` asks a host for keys, and `give` brings them. A value travels only in a `give`, and
 its sender keeps it until that is acknowledged. So a lost answer loses no value.
 
-`seek` is the `take` of a host that understands `held`. A host of 0.1.0 would ignore that
-answer, and start a second entity.
+`seek` is like `take`, but its sender also understands the answer `held`. A host of release
+0.1.0 would ignore that answer, and start a second entity.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ OK: Final = "ok"
 """Answer to a `give`: the receiver has the key now."""
 
 WAIT: Final = "wait"
-"""Answer to both: not now, try again."""
+"""Answer to a `take`, `seek` or `give`: not now, try again."""
 
 HELD: Final = "held"
-"""Answer to a `seek`: the key stays for its tasks, so send its messages here."""
+"""Answer to a `seek`: the key stays while its tasks run, so send its messages here."""
 
 MAX_KEYS: Final = 500
 MAX_BYTES: Final = 1024 * 1024
@@ -30,10 +30,10 @@ class Transfer(NamedTuple):
 
     Attributes:
         name: The entity, as `kind/key`.
-        values: Its encoded value, then those that it has still to merge.
+        values: Its encoded value, followed by the values that it still has to merge.
         casts: Casts that wait for it, each an encoded list of event, args, kwargs,
             metadata, and the name and role of its sender.
-        last_save: A value that the store has not taken: the version that it builds on,
+        last_save: A value that is not saved yet: the version of the row that it replaces,
             its bytes or None, and the digests of saves whose outcome is unknown.
     """
 
@@ -55,8 +55,8 @@ def read_transfer(item: Any) -> Transfer | None:
 
 def _is_last_save(save: Any) -> bool:
     match save:
-        case [int(version), bytes() | None, list(doubts)]:
-            return type(version) is int and 0 <= version < 2**63 and _are_bytes(doubts)
+        case [int(version), bytes() | None, list(digests)]:
+            return type(version) is int and 0 <= version < 2**63 and _are_bytes(digests)
     return save is None
 
 
@@ -64,8 +64,8 @@ def _are_bytes(items: list[Any]) -> bool:
     return all(type(item) is bytes for item in items)
 
 
-def read_leads(answer: Any) -> dict[str, int] | None:
-    """Return where a key may be, by the answer to a `take`; None for other answers."""
+def read_addresses(answer: Any) -> dict[str, int] | None:
+    """Return the forwarding addresses in the answer to a `take`; None for other answers."""
     if type(answer) is not dict:
         return None
     return {n: i for n, i in answer.items() if type(n) is str and type(i) is int}

@@ -1,10 +1,11 @@
-"""Hibernation: an idle entity gives up its task, and its next message starts a new one.
+"""Hibernation: an idle entity gives up its trio task until its next message.
 
 A task is most of an idle entity's memory, and of the objects that the garbage collector
 visits. A new task costs as much as a message, so entities that are in use keep theirs.
 
-The run of the entity goes on, and its code notices nothing. The new task gets the context
-variables of the old one. An entity keeps a task that anything depends on; see `ties_of`.
+The entity's instance stays, and its code notices nothing. The new task gets the context
+variables of the old one. An entity keeps its task if anything else depends on that task;
+see `ties_of`.
 """
 
 from __future__ import annotations
@@ -26,29 +27,26 @@ if TYPE_CHECKING:
 INTERVAL: Final = 30.0
 """Seconds between two sweeps. An entity hibernates if it had no message between two."""
 
-GROWTH: Final = 25_000
-"""A sweep comes early when the number of tasks has risen by so much since the last one."""
+EARLY_SWEEP: Final = 25_000
+"""A sweep comes early when there are this many more tasks than at the last sweep."""
 
-CROWD: Final = 20_000
-"""While so many entities have a task, about 40 MB, a new one hibernates after its first
-messages. Many keys are used only once, and Python seldom returns the memory of a peak."""
+MAX_AWAKE: Final = 20_000
+"""While this many entities have a task (about 40 MB), a new entity hibernates right after
+its first messages. Many keys are used only once, and Python seldom returns memory to the
+system after a peak."""
 
 _UNSEEN: Final = -1
 
 
 class Hibernation:
-    """Starts the tasks of one host's entities, and takes them from those that are idle.
-
-    Args:
-        host: The host.
-    """
+    """Starts the tasks of one host's entities, and ends those of idle entities."""
 
     def __init__(self, host: EntityHost) -> None:
         self._host = host
         # Entities get these context variables, not those of their first caller.
         self._context = copy_context()
         self._awake: dict[Activation, int] = {}  # with `handled` at the last sweep
-        self._sweeps_at = GROWTH
+        self._sweeps_at = EARLY_SWEEP
         self._pause = trio.CancelScope()
         self._last_variables: dict[Kind, Context] = {}
         self._has_ended = False
@@ -58,7 +56,7 @@ class Hibernation:
 
     def start(self, activation: Activation) -> None:
         """Start the first task of an activation."""
-        activation.hibernates = len(self._awake) >= CROWD
+        activation.hibernates = len(self._awake) >= MAX_AWAKE
         self._spawn(activation)
 
     def wake(self, activation: Activation) -> None:
@@ -76,10 +74,11 @@ class Hibernation:
             self._pause.cancel()
 
     def admit(self, activation: Activation) -> Context | None:
-        """Note that the current task of an entity ends; None if it must not.
+        """Let the current task of an entity end, unless the node has ended.
 
         Returns:
-            Its context variables. The entities of a kind share them if they are the same.
+            The task's context variables, or None if the task has to stay. The entities of a
+            kind share one copy if their variables are the same.
         """
         if self._has_ended:
             return None
@@ -93,16 +92,19 @@ class Hibernation:
     def forget(self, activation: Activation) -> None:
         """Note that an activation has no task any more."""
         self._awake.pop(activation, None)
-        self._sweeps_at = min(self._sweeps_at, len(self._awake) + GROWTH)
+        self._sweeps_at = min(self._sweeps_at, len(self._awake) + EARLY_SWEEP)
 
     async def run(self) -> None:
-        """Sweep. When the node ends, cut the entities that have no task to cancel."""
+        """Sweep, until the node ends.
+
+        Then end the hibernating entities, since they have no task that trio could cancel.
+        """
         try:
             while True:
                 with trio.CancelScope() as self._pause:
                     await trio.sleep(INTERVAL)
                 await self._sweep()
-                self._sweeps_at = len(self._awake) + GROWTH
+                self._sweeps_at = len(self._awake) + EARLY_SWEEP
         finally:
             self._has_ended = True
             for activation in list(self._host.activations()):

@@ -1,8 +1,8 @@
 """Finds the other hosts of entities, before this host starts any.
 
 A node that has just started, or has just met its first member, would otherwise own all
-keys, and start entities that already run elsewhere. Silence does not tell whether a
-member hosts nothing or was not heard yet, so each member is asked once.
+keys, and start entities that already run elsewhere. A member without an announcement may
+host nothing, or its announcement may not have arrived yet. So each member is asked once.
 """
 
 from __future__ import annotations
@@ -20,27 +20,25 @@ if TYPE_CHECKING:
     from clusterkit.entities.directory import Directory
     from clusterkit.runtime.runtime import Runtime
 
-PATIENCE: Final = 4.0
+ROUND_TIMEOUT: Final = 4.0
 """Seconds after which a round ends without the missing answers. A call that waits for
 it is then still answered within the default `call_timeout`."""
 
-JOIN_PATIENCE: Final = 20.0
-"""Further seconds for which work that no caller awaits lets a lone node find others."""
+JOIN_TIMEOUT: Final = 20.0
+"""Further seconds for which background work waits while a lone node searches for members."""
 
-LOOKS_AGAIN: Final = 0.01
-ASKS_AGAIN: Final = 0.1
+POLL_INTERVAL: Final = 0.01
+"""Seconds between two checks whether a round is complete."""
+
+RETRY: Final = 0.1
+"""Seconds before a member that has not answered is asked again."""
 
 
 class HostDiscovery:
     """Finds out whether this node knows all hosts of its ring.
 
-    Args:
-        runtime: Calls the members.
-        directory: The hosts that have announced themselves.
-        gossip: The ring.
-
     Attributes:
-        complete: Set while this node knows the hosts. Another round replaces it.
+        complete: Set while this node knows the hosts. A new round replaces the event.
     """
 
     def __init__(
@@ -57,7 +55,7 @@ class HostDiscovery:
         return f"<HostDiscovery {'complete' if self.complete.is_set() else 'open'}>"
 
     def begin(self, *, discovers: bool) -> None:
-        """Begin the first round, now that the node seeks its seeds.
+        """Begin the first round, now that the node connects to its seeds.
 
         Args:
             discovers: Whether it also looks for members by discovery.
@@ -68,9 +66,9 @@ class HostDiscovery:
     async def wait_until_joined(self) -> None:
         """Wait as for `complete`, but longer while the node still looks for members."""
         await self.complete.wait()
-        with trio.move_on_after(JOIN_PATIENCE):
-            while self._seeks(discovers=self._discovers):  # noqa: ASYNC110 - no event
-                await trio.sleep(ASKS_AGAIN)
+        with trio.move_on_after(JOIN_TIMEOUT):
+            while self._is_searching(discovers=self._discovers):  # noqa: ASYNC110 - no event
+                await trio.sleep(RETRY)
         self.refresh()
         await self.complete.wait()
 
@@ -85,49 +83,51 @@ class HostDiscovery:
     def _is_alone(self) -> bool:
         return self._gossip.ring.number_nodes() <= 1
 
-    def _seeks(self, *, discovers: bool) -> bool:
+    def _is_searching(self, *, discovers: bool) -> bool:
         # One seed is enough: the others may be dead.
         return self._is_alone() and (discovers or bool(self._gossip.seeking))
 
     async def _run_round(self, discovers: bool) -> None:  # noqa: FBT001
-        named: dict[str, list[str] | None] = {self._runtime.name: []}
-        with trio.move_on_after(PATIENCE) as scope:
+        answers: dict[str, list[str] | None] = {self._runtime.name: []}
+        with trio.move_on_after(ROUND_TIMEOUT) as scope:
             async with trio.open_nursery() as nursery:
                 while True:
                     for node in self._gossip.ring.nodes():
-                        if node.id not in named and not self._directory.is_gone(
+                        if node.id not in answers and not self._directory.is_gone(
                             node.id
                         ):
-                            named[node.id] = None
-                            nursery.start_soon(self._ask, node.id, named)
-                    if not self._seeks(discovers=discovers) and self._knows_all(named):
+                            answers[node.id] = None
+                            nursery.start_soon(self._ask, node.id, answers)
+                    if not self._is_searching(discovers=discovers) and self._knows_all(
+                        answers
+                    ):
                         break
-                    await trio.sleep(LOOKS_AGAIN)
+                    await trio.sleep(POLL_INTERVAL)
                 scope.cancel()
         self._was_alone = self._is_alone()
         self.complete.set()
 
-    def _knows_all(self, named: dict[str, list[str] | None]) -> bool:
+    def _knows_all(self, answers: dict[str, list[str] | None]) -> bool:
         """Return whether all members have answered, and their holders are known here."""
         directory = self._directory
-        silent = [node for node, holders in named.items() if holders is None]
+        silent = [node for node, holders in answers.items() if holders is None]
         if not all(
             directory.is_gone(n) or not self._gossip.is_member(n) for n in silent
         ):
             return False
-        holders = {holder for some in named.values() for holder in some or ()}
+        holders = {holder for some in answers.values() for holder in some or ()}
         return all(map(directory.is_gone, holders - directory.holders.keys()))
 
-    async def _ask(self, node: str, named: dict[str, list[str] | None]) -> None:
-        while named[node] is None:
+    async def _ask(self, node: str, answers: dict[str, list[str] | None]) -> None:
+        while answers[node] is None:
             with suppress(ClusterError):  # it is asked again
-                named[node] = await self._holders_at(node)
-            await trio.sleep(ASKS_AGAIN)
+                answers[node] = await self._holders_at(node)
+            await trio.sleep(RETRY)
 
     async def _holders_at(self, node: str) -> list[str]:
         try:
             answer = await self._runtime.call(
-                node, ENTITIES, "holders", (), {}, PATIENCE
+                node, ENTITIES, "holders", (), {}, ROUND_TIMEOUT
             )
         except NoSuchActor:  # it hosts nothing, or runs a release without entities
             return []

@@ -68,23 +68,19 @@ class EntityStatistics:
 class Kind:
     """One kind of entities on its host.
 
-    Args:
-        name: The name of the kind.
-        factory: Creates an entity.
-        has_store: Whether the node has a store.
-
     Attributes:
         cls: The class of the entities.
         has_value: Whether the class has `dump`.
         is_stored: Whether their values live in the store, and not in memory alone.
         is_durable: Whether the class is a `DurableEntity`. Such a class has no `dump`.
         history: The history of a durable kind's fields, as this host has recorded it.
-        retired: The fields that are retired in it.
+        retired: The fields that this history lists as retired.
         has_tasks: Whether the class has a `@task`.
         grace: The longest grace of its tasks.
-        dumper: Encodes their values.
+        dumper: Encodes the values of the entities.
         idle: Seconds after which an idle entity ends.
-        placeholder: Stands in for an entity that does not run, for its mailbox.
+        placeholder: An empty actor with the mailbox settings of the class. An activation
+            has it in place of the entity while that does not run.
         activations: The entities on this node, by `kind/key`.
         waiting: How many of them are on the host's waiting list.
         handled: Messages handled by entities that are gone. The other counters are
@@ -196,7 +192,7 @@ def _entity_class(what: str, factory: Any) -> type[Entity]:
 
 
 def _check_factory(kind: str, factory: Any) -> None:
-    """Find at the start what would make each entity of a kind fail."""
+    """Raise a `ConfigError` now for a mistake that would make every entity fail."""
     cls = _entity_class(f"kind {kind!r}", factory)
     if issubclass(cls, DurableEntity):
         state_codec(cls)

@@ -1,7 +1,8 @@
-"""The last save of an entity: it outlives the run, and is repeated until it succeeds.
+"""The save of an entity that has stopped. It is repeated until it succeeds.
 
-Until then the key is not free. If it moves, the save goes with it. If the store answers
-but takes no writes, the next run begins with this value, and not with the older row.
+The host keeps the key until then. If the key moves, the unsaved value moves with it. If the
+store answers but refuses writes, the entity restarts with this value, and not with the
+older one in its row.
 """
 
 from __future__ import annotations
@@ -20,11 +21,11 @@ RETRY: Final = 1.0
 
 
 class LastSave:
-    """A value that its row does not have yet.
+    """The value of a stopped entity that is not saved yet.
 
     Attributes:
-        row: What is known of the row that the value builds on.
-        data: The encoded value; None deletes the row's.
+        row: What is known of the row that the value is to replace.
+        data: The encoded value; None deletes the stored one.
         error: Why the latest try has failed.
         fits: Whether it fits into a message, as far as known.
     """
@@ -42,7 +43,7 @@ class LastSave:
 
     def for_transfer(self) -> list[Any]:
         """Return it as `Transfer.last_save`."""
-        return [self.row.version, self.data, self.row.doubts_after(self.data)]
+        return [self.row.version, self.data, self.row.unconfirmed_with(self.data)]
 
     def why_lost(self) -> str:
         """Return the reason for an `EntityLost`."""
@@ -57,7 +58,7 @@ async def repeat_last_save(activation: Activation) -> None:
         while (save := activation.last_save) is not None:
             activation.state = "saving"
             is_over = await _try_once(activation, save)
-            if activation.last_save is not save:  # the drain has reported it
+            if activation.last_save is not save:  # the drain has reported it as lost
                 continue
             if is_over:
                 activation.last_save = None
@@ -74,7 +75,7 @@ async def repeat_last_save(activation: Activation) -> None:
 
 async def _try_once(activation: Activation, save: LastSave) -> bool:
     host, name = activation.host, activation.name
-    save.error = host.outage()  # a try would hold the key for `store_timeout`
+    save.error = host.outage()  # a try would block the key for `store_timeout`
     if save.error is None:
         try:
             await save.row.write(host.store, name, save.data)

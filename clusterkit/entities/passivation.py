@@ -1,7 +1,7 @@
 """Passivation: ends entities that are idle, and the longest idle ones on a full host.
 
-A message costs nothing here. A sweep compares each entity's count of messages with that
-of the sweep before.
+Passivation adds no work to a message. A periodic sweep compares each entity's count of
+handled messages with the count at the previous sweep.
 """
 
 from __future__ import annotations
@@ -22,25 +22,23 @@ if TYPE_CHECKING:
     from clusterkit.entities.kind import Kind
 
 SWEEPS: Final = 8
-"""Sweeps in a kind's idle time. An entity ends up to two sweeps late."""
+"""Sweeps within the idle time of a kind. An entity ends up to two sweeps late."""
 
 MIN_INTERVAL: Final = 0.01
 
 CANDIDATES: Final = 0.1
-"""Share of the entities that one search on a full host finds for eviction."""
+"""Share of the entities that one search on a full host selects for eviction."""
 
 SEARCH_PAUSE: Final = 1e-5
-"""Seconds for each entity between two searches that find too few: a second at 100,000."""
+"""The pause after a search that finds too few idle entities, in seconds for each entity on
+the host. That is one second for 100,000 entities."""
 
 
 class Passivation:
     """Ends the idle entities of one host.
 
-    Args:
-        kinds: The host's kinds.
-
     Attributes:
-        kinds: Those whose entities end when they are idle.
+        kinds: The kinds whose entities end when they are idle.
     """
 
     def __init__(self, kinds: Iterable[Kind]) -> None:
@@ -72,7 +70,7 @@ class Passivation:
         if now < self._searches_at:
             return False
         active = [a for kind in self.kinds for a in kind.activations.values()]
-        idle = [activation for activation in active if _look_at(activation, now)]
+        idle = [activation for activation in active if _update_usage(activation, now)]
         wanted = int(len(active) * CANDIDATES) + 1
         if len(idle) < wanted:
             self._searches_at = now + len(active) * SEARCH_PAUSE
@@ -84,15 +82,15 @@ class Passivation:
 async def _sweep_once(kind: Kind) -> None:
     now = trio.current_time()
     for index, activation in enumerate(list(kind.activations.values()), 1):
-        if _look_at(activation, now) and now - activation.used_at >= kind.idle:
+        if _update_usage(activation, now) and now - activation.used_at >= kind.idle:
             activation.close("idle")
         if index % YIELD_EVERY == 0:
             await trio.lowlevel.checkpoint()
             now = trio.current_time()
 
 
-def _look_at(activation: Activation, now: float) -> bool:
-    """Note if an entity was used since the last look; return whether it is idle."""
+def _update_usage(activation: Activation, now: float) -> bool:
+    """Note if an entity was used since the last check; return whether it is idle."""
     is_idle = activation.is_idle()
     if activation.handled > activation.counted or activation.is_called():
         activation.counted = max(activation.counted, activation.handled)

@@ -1,7 +1,7 @@
-"""`Poll`: lets the periodic reads of all kinds on a host share one request.
+"""`Poll`: combines the periodic reads of all kinds into one request to the store.
 
-Each kind has its own task. Tasks with the same period wake together, so their reads join
-one batch.
+Each kind polls the store in its own trio task. Tasks with the same period wake together,
+so their reads join one batch.
 """
 
 from __future__ import annotations
@@ -22,19 +22,15 @@ if TYPE_CHECKING:
 R = TypeVar("R")
 
 ROWS: Final = 2000
-"""Rows after which a batch takes no further read. The loop handles them all at once."""
+"""Rows after which a batch takes no further read. The event loop handles them in one go."""
 
 
 class Poll:
-    """The times and the queue of one host's periodic reads.
-
-    Args:
-        database: The node's.
-    """
+    """Schedules the periodic reads of one host, and runs them in batches."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
-        self._times: dict[float, float] = {}  # the next one of each period
+        self._times: dict[float, float] = {}  # the next wake-up for each period
         self._reads = BatchQueue(database, self._read_all)
 
     def __repr__(self) -> str:
@@ -48,7 +44,7 @@ class Poll:
         return self._times[period]
 
     async def read(self, work: Callable[[Transaction], R], rows: int) -> R:
-        """Return the result of a read of about so many rows, or raise `StoreError`."""
+        """Run a read of about `rows` rows in the next batch; it may raise `StoreError`."""
         result: R = await self._reads.submit(work, rows * BATCH_BYTES // ROWS)
         return result
 

@@ -1,4 +1,4 @@
-"""The rebalancer: when the hosts change, it sends off the keys that belong elsewhere.
+"""The rebalancer: when the hosts change, it moves keys to their new owners.
 
 It stops few entities at a time. The others go on answering where they are, and a key that
 is called at its new owner is fetched at once; see `lookup`.
@@ -21,10 +21,11 @@ BATCH: Final = 200
 BATCH_SECONDS: Final = 0.05
 """How long the next batch waits for a slow handler or a distant host."""
 
-LOOKS_AGAIN: Final = 0.001
+POLL_INTERVAL: Final = 0.001
+"""Seconds between two checks whether a batch has left."""
 
 YIELD_EVERY: Final = 1000
-"""Entities after which other tasks run, about every 3 ms."""
+"""A loop over entities lets other tasks run after this many, which is about every 3 ms."""
 
 
 async def rebalance(host: EntityHost) -> None:
@@ -56,7 +57,7 @@ async def _stop_foreign(host: EntityHost, placement: Placement) -> list[Activati
                 batch = leaving[-BATCH:]
                 with trio.move_on_after(BATCH_SECONDS):
                     while _still_here(batch):  # noqa: ASYNC110
-                        await trio.sleep(LOOKS_AGAIN)
+                        await trio.sleep(POLL_INTERVAL)
         elif activation.is_running:
             host.holds.forget(activation)
         else:
@@ -65,7 +66,7 @@ async def _stop_foreign(host: EntityHost, placement: Placement) -> list[Activati
 
 
 def _still_here(leaving: list[Activation]) -> bool:
-    """Return whether a key has not left yet; shorten the list for the next look."""
+    """Return whether a key has not left yet; shorten the list for the next check."""
     while leaving and not (leaving[-1].has_key and leaving[-1].is_foreign()):
         leaving.pop()
     return bool(leaving)

@@ -15,8 +15,8 @@ def retry_pause(failures: int, rng: Random) -> float:
     """Return the seconds to wait after a number of consecutive failures.
 
     The full pause doubles from a second, and the result is a random 50 to 100 % of it.
-    Work that fails together often needs one service, or has shared a host that died.
-    Random pauses spread it out, until only the work that is at fault still fails.
+    Pieces of work that fail together often need the same service, or ran on a host that
+    died. Random pauses spread them out, until only the piece that is at fault still fails.
     """
     doublings = min(max(failures - 1, 0), LONGEST_PAUSE.bit_length())
     return min(1 << doublings, LONGEST_PAUSE) * rng.uniform(0.5, 1.0)

@@ -1,12 +1,13 @@
-"""The store watch: a host that alone has lost the store gives up the kinds that need it.
+"""The store watch: a host gives up its keys if it has lost the store and others have not.
 
-The host cannot tell its own outage from that of all. So it asks other hosts to probe the
-store, before and after a probe of its own that fails. Only a host that has succeeded
-both times is a *witness*. An outage of all has none, however late each host notices its
-beginning or its end.
+A host cannot tell by itself whether the store is down for all hosts. So it asks other hosts
+to probe the store, before and after a failed probe of its own. A host that succeeds both
+times is a *witness*: it proves that the store was up. If the store is down for all, there
+is no witness, however late each host notices the beginning or the end of the outage.
 
-A host keeps a kind while another host of that kind has no store, or cannot take over
-saves. It takes a kind back at once when the last other host of that kind goes.
+A host gives up only the kinds that need the store. It keeps a kind while another host of
+that kind has no store, or cannot take over saves. It takes a kind back at once when the
+last other host of that kind goes.
 """
 
 from __future__ import annotations
@@ -27,11 +28,11 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("clusterkit.entities")
 
-LOOKS_AGAIN: Final = 0.5
-"""Seconds between two looks at the store's state, and between two probes."""
+POLL_INTERVAL: Final = 0.5
+"""Seconds between two checks of the store's state, and between two probes."""
 
 IDLE: Final = 10.0
-"""Seconds without an answer of the store after which a host that has peers probes it."""
+"""A host that has peers probes the store when that has been silent for this many seconds."""
 
 CONFIRM: Final = 4.0
 """Least seconds between the two answers of a witness, however short `store_timeout` is."""
@@ -44,21 +45,17 @@ ANSWER_WITHIN: Final = 2.0
 """Seconds that another host has for its probe."""
 
 FIRST_HOLD: Final = 10.0
-LONGEST_HOLD: Final = 160.0
-CALM: Final = 300.0
+LONGEST_PROBATION: Final = 160.0
+FLAP_WINDOW: Final = 300.0
 """Seconds for which all probes must succeed before the host takes its kinds back. The
-time doubles whenever it gives them up again within `CALM` seconds."""
+time doubles whenever it gives them up again within `FLAP_WINDOW` seconds."""
 
 
 class StoreWatch:
     """Decides which kinds a host gives up.
 
-    Args:
-        host: The host.
-        kinds: Those that need the store, for their values or their reminders.
-
     Attributes:
-        kinds: The same.
+        kinds: The kinds that need the store, for their values or their reminders.
         given_up: Those of them that the host leaves to others now.
     """
 
@@ -67,7 +64,7 @@ class StoreWatch:
         self.given_up: frozenset[str] = frozenset()
         self._host = host
         self._runtime = host.runtime
-        self._hold = FIRST_HOLD
+        self._probation = FIRST_HOLD
         self._taken_back_at = -inf
         self._throttle = LogThrottle(host.runtime.now)
 
@@ -79,14 +76,14 @@ class StoreWatch:
         database = self._host.store.database()
         self._runtime.spawn(self._follow_hosts)
         while True:
-            await trio.sleep(LOOKS_AGAIN)
+            await trio.sleep(POLL_INTERVAL)
             is_idle = self._runtime.now() - database.answered_at >= IDLE
             if not database.is_down and not (is_idle and self._has_peers()):
                 continue
             if database.is_down or not await database.probe():
-                await self._outlast_outage()
+                await self._handle_outage()
 
-    async def _outlast_outage(self) -> None:
+    async def _handle_outage(self) -> None:
         """Return when the store answers, and this host has all its kinds."""
         while True:
             await self._until_answer()
@@ -107,12 +104,12 @@ class StoreWatch:
             until = now() + CONFIRM
             while database.answered_at == answered_at and now() < until:
                 if not await database.probe():
-                    await trio.sleep(LOOKS_AGAIN)
+                    await trio.sleep(POLL_INTERVAL)
 
     async def _stays_up(self) -> bool:
-        until = self._runtime.now() + self._hold
+        until = self._runtime.now() + self._probation
         while self._runtime.now() < until:
-            await trio.sleep(LOOKS_AGAIN)
+            await trio.sleep(POLL_INTERVAL)
             if not await self._host.store.database().probe():
                 return False
         return True
@@ -127,7 +124,7 @@ class StoreWatch:
             node: None
             for kind in self.kinds
             if kind not in self.given_up
-            for node in sorted(self._stand_ins(kind), key=rank.__getitem__)[:ASKED]
+            for node in sorted(self._successors(kind), key=rank.__getitem__)[:ASKED]
         }
 
         async def ask(node: str) -> None:
@@ -146,13 +143,13 @@ class StoreWatch:
         hosts = self._runtime.router.placement.kinds.get(kind, ())
         return [host.node.id for host in hosts if host.node.id != self._runtime.name]
 
-    def _stand_ins(self, kind: str) -> list[str]:
+    def _successors(self, kind: str) -> list[str]:
         """Return the other hosts of a kind; none if one could lose unsaved changes."""
         others = self._others(kind)
         return others if all(map(self._host.directory.can_stand_in, others)) else []
 
     def _has_peers(self) -> bool:
-        return any(map(self._stand_ins, self.kinds))
+        return any(map(self._successors, self.kinds))
 
     async def _follow_hosts(self) -> None:
         """Take back at once each kind that would have no host."""
@@ -160,15 +157,17 @@ class StoreWatch:
             await self._runtime.router.changed()
             while orphans := frozenset(k for k in self.given_up if not self._others(k)):
                 if not self._take_back(orphans, "no other host is left"):
-                    await trio.sleep(LOOKS_AGAIN)
+                    await trio.sleep(POLL_INTERVAL)
 
     def _give_up(self, witnesses: set[str]) -> None:
-        kinds = {k for k in self.kinds if not witnesses.isdisjoint(self._stand_ins(k))}
+        kinds = {k for k in self.kinds if not witnesses.isdisjoint(self._successors(k))}
         if not (kinds := kinds - self.given_up) or self._runtime.ending is not None:
             return
         if not self.given_up:
-            is_calm = self._runtime.now() - self._taken_back_at > CALM
-            self._hold = FIRST_HOLD if is_calm else min(2 * self._hold, LONGEST_HOLD)
+            is_stable = self._runtime.now() - self._taken_back_at > FLAP_WINDOW
+            self._probation = (
+                FIRST_HOLD if is_stable else min(2 * self._probation, LONGEST_PROBATION)
+            )
         self._announce(self.given_up | kinds)
         log(
             logger,

@@ -1,4 +1,4 @@
-"""The row of one running entity in the store: its version, and saves one at a time."""
+"""The row of one running entity in the store. It tracks the version and orders the saves."""
 
 from __future__ import annotations
 
@@ -16,31 +16,41 @@ if TYPE_CHECKING:
 
 
 class StoredValue:
-    """What one run of an entity knows of its row.
+    """What an entity knows of its row, from its start until it stops.
 
     Args:
         version: The version that it has loaded.
-        doubts: Digests of earlier saves on this version whose outcome is unknown.
+        unconfirmed: Digests of earlier saves on this version whose outcome is unknown.
+            The row may hold any of these values.
 
     Attributes:
         version: The version that it has loaded or saved last.
         saves: Number of its saves that have succeeded.
         is_fenced: Whether a save of a handler has failed. Its caller has got an error, so
             this run saves nothing more.
-        seen: The entity's count of messages when `Autosave` last looked at its value.
-            Below 0 if that has to look again in any case.
+        seen: The entity's count of messages when `Autosave` last dumped its value.
+            It is below 0 if the value has to be dumped again in any case.
     """
 
-    __slots__ = ("_digest", "_doubts", "_lock", "is_fenced", "saves", "seen", "version")
+    __slots__ = (
+        "_digest",
+        "_lock",
+        "_unconfirmed",
+        "is_fenced",
+        "saves",
+        "seen",
+        "version",
+    )
 
-    def __init__(self, version: int, doubts: tuple[bytes, ...] = ()) -> None:
+    def __init__(self, version: int, unconfirmed: tuple[bytes, ...] = ()) -> None:
         self.version = version
         self.saves = 0
         self.is_fenced = False
         self.seen = -1
         self._digest = b""
-        self._doubts = doubts
-        # Only while it saves, for memory. Unlike a `Lock`, any task may release it.
+        self._unconfirmed = unconfirmed
+        # It exists only during a save, to save memory. Unlike a `Lock`, any task may
+        # release it.
         self._lock: trio.Semaphore | None = None
 
     def __repr__(self) -> str:
@@ -49,7 +59,7 @@ class StoredValue:
     @property
     def is_saving(self) -> bool:
         """Whether a save is under way, or may have changed the row unnoticed."""
-        return self._lock is not None or bool(self._doubts)
+        return self._lock is not None or bool(self._unconfirmed)
 
     def remember(self, data: bytes | None) -> None:
         """Note an encoded value as the one that needs no save."""
@@ -63,11 +73,6 @@ class StoredValue:
         self, store: Store, name: str, dump: Callable[[], bytes | None]
     ) -> None:
         """Save the value for a handler, after the saves that are under way.
-
-        Args:
-            store: The node's store.
-            name: The entity, as `kind/key`.
-            dump: Returns the encoded value.
 
         Raises:
             NotSaved: An earlier save has failed.
@@ -108,15 +113,21 @@ class StoredValue:
         """Wait until the saves that are under way have ended."""
         self._release(await self._acquire())
 
-    def doubts_after(self, data: bytes | None) -> list[bytes]:
-        """Return the doubts for another host, which saves a value that may be saved."""
-        return [*dict.fromkeys((*self._doubts, _digest(data)))]
+    def unconfirmed_with(self, data: bytes | None) -> list[bytes]:
+        """Return the digests of unconfirmed saves for the host that takes over `data`.
+
+        They include that of `data`, because this host may have saved it already.
+        """
+        return [*dict.fromkeys((*self._unconfirmed, _digest(data)))]
 
     def continued(self, version: int, data: bytes | None) -> StoredValue | None:
-        """Return the row as loaded for the next run; None if another entity has saved."""
+        """Return the row for a restarted entity, which has loaded `version` and `data`.
+
+        Return None if another instance of the entity has saved meanwhile.
+        """
         if version == self.version:
-            return StoredValue(version, self._doubts)
-        return StoredValue(version) if _digest(data) in self._doubts else None
+            return StoredValue(version, self._unconfirmed)
+        return StoredValue(version) if _digest(data) in self._unconfirmed else None
 
     async def write(self, store: Store, name: str, data: bytes | None) -> None:
         """Save an encoded value, while no other save is under way."""
@@ -126,19 +137,19 @@ class StoredValue:
             try:
                 version = await store.save_encoded(kind, key, self.version, data)
             except Stale:
-                if not self._doubts:
+                if not self._unconfirmed:
                     raise
                 version, found = await store.load_encoded(kind, key)
-                if _digest(found) not in self._doubts:
+                if _digest(found) not in self._unconfirmed:
                     raise
                 self.version = version  # an earlier save was committed after all
                 if found != data:
                     version = await store.save_encoded(kind, key, version, data)
         except StoreDown as error:
-            if error.outcome == "unknown" and digest not in self._doubts:
-                self._doubts += (digest,)
+            if error.outcome == "unknown" and digest not in self._unconfirmed:
+                self._unconfirmed += (digest,)
             raise
-        self.version, self._digest, self._doubts = version, digest, ()
+        self.version, self._digest, self._unconfirmed = version, digest, ()
         self.saves += 1
 
     async def _acquire(self) -> trio.Semaphore:

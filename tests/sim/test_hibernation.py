@@ -296,7 +296,7 @@ async def test_it_handles_nothing_after_its_node_is_cut(sim, passes):
 @once
 async def test_many_tasks_bring_the_sweep_forward(sim, monkeypatch):
     monkeypatch.setattr(hibernation, "INTERVAL", 1000)
-    monkeypatch.setattr(hibernation, "GROWTH", 5)
+    monkeypatch.setattr(hibernation, "EARLY_SWEEP", 5)
     node = await host(sim, Cart)
     for key in range(40):
         await cart(node, str(key)).call(Cart.get)
@@ -324,7 +324,7 @@ def own_objects(one, other, seen):
 @once
 async def test_new_entities_of_a_crowd_leave_few_objects(sim, monkeypatch, cls, most):
     monkeypatch.setattr(hibernation, "INTERVAL", 1000)
-    monkeypatch.setattr(hibernation, "CROWD", 0)
+    monkeypatch.setattr(hibernation, "MAX_AWAKE", 0)
     node = await host(sim, cls, store="app.db" if cls is Counter else None)
     await each("kl", lambda key: cart(node, key).call(cls.add, 1))
     await trio.sleep(0.001)

@@ -60,7 +60,7 @@ once."""
 MAX_SPREAD: Final = 5.0
 """Longest such delay, in seconds."""
 
-LOOK_AGAIN: Final = 5.0
+RECHECK: Final = 5.0
 """Seconds until found addresses are checked again for nodes that are no members any
 more. They may have been restarted, and most sources report an address only once."""
 
@@ -311,12 +311,12 @@ class AutoJoin:
 
     async def _dial(self, nursery: trio.Nursery) -> None:
         """Dial the candidates that are due, up to `MAX_DIALS` at once."""
-        look_again = trio.current_time() + LOOK_AGAIN
+        recheck_at = trio.current_time() + RECHECK
         while True:
             self._news = trio.Event()
             now = trio.current_time()
-            if look_again <= now:
-                look_again = now + LOOK_AGAIN
+            if recheck_at <= now:
+                recheck_at = now + RECHECK
                 self._retry_former_members(now)
             while self._dials < MAX_DIALS and self._gossip.seeks_company:
                 candidate = self._candidates.next(now)
@@ -329,7 +329,7 @@ class AutoJoin:
             free = self._dials < MAX_DIALS and self._gossip.seeks_company
             # If it cannot dial now, it checks once a second whether it can again.
             due = self._candidates.next_due() if free else now + 1.0
-            with trio.move_on_at(max(min(due, look_again), now + 0.001)):
+            with trio.move_on_at(max(min(due, recheck_at), now + 0.001)):
                 await self._news.wait()
 
     def _retry_former_members(self, now: float) -> None:
