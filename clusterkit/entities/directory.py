@@ -1,7 +1,7 @@
 """The directory of hosts: which members host which kinds, and which may hold a key.
 
 Every node has a directory. It gives the node's router a `Placement`, which computes the
-owner of a key; see `core/key_placement.py`. Only hosts announce anything, so the directory
+owner of a key; see `core/placement.py`. Only hosts announce anything, so the directory
 costs nothing in a cluster without entities.
 
 A *holder* is a live member that hosts a kind. It takes no new keys while it is offline or

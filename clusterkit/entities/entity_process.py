@@ -1,8 +1,9 @@
 """One run of an entity: it is created, loads its value, answers, saves and ends.
 
-It differs from the run of a named actor in two ways. Messages that wait when it ends are
-kept for the next run, here or elsewhere. And it knows its own open calls, so ending
-thousands of entities does not search those of the whole node for each.
+A *run* is the life of one instance of the entity's class. It differs from the run of a
+named actor in two ways. Messages that are queued when it ends are kept for the next run,
+here or on another host. And it keeps a list of its own open calls, so an entity that ends
+need not search all calls of the node. That matters when thousands end at once.
 
 Its subclass `Activation` decides where and when the entity runs.
 """
@@ -51,7 +52,7 @@ if TYPE_CHECKING:
 
 GRACE_SHARE: Final = 0.25
 """Share of `drain_timeout` for which an entity that ends waits for concurrent handlers,
-streams and promised answers. Its key answers no calls meanwhile."""
+streams and deferred answers. Its key answers no calls meanwhile."""
 
 KEEPS_VALUE: Final = ("moved", "shutdown")
 """Reasons after which an entity without a store keeps its value."""
@@ -63,16 +64,11 @@ MIN_PRUNED: Final = 8
 class EntityProcess(Process):
     """Runs an entity.
 
-    Args:
-        host: The host of this node's entities.
-        kind: The entity's kind.
-        name: `kind/key`.
-
     Attributes:
-        values: Encoded values that the entity has not taken in yet. It loads the first
+        values: Encoded values that the entity has not loaded yet. It loads the first
             when it starts, and merges the others.
         stored: Its row in the store, while it runs; None without one.
-        last_save: The value of an earlier run that the store has not taken yet.
+        last_save: The value of an earlier run that is not saved yet.
     """
 
     __slots__ = (
@@ -94,7 +90,7 @@ class EntityProcess(Process):
         self.values: tuple[bytes, ...] = ()
         self.stored: StoredValue | None = None
         self.last_save: LastSave | None = None
-        self._inherited: LastSave | None = None  # what this run has begun with
+        self._inherited: LastSave | None = None  # the unsaved value that it has loaded
         self._open: list[tuple[list[Any], Any]] | None = None
         self._prunes_at = MIN_PRUNED
 
@@ -155,7 +151,7 @@ class EntityProcess(Process):
             refuse = self.refuse_calls if _is_outage(error) else self._refuse_all
             refuse(self._start_error(error))
             return self.report_crash(error, None)
-        if self.exit_reason == "normal":  # each start for these messages would end so
+        if self.exit_reason == "normal":  # a restart for them would exit again
             self._refuse_all(ActorDown("the entity has called exit() in init"))
         self.kind.started += 1
         self.state = "running" if self.exit_reason is None else "closing"
@@ -202,7 +198,7 @@ class EntityProcess(Process):
         return data is not None
 
     def _inherit(self, save: LastSave) -> bool:
-        """Load the value of a last save, which this run makes; as `_load_stored`."""
+        """Load the unsaved value of an earlier run; return whether there is one."""
         self.stored, self._inherited, self.last_save = save.row, save, None
         if save.data is not None:
             self._load(save.data)
@@ -222,7 +218,7 @@ class EntityProcess(Process):
     # Values.
 
     def merge_values(self) -> None:
-        """Let the entity take in the further values of its key."""
+        """Let the entity merge the values that other hosts had for its key."""
         values, self.values = self.values, ()
         for data in values:
             if self.kind.cls.merge is Entity.merge:
@@ -306,7 +302,7 @@ class EntityProcess(Process):
         self._open.append((record, origin))
 
     def open_calls(self) -> list[tuple[list[Any], Any]]:
-        """Return those calls that are not answered yet, each with its origin."""
+        """Return the calls that are not answered yet, each with its origin."""
         return [call for call in self._open or () if not abandoned(*call)]
 
     def has_open_calls(self) -> bool:
@@ -379,7 +375,7 @@ class EntityProcess(Process):
             self.report_lost(f"its {what}: {describe(error)}", error)
 
     def _keep(self, save: LastSave) -> None:
-        """Keep a last save. If another host has brought one meanwhile, one is lost."""
+        """Keep a last save. If another host has sent one meanwhile, drop the older one."""
         if (other := self.last_save) is not None:
             self.report_lost("two hosts had changes of it that were not saved")
             save = max(save, other, key=lambda s: s.row.version)

@@ -48,38 +48,30 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.entities")
 
 MAX_POSTPONED: Final = 1000
-"""A full host stops ending entities once so many wait for their last save, or
+"""A full host stops ending entities once this many wait for their last save, or
 `max_entities` if that is less. They stay in memory, so ending them makes no room."""
 
 
 class EntityHost:
     """Runs the entities of one node. It is the `EntityActivator` of the runtime.
 
-    Args:
-        factories: The class of each kind.
-        runtime: The node's actors.
-        directory: The hosts of the ring.
-        gossip: The ring.
-        members: Which members are alive.
-        store: The node's store, configured or not.
-
     Attributes:
         kinds: The kinds, by name.
         discovery: Whether this node knows the other hosts yet.
-        batches: Sends requests to them.
-        forwarding: Where keys have gone lately.
+        batches: Sends the messages of handovers to other hosts.
+        forwarding: The forwarding addresses of keys that have moved recently.
         hibernation: Starts the tasks of the entities, and ends those of idle ones.
-        holds: The moves that wait for tasks.
+        holds: The moves that wait for background tasks.
         waiting: The entities that have no room to start.
-        reminders: Those of its entities.
+        reminders: The reminders of its entities.
         durables: What its durable entities share; None without a durable kind.
-        store_watch: Gives up kinds while this host alone cannot reach the store.
+        store_watch: Gives up kinds while only this host cannot reach the store.
         postponed: The entities that wait to repeat their last save.
         repairs: The entities that may not start, since an operator changes their rows.
-            Each has an event for the end of that.
+            Each has an event that is set when the repair ends.
         drain: Empties this host when the node leaves or shuts down.
         last_stray: When the last message for a key of another host has arrived, or was
-            passed on.
+            forwarded.
         has_ended: Whether no entity starts any more.
     """
 
@@ -106,12 +98,12 @@ class EntityHost:
         self.waiting = WaitingList(self)
         self.reminders = Reminders(self)
         self.durables = _durables_of(self)
-        needy = [
+        need_store = [
             name
             for name, kind in self.kinds.items()
             if kind.is_stored or kind.is_durable or self.reminders.are_kept_for(name)
         ]
-        self.store_watch = StoreWatch(self, needy)
+        self.store_watch = StoreWatch(self, need_store)
         self.postponed: set[str] = set()
         self.repairs: dict[str, trio.Event] = {}
         self.has_ended = False
@@ -119,7 +111,7 @@ class EntityHost:
         self._count = 0
         self.last_stray = -inf
         self._throttle = LogThrottle(runtime.now, silence=10.0)
-        self._seldom_postponed = LogThrottle(runtime.now)
+        self._postponed_throttle = LogThrottle(runtime.now)
         self.hibernation = Hibernation(self)
         runtime.entities = self
         self.drain = Drain(self, members)
@@ -130,7 +122,7 @@ class EntityHost:
 
     @cached_property
     def poll(self) -> Poll:
-        """Shares the periodic reads of all kinds; only a host with a store has one."""
+        """Batches the periodic reads of all kinds; only a host with a store has one."""
         return Poll(self.store.database())
 
     async def start(self) -> None:
@@ -148,7 +140,7 @@ class EntityHost:
             self.directory.announce_durable(versions, self.store.database().id)
         self.directory.announce_kinds(self.kinds, has_store=self.store.is_configured)
         runtime.spawn(rebalance, self)
-        runtime.spawn(self._expire_leads)
+        runtime.spawn(self._expire_forwarding)
         runtime.spawn(self.hibernation.run)
         for kind in self._passivation.kinds:
             runtime.spawn(self._passivation.sweep, kind)
@@ -170,7 +162,7 @@ class EntityHost:
         fields = {"kind": kind.name, "peer": others[0], "remedy": remedy}
         log(logger, logging.ERROR, "store_missing", **fields)
 
-    async def _expire_leads(self) -> None:
+    async def _expire_forwarding(self) -> None:
         while True:
             await trio.sleep(KEPT_FOR)
             self.forwarding.expire()
@@ -272,7 +264,7 @@ class EntityHost:
 
     def report_postponed(self, kind: Kind, name: str, error: Exception) -> None:
         """Log that a save has failed, and is repeated."""
-        if (due := self._seldom_postponed.due(kind.name)) is not None:
+        if (due := self._postponed_throttle.due(kind.name)) is not None:
             fields = {"entity": name, "error": describe(error), **due}
             log(logger, logging.WARNING, "entity_save_postponed", **fields)
 

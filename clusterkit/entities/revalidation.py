@@ -1,7 +1,7 @@
 """Revalidation: ends entities whose row another node has saved meanwhile.
 
 That happens in a partition. The store refuses the next save of such an entity, but one
-that is only read would answer from the past for as long as it is read. So a host compares
+that is only read would give stale answers for as long as it is read. So a host compares
 versions when the hosts change, when it learns that others took it for dead, and at
 intervals.
 """
@@ -31,10 +31,10 @@ INTERVAL: Final = 30.0
 """Seconds between two comparisons at most."""
 
 AFTER_CHANGE: Final = 2.0
-"""Seconds after a change of the hosts. By then the other side knows of it, too."""
+"""Seconds after a change of the hosts. By then the other side of a partition knows of it."""
 
-LOOKS_AGAIN: Final = 0.25
-"""Seconds between two checks whether the other hosts are settled."""
+POLL_INTERVAL: Final = 0.25
+"""Seconds between two checks whether the other hosts have handed over their keys."""
 
 BATCH: Final = 1000
 """Keys in one query."""
@@ -56,7 +56,7 @@ async def revalidate(
     kind: Kind,
     compare: Callable[[EntityHost, Kind], Awaitable[None]] | None = None,
 ) -> None:
-    """End the stale entities of a kind, or call `compare` at those times; until cancelled."""
+    """End the stale entities of a kind, until cancelled. `compare` replaces `close_stale`."""
     work = partial(compare or close_stale, host, kind)
     directory = host.directory
     seen = directory.changes
@@ -69,13 +69,13 @@ async def revalidate(
         if seen == before:
             continue
         await trio.sleep(AFTER_CHANGE)
-        # A slow handler on the other side may save until that host is settled.
-        has_rivals = bool(directory.unsettled(kind.name))
+        # A slow handler on the other side may save until its host has handed over the key.
+        has_unsettled = bool(directory.unsettled(kind.name))
         await _after_outage(work)
-        if has_rivals:
+        if has_unsettled:
             with trio.move_on_after(INTERVAL):
                 while directory.changes == seen and directory.unsettled(kind.name):  # noqa: ASYNC110
-                    await trio.sleep(LOOKS_AGAIN)
+                    await trio.sleep(POLL_INTERVAL)
             await _after_outage(work)
 
 

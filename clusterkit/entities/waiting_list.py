@@ -1,8 +1,8 @@
 """The waiting list of a full host: entities that have casts, and no room to start.
 
-Their casts wait in their mailboxes. The list has a mark, as a mailbox does. Beyond it a
-peer that adds an entity receives a Choke for the whole kind, since it may have any number
-of further keys.
+Their casts wait in their mailboxes. The list has a limit, as a mailbox does. A peer that
+adds an entity beyond the limit receives a Choke, the message that pauses a sender. The
+Choke applies to the whole kind, because the peer may send to any number of further keys.
 """
 
 from __future__ import annotations
@@ -27,16 +27,12 @@ first casts add up to `mailbox_bytes`."""
 
 FIRST_PAUSE: Final = 0.001
 LONGEST_PAUSE: Final = 0.1
-"""Seconds between two looks for room; the pause doubles. An entity that becomes idle
+"""Seconds between two checks for room; the pause doubles. An entity that becomes idle
 gives no signal, since that would cost time for each message."""
 
 
 class WaitingList:
-    """Lets entities start in the order of their first casts, when there is room.
-
-    Args:
-        host: The host.
-    """
+    """Lets entities start in the order of their first casts, when there is room."""
 
     def __init__(self, host: EntityHost) -> None:
         self._host = host
@@ -55,7 +51,7 @@ class WaitingList:
         return activation in self._sizes
 
     def beyond_mark(self) -> tuple[int, int]:
-        """Return the entities and the bytes beyond the mark; negative below it."""
+        """Return the entities and the bytes beyond the limit; negative below it."""
         return len(self) - MARK, self._bytes - self._host.runtime.config.mailbox_bytes
 
     def enlist(self, name: str, peer: Peer, size: int) -> Activation | None:
@@ -63,10 +59,10 @@ class WaitingList:
         runtime, kind = self._host.runtime, self._host.kinds[name.partition("/")[0]]
         beyond = self.beyond_mark()
         if max(beyond) >= 0:
-            everyone, pressure = f"{kind.name}/", runtime.backpressure
-            choked = self._choked.setdefault(everyone, {})
+            whole_kind, pressure = f"{kind.name}/", runtime.backpressure
+            choked = self._choked.setdefault(whole_kind, {})
             policy = pressure.policy(kind.placeholder)
-            excess = pressure.choke(choked, peer, everyone, policy)
+            excess = pressure.choke(choked, peer, whole_kind, policy)
             if not pressure.allows(excess, size, beyond):
                 return None
         return self.add(kind, name, size)
@@ -92,9 +88,9 @@ class WaitingList:
         activation.mailbox.wake()
         if 2 * len(self) <= MARK and 2 * self._bytes <= runtime.config.mailbox_bytes:
             choked, self._choked = self._choked, {}
-            for everyone, peers in choked.items():
+            for whole_kind, peers in choked.items():
                 for peer in peers:
-                    runtime.post_control(peer, [m.UNCHOKE, everyone])
+                    runtime.post_control(peer, [m.UNCHOKE, whole_kind])
 
     async def _admit_all(self) -> None:
         pause = FIRST_PAUSE
