@@ -37,7 +37,6 @@ if _sys.platform == "win32":
 import clusterkit.cli.startup as _startup  # noqa: F401
 
 # isort: split
-from clusterkit.actors.down import Down as Down
 from clusterkit.actors.durable import DurableEntity as DurableEntity
 from clusterkit.actors.entity import Entity as Entity, Reminder as Reminder
 from clusterkit.actors.feeds import WatchersChanged as WatchersChanged, feed as feed
@@ -45,7 +44,11 @@ from clusterkit.actors.handlers import call as call, cast as cast, later as late
 from clusterkit.actors.middleware import Message as Message, Middleware as Middleware
 from clusterkit.actors.page import Found as Found, Page as Page
 from clusterkit.actors.ref import ActorRef as ActorRef, IdempotentRef as IdempotentRef
-from clusterkit.actors.server import Caller as Caller, GenServer as GenServer
+from clusterkit.actors.server import (
+    Caller as Caller,
+    Down as Down,
+    GenServer as GenServer,
+)
 from clusterkit.actors.stream import OpenStream as OpenStream, Stream as Stream
 from clusterkit.actors.stream_handlers import stream as stream
 from clusterkit.actors.subscription import (

@@ -24,7 +24,7 @@ def parse_target(kernel: Kernel, target: str) -> tuple[str, str]:
     """Return the names of the actor and the node that a target stands for.
 
     Args:
-        kernel: This node's. It learns the address if the target has a new one.
+        kernel: Stores the address in the target, if that address is new.
         target: `name`, `name@node`, `name@node@host:port` or `kind/key`.
 
     Raises:
@@ -80,7 +80,7 @@ def node_name(kernel: Kernel, node: str | None) -> str:
     """Return the name of the node in `name` or `name@host:port`.
 
     Args:
-        kernel: This node's. It learns the address if `node` has a new one.
+        kernel: Stores the address in `node`, if that address is new.
         node: The text; None for `Kernel.home`.
 
     Raises:

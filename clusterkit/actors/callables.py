@@ -1,4 +1,4 @@
-"""The functions that applications write: plain or async, fit for a handler or not."""
+"""Tells plain, async and generator functions apart, and refuses invalid handlers."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 def is_async(function: object) -> bool:
     """Return whether a function returns a coroutine.
 
-    One that was made by a decorator may be a plain function around an async one.
+    It also looks inside a decorator's wrapper, which may be a plain function.
     """
     if not callable(function) or isinstance(function, (staticmethod, classmethod)):
         return False
@@ -32,7 +32,7 @@ def is_plain(function: object) -> bool:
 def yields(function: object) -> bool:
     """Return whether a function returns a generator, plain or asynchronous.
 
-    One that was made by a decorator may be a plain function around one that yields.
+    It also looks inside a decorator's wrapper, which may be a plain function.
     """
     if not (inspect.isfunction(function) or inspect.ismethod(function)):
         return False
@@ -67,12 +67,12 @@ def not_awaited(event: str, coroutine: Coroutine[Any, Any, Any]) -> TypeError:
     )
 
 
-def unfit(function: object, mark: str = "call") -> ConfigError:
+def unfit(function: object, decorator: str = "call") -> ConfigError:
     """Return the error for something that cannot be a handler.
 
     Args:
         function: What was decorated with `@call`, `@cast` or `@stream`.
-        mark: The name of that decorator.
+        decorator: The name of that decorator.
     """
     name = getattr(function, "__name__", "")
     if isinstance(function, str):
@@ -90,14 +90,15 @@ def unfit(function: object, mark: str = "call") -> ConfigError:
     if yields(function):
         rule = (
             "is a cast, which has no answer, so it must not yield"
-            if mark == "cast"
+            if decorator == "cast"
             else "must return its answer, not yield"
         )
         return ConfigError(
             f"handler {name!r} {rule}; to send the caller each value, mark it @stream "
-            f"in place of @{mark}, and open it with ref.stream(…)"
+            f"in place of @{decorator}, and open it with ref.stream(…)"
         )
     if not name:
         return ConfigError(f"a handler must be a method, not {function!r:.100}")
-    remedy = "write async def" + (", or yield its messages" if mark == "stream" else "")
+    hint = ", or yield its messages" if decorator == "stream" else ""
+    remedy = f"write async def{hint}"
     return ConfigError(f"handler {name!r} must be an async function: {remedy}")

@@ -1,4 +1,4 @@
-"""What the class statement of an entity says: `kind=`, and the type of its state."""
+"""Reads the class statement of an entity: `kind=`, and the type of its state."""
 
 from __future__ import annotations
 
@@ -13,45 +13,41 @@ if TYPE_CHECKING:
 
 _KIND: Final = "_clusterkit_kind"
 
-_UNWANTED: Final = (
+_UNKNOWN_KEYWORD: Final = (
     "__init_subclass__() takes no keyword arguments",
     "__init_subclass__() got an unexpected keyword argument '{}'",
 )
-"""How Python says that no base class takes a keyword."""
+"""The texts of Python's `TypeError` when no base class takes a keyword."""
 
 
 def take_kind(
-    cls: type, kind: object, pass_on: Callable[..., None], others: Mapping[str, Any]
+    cls: type, kind: object, next_hook: Callable[..., None], others: Mapping[str, Any]
 ) -> None:
-    """Note the kind of a class, and offer it to the mixins that follow `Entity`.
+    """Store the kind of a class, and pass it on to the mixins that follow `Entity`.
 
-    Args:
-        cls: The new class.
-        kind: The value of its keyword.
-        pass_on: The next `__init_subclass__`.
-        others: Its other keywords.
+    `next_hook` is the next `__init_subclass__`; `others` are the remaining keywords.
 
     Raises:
         ConfigError: The kind is not a valid name, and no mixin has taken it.
     """
-    is_taken = offer("kind", kind, pass_on, others)
+    is_taken = offer("kind", kind, next_hook, others)
     setattr(cls, _KIND, kind)
-    if not is_taken:  # for a mixin it may be anything, so `kind_of` checks it later
+    if not is_taken:  # a mixin may accept any value; then `kind_of` checks it later
         kind_of(cls)
 
 
 def offer(
-    name: str, value: object, pass_on: Callable[..., None], others: Mapping[str, Any]
+    name: str, value: object, next_hook: Callable[..., None], others: Mapping[str, Any]
 ) -> bool:
     """Call the next `__init_subclass__`; return whether a mixin has taken a keyword."""
     try:
-        pass_on(**{name: value}, **others)
+        next_hook(**{name: value}, **others)
     except TypeError as error:
-        if not any(text.format(name) in str(error) for text in _UNWANTED):
+        if not any(text.format(name) in str(error) for text in _UNKNOWN_KEYWORD):
             raise
     else:
         return True
-    pass_on(**others)
+    next_hook(**others)
     return False
 
 
@@ -72,7 +68,7 @@ def kind_of(cls: type) -> str:
 
 
 def type_argument(cls: type, generic: type) -> Any:
-    """Return what a class has put in for the one type parameter of a base class.
+    """Return the type argument that a class gives to a base class with one parameter.
 
     It follows generic classes in between. Names in quotes are looked up in the module of
     the class that gives them. A parameter that nobody has filled in stays a `TypeVar`.
@@ -83,27 +79,27 @@ def type_argument(cls: type, generic: type) -> Any:
     if cls is generic:
         return _parameters(generic)[0]
     found = [
-        _through(base, cls, generic)
+        _argument_via(base, cls, generic)
         for base in vars(cls).get("__orig_bases__", cls.__bases__)
         if isinstance(origin := get_origin(base) or base, type)
         and issubclass(origin, generic)
     ]
-    return next((one for one in found if not is_open(one)), found[0])
+    return next((one for one in found if not has_type_variable(one)), found[0])
 
 
-def is_open(annotation: Any) -> bool:
+def has_type_variable(annotation: Any) -> bool:
     """Return whether an annotation has a type parameter that is not filled in."""
     return isinstance(annotation, TypeVar) or any(
-        map(is_open, _parameters_in(annotation))
+        map(has_type_variable, _parameters_in(annotation))
     )
 
 
-def _through(base: Any, cls: type, generic: type) -> Any:
+def _argument_via(base: Any, cls: type, generic: type) -> Any:
     from clusterkit.wire.declared_types import evaluated  # noqa: PLC0415 - slow to import
 
     origin = get_origin(base) or base
     inner = type_argument(origin, generic)
-    if origin is base or not is_open(inner):
+    if origin is base or not has_type_variable(inner):
         return inner
     names = getattr(sys.modules.get(cls.__module__), "__dict__", {})
     arguments = (evaluated(argument, names) for argument in get_args(base))

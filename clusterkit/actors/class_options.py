@@ -58,7 +58,7 @@ _CHECKS: Final[dict[str, tuple[Callable[[Any], bool], str]]] = {
 
 
 settings_of: Final = attrgetter(*_CHECKS)
-"""Returns these attributes of an actor or its class."""
+"""Returns the configuring attributes of an actor or its class, as a tuple."""
 
 
 def has_settings(actor: GenServer, settings: tuple[Any, ...]) -> bool:
@@ -91,10 +91,10 @@ def check_settings(actor: Any, cls: type[GenServer]) -> None:
 
 
 def setting(actor: GenServer, name: str) -> Any:
-    """Return one of these attributes while the actor runs.
+    """Return a configuring attribute of a running actor.
 
-    A running actor may have set it to something else, such as the `intensity` of a
-    lamp. Then the value of its class counts.
+    The actor may use the name for its own data, such as the `intensity` of a lamp. If
+    the value is not valid, the value of the class applies.
     """
     value = getattr(actor, name)
     return _in_seconds(value if _CHECKS[name][0](value) else getattr(type(actor), name))

@@ -1,6 +1,6 @@
 """`DurableEntity`, an entity whose every turn is a transaction.
 
-This is only what users write. `entities.durable` runs it, as its `DurableKeeper`.
+This is only what users write. `entities.durable` runs it, and implements `DurableBackend`.
 """
 
 from __future__ import annotations
@@ -18,12 +18,15 @@ from typing import (
 )
 
 from clusterkit.actors.callables import is_async
-from clusterkit.actors.class_keywords import is_open, offer, type_argument
+from clusterkit.actors.class_keywords import (
+    has_type_variable,
+    offer,
+    type_argument,
+)
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.handlers import Marked
-from clusterkit.actors.no_process import NoProcess
 from clusterkit.actors.secrecy import is_secret
-from clusterkit.actors.server import reserve
+from clusterkit.actors.server import NoProcess, reserve
 from clusterkit.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -34,12 +37,12 @@ if TYPE_CHECKING:
 
 S = TypeVar("S")
 
-_OWN: Final = ("state", "delete", "committed", "message_id")
+_RESERVED: Final = ("state", "delete", "committed", "message_id")
 """Names that a subclass cannot use for anything of its own."""
 
 _HOOKS: Final = ("initial", "migrate")
 
-_BY_HAND: Final = {
+_REFUSED_METHODS: Final = {
     "dump": "keep the value in self.state, which each turn commits",
     "load": "read what dump has stored in migrate(old, version), as version 0",
     "merge": "the store keeps one state for each key, so remove it",
@@ -82,7 +85,7 @@ class DurableEntity(Entity, Generic[S]):
       tuple: `index=["user", ("status", "placed")]`.
 
     A subclass inherits the keywords and the type of the state. A base class may be
-    generic, as in `class Log(DurableEntity[list[T]])`.
+    generic, as in `class Stack(DurableEntity[list[T]])`.
 
     It needs a node with a store. It cannot have concurrent or cancellable handlers,
     streams, `dump`, `load` or `merge`, and it cannot use `save` or `later`. Its methods
@@ -116,15 +119,15 @@ class DurableEntity(Entity, Generic[S]):
         if index is None:
             super().__init_subclass__(**kwargs)
         else:
-            pass_on = super().__init_subclass__
-            cls._clusterkit_shares_index = offer("index", index, pass_on, kwargs)
+            next_hook = super().__init_subclass__
+            cls._clusterkit_shares_index = offer("index", index, next_hook, kwargs)
             cls._clusterkit_index = index
         if version is not None:
             cls._clusterkit_version = _checked_version(cls, version)
         _check_names(cls)
         _check_handlers(cls)
         for name in cls._clusterkit_handlers:
-            getattr_static(cls, name).note_durable_heir()
+            getattr_static(cls, name).note_durable_subclass()
         cls._clusterkit_codec = None
         _check_state_early(cls)
 
@@ -159,12 +162,12 @@ class DurableEntity(Entity, Generic[S]):
           keeps its `model_fields_set`.
         - A state has up to 16 MiB of JSON, 64 levels deep. A larger one undoes its turn.
         """
-        value: S = _keeper(self, "state").get_state(self)
+        value: S = _backend(self, "state").get_state(self)
         return value
 
     @state.setter
     def state(self, value: S) -> None:
-        _keeper(self, "state").set_state(self, value)
+        _backend(self, "state").set_state(self, value)
 
     def initial(self) -> S:
         """Return the state of a key that has none: `S()`, or None for `S | None`.
@@ -177,8 +180,8 @@ class DurableEntity(Entity, Generic[S]):
     def migrate(old: Any, version: int) -> Any:  # noqa: ARG004
         """Return a stored state in the form of the next version.
 
-        A load calls it for each step from the stored version to that of the class, and may
-        do that twice. It is not called for a state that is None, and must not return None.
+        A load calls it for each version from the stored one up to that of the class, and
+        may do that twice. It is not called for a state that is None, and must not return None.
         The store gets the new form with the next change. By default it changes nothing.
         An unset field of a model stays unset if it is renamed and keeps its value.
 
@@ -207,7 +210,7 @@ class DurableEntity(Entity, Generic[S]):
         answers stay until they expire: ten minutes after a call's deadline, and a day more
         for an idempotency key. `ClusterNode.erase` removes them at once, and all posts.
         """
-        _keeper(self, "delete").delete_state(self)
+        _backend(self, "delete").delete_state(self)
 
     async def committed(self) -> None:
         """Wait until the store confirms that this turn has begun with the latest state.
@@ -219,13 +222,13 @@ class DurableEntity(Entity, Generic[S]):
         store wait for the earlier turns by themselves.
 
         Raises:
-            NotSaved: The state does not count. This turn is undone, and runs again.
+            NotSaved: The state is stale, or was not committed. This turn is undone, and runs again.
 
         Cancellation:
             Ends the wait.
         """
-        keeper = _keeper(self, "committed")
-        await self._clusterkit_runner.ask(self, keeper.wait_committed, self)
+        backend = _backend(self, "committed")
+        await self._clusterkit_runner.ask(self, backend.wait_committed, self)
 
     @property
     def message_id(self) -> str:
@@ -237,7 +240,7 @@ class DurableEntity(Entity, Generic[S]):
         In the hook of a durable task it is the same in each run, and differs for each
         `start`. In `run.turn()` it is random, and its use logs `message_id_random`.
         """
-        return _keeper(self, "message_id").message_id(self)
+        return _backend(self, "message_id").message_id(self)
 
     async def save(self) -> None:
         """Raise a `ConfigError`: each turn of a durable entity commits by itself.
@@ -255,7 +258,7 @@ reserve(DurableEntity, "message_id")
 
 
 class DurableKeeper(Protocol):
-    """What a durable entity needs of the process that runs it, beyond a `Keeper`.
+    """What a durable entity needs of its activation, in addition to `EntityBackend`.
 
     The plain methods run in the entity's own code, which may be on asyncio.
     """
@@ -309,15 +312,15 @@ def later_refused(entity: DurableEntity[Any]) -> ConfigError:
     )
 
 
-def _keeper(entity: DurableEntity[Any], name: str) -> DurableKeeper:
+def _backend(entity: DurableEntity[Any], name: str) -> DurableKeeper:
     # Not through `__dict__`, which would take memory for as long as the entity lives.
-    keeper: DurableKeeper = object.__getattribute__(entity, "_clusterkit_process")
-    if isinstance(keeper, NoProcess):
+    backend: DurableKeeper = object.__getattribute__(entity, "_clusterkit_process")
+    if isinstance(backend, NoProcess):
         raise NoProcess(type(entity), is_entity=True).error(
             f"{type(entity).__name__}.{name} exists only in a turn on a node, not in "
             "__init__; return the first state from initial()"
         )
-    return keeper
+    return backend
 
 
 def _state_type(cls: type[DurableEntity[Any]]) -> Any:
@@ -327,7 +330,7 @@ def _state_type(cls: type[DurableEntity[Any]]) -> Any:
         raise ConfigError(
             f"the type of the state of {cls.__name__} is unknown: {error}"
         ) from None
-    if is_open(annotation):
+    if has_type_variable(annotation):
         raise ConfigError(
             f"{cls.__name__} does not name the type of its state; give it to the base "
             f"class, as in class {cls.__name__}({cls.__bases__[0].__name__}[MyState])"
@@ -347,9 +350,9 @@ def _check_state_early(cls: type[DurableEntity[Any]]) -> None:
     """Check as much of the type of the state as the class statement can know."""
     try:
         annotation = type_argument(cls, DurableEntity)
-    except NameError:  # it may follow in the module; a node checks it at its start
+    except NameError:  # the type may be defined later; a node checks it when it starts
         return
-    if not is_open(annotation):
+    if not has_type_variable(annotation):
         codec = _new_codec(cls, annotation)
         if codec.check(is_early=True):
             _declare_indexes(cls, codec)
@@ -360,7 +363,7 @@ def _declare_indexes(cls: type[DurableEntity[Any]], codec: StateCodec) -> None:
         try:
             codec.declare_indexes(cls._clusterkit_index)
         except ConfigError:
-            if not cls._clusterkit_shares_index:  # for a mixin it may be anything
+            if not cls._clusterkit_shares_index:  # the keyword may be meant for a mixin
                 raise
 
 
@@ -374,11 +377,10 @@ def _checked_version(cls: type, version: object) -> int:
 
 
 def _check_names(cls: type[DurableEntity[Any]]) -> None:
-    """Refuse a class that hides a name of `DurableEntity`, or keeps its value by hand."""
-    for name in (*_OWN, *_HOOKS):
-        is_hidden = name in _OWN and getattr(cls, name) is not getattr(
-            DurableEntity, name
-        )
+    """Refuse a class that hides a name of `DurableEntity`, or has `dump`, `load` or `merge`."""
+    for name in (*_RESERVED, *_HOOKS):
+        original = getattr(DurableEntity, name)
+        is_hidden = name in _RESERVED and getattr(cls, name) is not original
         if is_hidden or any(isinstance(vars(b).get(name), Marked) for b in cls.__mro__):
             raise ConfigError(
                 f"{cls.__qualname__} cannot use the name {name!r}: it is DurableEntity's; "
@@ -397,7 +399,7 @@ def _check_names(cls: type[DurableEntity[Any]]) -> None:
         raise ConfigError(
             f"{cls.__qualname__}.migrate(old, version) must be a @staticmethod"
         )
-    for name, instead in _BY_HAND.items():
+    for name, instead in _REFUSED_METHODS.items():
         if getattr(cls, name) is not getattr(Entity, name):
             raise ConfigError(
                 f"{cls.__qualname__} is durable, so it cannot have {name}: {instead}"
@@ -405,7 +407,7 @@ def _check_names(cls: type[DurableEntity[Any]]) -> None:
 
 
 def _check_handlers(cls: type[DurableEntity[Any]]) -> None:
-    """Refuse handlers that would split a turn."""
+    """Refuse the kinds of handler that cannot run as one transaction."""
     for name, handler in cls._clusterkit_handlers.items():
         if handler.is_stream:
             what, instead = (

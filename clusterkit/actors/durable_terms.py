@@ -1,4 +1,4 @@
-"""What a reference says about a message for a durable entity, and what it refuses."""
+"""The options of a call or post to a durable entity, and the checks of its arguments."""
 
 from __future__ import annotations
 
@@ -15,13 +15,16 @@ if TYPE_CHECKING:
 
 
 class Terms(NamedTuple):
-    """Stands in place of the timeout of a call, if its entity is known to be durable.
+    """The options of a call to an entity that is known to be durable.
+
+    A reference passes them to the runtime in place of the plain timeout.
 
     Attributes:
         timeout: Seconds for all tries; None for `Config.durable_timeout`.
         key: The idempotency key.
         is_post: Whether the message is a post.
-        is_probe: Whether the call only waits for a host, and then raises `HostFound`.
+        is_probe: Whether the call is not sent. It only waits until a host of the entity is
+            known, and then raises `HostFound`.
     """
 
     timeout: float | None = None
@@ -31,14 +34,14 @@ class Terms(NamedTuple):
 
 
 class HostFound(Exception):
-    """Ends a probe, which has sent nothing: the sender knows a host of the entity."""
+    """Ends a call with `is_probe`: a host of the entity is known, and nothing was sent."""
 
 
 class Keyed:
-    """A reference and an idempotency key.
+    """The base class of references that carry an idempotency key.
 
     Attributes:
-        key: The key.
+        key: The idempotency key.
     """
 
     __slots__ = ("_ref", "key")
@@ -70,7 +73,7 @@ def checked_key(key: object, name: str, node: str | None) -> str:
     _require_entity("idempotent", name, node)
     if (why := why_no_key(key)) is not None:
         raise ConfigError(f"an idempotency key {why}")
-    return str.__str__(key)  # the text of a subclass
+    return str.__str__(key)  # a plain `str`, even if `key` is of a subclass
 
 
 def keyed_event(handler: object) -> str:
@@ -103,12 +106,12 @@ def posted_event(handler: object, name: str, node: str | None) -> str:
 
 
 def check_cast(handler: object, is_kind_durable: Callable[[], bool]) -> None:
-    """Raise a `TypeError` for what `cast` does not take.
+    """Raise a `TypeError` unless a handler can receive a cast.
 
     Args:
-        handler: What it was given.
-        is_kind_durable: Returns whether hosts announce the receiver as durable. That
-            decides for the handler of a mixin, which plain classes may have, too.
+        handler: The first argument of `ref.cast`.
+        is_kind_durable: Returns whether hosts announce the receiver as durable. This
+            is needed for the handler of a mixin, which durable and plain classes may share.
     """
     if isinstance(handler, Marked) and (
         handler.is_durable or (handler.may_be_durable and is_kind_durable())
@@ -128,7 +131,7 @@ def _durable_event(handler: Marked, method: str) -> str:
         raise TypeError(
             f"{method} needs a handler of a DurableEntity, "
             f"not {handler.owner or '…'}.{handler.event}; write "
-            f"ref.{handler.handler.mark}(…), or let the class inherit from DurableEntity"
+            f"ref.{handler.handler.decorator}(…), or let the class inherit from DurableEntity"
         )
     return handler.event
 

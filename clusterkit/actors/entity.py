@@ -11,8 +11,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, Protocol, cast as typed
 
 from clusterkit.actors.callables import is_async
 from clusterkit.actors.class_keywords import take_kind
-from clusterkit.actors.no_process import NoProcess
-from clusterkit.actors.server import GenServer, reserve
+from clusterkit.actors.server import GenServer, NoProcess, reserve
 from clusterkit.actors.tasks import check_durable_tasks
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
@@ -23,15 +22,15 @@ from clusterkit.wire.registration import register_conversion
 if TYPE_CHECKING:
     from datetime import time, tzinfo
 
-_OWN: Final = frozenset(
+_RESERVED: Final = frozenset(
     {"key", "idle", "dump", "load", "merge", "save"}
     | {"remind", "cancel_reminder", "list_reminders", "handle_reminder"}
 )
 """Names that a handler cannot have, because `Entity` uses them."""
 
 REMIND: Final = "_remind"
-"""The call that lets an entity handle a reminder, if that is due. It has the name. The
-answer is True; 0.1.0 has no cron reminders, and answers None."""
+"""The call that makes an entity handle a reminder if it is due. Its argument is the
+reminder's name. The answer is True; 0.1.0 has no cron reminders, and answers None."""
 
 
 @frozen
@@ -57,7 +56,8 @@ class Reminder:
     zone: str | None = None
 
 
-# So that a handler can return its reminders. Applications keep the plain name.
+# This lets a handler return its reminders. The prefix leaves the name `Reminder` free
+# for the classes of applications.
 register_conversion(
     Reminder,
     "clusterkit.Reminder",
@@ -139,7 +139,7 @@ class Entity(GenServer):
         else:
             super().__init_subclass__(**kwargs)
         cls._clusterkit_process = typed("Any", NoProcess(cls, is_entity=True))
-        for name in sorted(_OWN.intersection(cls._clusterkit_handlers)):
+        for name in sorted(_RESERVED.intersection(cls._clusterkit_handlers)):
             raise ConfigError(
                 f"a handler of {cls.__qualname__} cannot have the name {name!r}: it is "
                 "used by Entity; rename the handler"
@@ -231,7 +231,8 @@ class Entity(GenServer):
         Cancellation:
             The value may be saved or not, so the entity ends as after `NotSaved`.
         """
-        await self._clusterkit_runner.ask(self, _keeper(self).save_with_reminders, self)
+        backend = _backend(self)
+        await self._clusterkit_runner.ask(self, backend.save_with_reminders, self)
 
     async def remind(
         self,
@@ -289,18 +290,16 @@ class Entity(GenServer):
             The reminder may be set or not.
         """
         times = at, after, every, zone
-        await self._clusterkit_runner.ask(
-            self, _keeper(self).set_reminder, self, name, times
-        )
+        backend = _backend(self)
+        await self._clusterkit_runner.ask(self, backend.set_reminder, self, name, times)
 
     async def cancel_reminder(self, name: str) -> None:
         """Remove the reminder `name`, if there is one, even if it is due already.
 
         Errors and cancellation are as for `remind`.
         """
-        await self._clusterkit_runner.ask(
-            self, _keeper(self).cancel_reminder, self, name
-        )
+        backend = _backend(self)
+        await self._clusterkit_runner.ask(self, backend.cancel_reminder, self, name)
 
     async def list_reminders(self) -> tuple[Reminder, ...]:
         """Return the reminders of this entity, the earliest first.
@@ -313,7 +312,7 @@ class Entity(GenServer):
         Cancellation:
             Ends the wait.
         """
-        return await self._clusterkit_runner.ask(self, _keeper(self).list_reminders)
+        return await self._clusterkit_runner.ask(self, _backend(self).list_reminders)
 
     async def handle_reminder(self, reminder: Reminder) -> None:
         """Handle a reminder that is due, in its turn among the messages.
@@ -365,5 +364,5 @@ class Keeper(Protocol):
         """Return the reminders of the key."""
 
 
-def _keeper(entity: Entity) -> Keeper:
+def _backend(entity: Entity) -> Keeper:
     return typed("Keeper", entity._clusterkit_process)  # noqa: SLF001

@@ -52,25 +52,25 @@ class FeedKeeper(Protocol):
     """Serves the watchers of one node's actors; its `Runtime` has it as `feeds`."""
 
     def publish(self, process: Any, feed: str, data: bytes) -> None:
-        """Send an encoded event, when the turn that has published it counts."""
+        """Send an encoded event once the turn that has published it has succeeded."""
 
     def names(self, actor: str, feed: str) -> frozenset[str]:
         """Return the names of the watchers of a feed."""
 
     def watches(self, actor: str) -> dict[str, int]:
-        """Return how many processes watch each feed of an actor, if any do."""
+        """Return the number of watching processes for each watched feed of an actor."""
 
     def outdated(self, actor: str) -> None:
         """Send new snapshots, since the state has changed without an event."""
 
     def began(self, process: Any) -> None:
-        """Note that a run of an actor has passed its `init`."""
+        """Note that an instance of an actor has finished its `init`."""
 
     def ended(self, process: Any, reason: str) -> None:
-        """Note that a run has ended; with `gone`, that no further one follows."""
+        """Note that an instance has ended. The reason `gone` means that none follows."""
 
     def refused(self, process: Any, error: Exception) -> None:
-        """Note that an actor which does not run fails its calls with an error."""
+        """Note that an actor is not running, and that its calls fail with `error`."""
 
 
 class Feed(Generic[S_contra, E_co]):
@@ -159,7 +159,7 @@ class Publisher(Generic[E]):
 if TYPE_CHECKING:
 
     class FeedMethod(Generic[S_co, E]):
-        """What type checkers take a `Feed` for, so that a subclass may override it."""
+        """The static type of a `Feed`. It lets a subclass override the feed."""
 
         @overload
         def __get__(
@@ -226,7 +226,7 @@ def feeds_of(cls: type) -> Mapping[str, Feed[Any, Any]]:
     return _feeds_in(cls.__mro__)
 
 
-@lru_cache(maxsize=256)  # each watch asks
+@lru_cache(maxsize=256)  # this is called for each new watch
 def _feeds_in(classes: tuple[type, ...]) -> dict[str, Feed[Any, Any]]:
     members = {k: v for base in reversed(classes) for k, v in vars(base).items()}
     return {k: v for k, v in members.items() if isinstance(v, Feed)}

@@ -34,12 +34,12 @@ class WrongMark(NoSuchHandler, TypeError):
     """
 
 
-def not_a_handler(thing: object, mark: str) -> TypeError:
+def not_a_handler(thing: object, decorator: str) -> TypeError:
     """Return the error for a call, cast or stream of something that it does not take.
 
     Args:
         thing: What was given in place of a handler.
-        mark: The decorator that the handler needs: `call`, `cast` or `stream`.
+        decorator: The decorator that the handler needs: `call`, `cast` or `stream`.
     """
     if isinstance(thing, str):
         return TypeError(
@@ -47,25 +47,25 @@ def not_a_handler(thing: object, mark: str) -> TypeError:
             "to use names, call node.call(target, event, …) or node.cast"
         )
     if isinstance(thing, Marked):
-        other, name = thing.handler.mark, f"{thing.owner or '…'}.{thing.event}"
+        other, name = thing.handler.decorator, f"{thing.owner or '…'}.{thing.event}"
         return WrongMark(
-            f"{name} is a {other}, not a {mark}; write ref.{other}({name}, …)"
+            f"{name} is a {other}, not a {decorator}; write ref.{other}({name}, …)"
         )
     if iscoroutine(thing):
         name = thing.__qualname__
         return TypeError(
             f"{name}(…) was called here, and its coroutine is not a handler; write "
-            f"ref.{mark}({name}, …), with the arguments after the handler"
+            f"ref.{decorator}({name}, …), with the arguments after the handler"
         )
     handler = _handler_of_method(thing)
     if handler is not None:
         name = f"{type(thing.__self__).__name__}.{handler.event}"  # type: ignore[attr-defined]
         return TypeError(
             f"a reference needs the handler of the class, not the method of an "
-            f"instance; write ref.{handler.mark}({name}, …)"
+            f"instance; write ref.{handler.decorator}({name}, …)"
         )
     name = getattr(thing, "__qualname__", repr(thing))
-    return TypeError(f"{name} is not marked @{mark}")
+    return TypeError(f"{name} is not marked @{decorator}")
 
 
 def _handler_of_method(thing: object) -> Handler | None:
@@ -73,33 +73,33 @@ def _handler_of_method(thing: object) -> Handler | None:
     cls = type(getattr(thing, "__self__", None))
     table: dict[str, Handler] = getattr(cls, "_clusterkit_handlers", {})
     function = getattr(thing, "__func__", None)
-    marks = (getattr(cls, event) for event in table)
-    handlers = (mark.handler for mark in marks)
+    handlers = (getattr(cls, event).handler for event in table)
     return next((h for h in handlers if h.function is function), None)
 
 
-def unknown_handler(server: GenServer, event: str, mark: str) -> NoSuchHandler:
+def unknown_handler(server: GenServer, event: str, decorator: str) -> NoSuchHandler:
     """Return the error for an event without a handler, with the names that exist.
 
     Args:
         server: The actor.
         event: The event in the message.
-        mark: The decorator that the handler would have: `call`, `cast` or `stream`.
+        decorator: The decorator that the handler would have: `call`, `cast` or `stream`.
     """
     event = event[:MAX_TEXT]
-    names = [n for n, h in server._clusterkit_handlers.items() if h.mark == mark]  # noqa: SLF001
-    near = did_you_mean(event, names[:MAX_COMPARED], key=str)
+    handlers = server._clusterkit_handlers  # noqa: SLF001
+    names = [name for name, each in handlers.items() if each.decorator == decorator]
+    hint = did_you_mean(event, names[:MAX_COMPARED], key=str)
     cls = type(server)
-    text = f"{cls.__name__} has no @{mark} handler {event!r}"
+    text = f"{cls.__name__} has no @{decorator} handler {event!r}"
     if isfunction(getattr_static(cls, event, None)):
-        near = ""
+        hint = ""
         text = (
-            f"{cls.__name__}.{event} is not marked @{mark}, or not by its first "
+            f"{cls.__name__}.{event} is not marked @{decorator}, or not by its first "
             "decorator"
         )
-    text += near
+    text += hint
     if names:
         more = ", …" if len(names) > MAX_SHOWN else ""
         shown = ", ".join(name[:MAX_TEXT] for name in names[:MAX_SHOWN])
-        text += f"{'' if near else '.'} It has: {shown}{more}"
+        text += f"{'' if hint else '.'} It has: {shown}{more}"
     return NoSuchHandler(text)

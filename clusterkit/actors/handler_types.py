@@ -1,11 +1,11 @@
-"""What type checkers take decorated methods for; nothing imports this at run time.
+"""The static types of decorated methods; nothing imports this at run time.
 
 `@call` returns a `CallHandler`, whose `__get__` gives the handler on the class and the
 bound method on an instance. For a type checker it returns a `CallMethod` with the same
 `__get__`. That is covariant in the actor and in the whole type of the method, so that a
 subclass may override a handler under the rules for any other method.
 
-Python's types cannot map the methods of a class, so proxies borrow these two views. An
+Python's types cannot map the methods of a class, so proxies reuse these two types. An
 async proxy is typed as an instance, where the result of a plain handler can be awaited.
 A blocking proxy is typed as the class, where a handler can be called without an actor.
 """

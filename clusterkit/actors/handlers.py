@@ -29,7 +29,7 @@ from clusterkit.actors.callables import (
     unfit,
     yields,
 )
-from clusterkit.actors.stream_generators import send_yielded
+from clusterkit.actors.stream import send_yielded
 from clusterkit.actors.time_limits import check_time_limit, within
 from clusterkit.errors import BadArguments, ConfigError
 from clusterkit.introspection import signature_of
@@ -81,10 +81,11 @@ class Handler:
             nursery.
         cancellable: Whether it is cancelled when its caller gives up.
         time_limit: Seconds after which it is cancelled; None if none were given.
-        calls: Numbers of positional arguments with which a shortcut may run it for a
-            call, without further checks. Empty if none may.
+        calls: Numbers of positional arguments with which the fast path may run it for a
+            call, without further checks. Empty if the fast path must not run it.
         casts: The same for casts.
-        checked: The same handler with a check of types, once `checked` has made it.
+        checked: The same handler with a check of its arguments' types; None until
+            `actors.typecheck` has made it.
     """
 
     __slots__ = (
@@ -128,18 +129,18 @@ class Handler:
         self.bound = bound
         self.is_stream = is_stream
         if not (is_stream if self.yields else self.is_plain or is_async(function)):
-            raise unfit(function, self.mark)
+            raise unfit(function, self.decorator)
         self._signature = signature_of(function)
-        counts = _NEVER if has_options or bound else _counts(self._signature)
+        counts = _NEVER if has_options or bound else _argument_counts(self._signature)
         self.calls: Container[int] = counts if is_call else _NEVER
         self.casts: Container[int] = _NEVER if is_call else counts
         self.checked: Handler | None = None
 
     def __repr__(self) -> str:
-        return f"<{self.mark} {self.event}>"
+        return f"<{self.decorator} {self.event}>"
 
     @property
-    def mark(self) -> str:
+    def decorator(self) -> str:
         """The name of its decorator: `call`, `cast` or `stream`."""
         if self.is_stream:
             return "stream"
@@ -147,11 +148,11 @@ class Handler:
 
     @property
     def parameters(self) -> list[inspect.Parameter]:
-        """The parameters that callers give, with the classes that are defined by now."""
-        return list(signature_of(self.function).parameters.values())[self._given :]
+        """The parameters that callers give. Their annotations are resolved at each use."""
+        return list(signature_of(self.function).parameters.values())[self._leading :]
 
     @property
-    def _given(self) -> int:
+    def _leading(self) -> int:
         """How many arguments come before those of the caller: the actor, a stream."""
         return (not self.bound) + (self.is_stream and not self.yields)
 
@@ -176,12 +177,12 @@ class Handler:
         if not kwargs and len(args) in (self.calls if self.is_call else self.casts):
             return
         try:
-            self._signature.bind(*(None,) * self._given, *args, **(kwargs or {}))
+            self._signature.bind(*(None,) * self._leading, *args, **(kwargs or {}))
         except TypeError as error:
             raise BadArguments(str(error)) from None
 
 
-def _counts(signature: inspect.Signature) -> Container[int]:
+def _argument_counts(signature: inspect.Signature) -> Container[int]:
     """Return the numbers of positional arguments that a method accepts, without `self`.
 
     There are none if it has a keyword-only parameter without a default. The result is a
@@ -215,8 +216,8 @@ class Marked:
         event: The name that callers use: that of the attribute, once it is one.
         owner: The name of the class that it is an attribute of; "" before that.
         is_durable: Whether it is the handler of a `DurableEntity`.
-        durable_copy: What a `DurableEntity` that inherits it from a plain class has in
-            its place; None if there is no such class.
+        durable_copy: A copy with `is_durable` set, for each `DurableEntity` that inherits
+            the handler from a plain class; None if there is no such entity.
         may_be_durable: Whether a `DurableEntity` defines or inherits it.
     """
 
@@ -237,8 +238,8 @@ class Marked:
     def __set_name__(self, owner: type, name: str) -> None:
         """Take the name of the attribute as the event.
 
-        The function may have another name, as a decorator may have made it. A handler
-        that has its name already keeps it, and the class gets a copy with the new one.
+        The function may have another name, as a decorator may have made it. If the
+        handler has a name already, it keeps that, and the class gets a renamed copy.
         """
         named = self
         if self.owner and name != self.event:
@@ -252,8 +253,8 @@ class Marked:
         named.durable_copy = None
         named.event = named.handler.event = name
 
-    def note_durable_heir(self) -> None:
-        """Note that a `DurableEntity` has this handler, which a plain class may define."""
+    def note_durable_subclass(self) -> None:
+        """Note that a `DurableEntity` defines this handler, or inherits it."""
         if not self.may_be_durable:
             self.may_be_durable = True
             durable = copy(self)
@@ -269,19 +270,19 @@ class Marked:
         if not hasattr(type(actor), "_clusterkit_handlers"):
             name = f"{self.owner or '…'}.{self.event}"
             raise TypeError(
-                f"{name} is a handler; write ref.{self.handler.mark}({name}, …)"
+                f"{name} is a handler; write ref.{self.handler.decorator}({name}, …)"
             )
         return self.handler.function(actor, *args, **kwargs)
 
     def check_name(self, name: str) -> None:
         """Check the name of the attribute.
 
-        An alias such as `_fetch = Base.fetch` may be private, as its function is not.
+        An alias such as `_fetch = Base.fetch` may be private, because its function is public.
 
         Raises:
             ConfigError: The method is private, or `GenServer` uses its name.
         """
-        if _is_taken(name):
+        if _is_reserved(name):
             event_name(self.handler.function.__name__)
 
     def _method_of(self, instance: object) -> Any:
@@ -514,19 +515,19 @@ def event_name(event: str) -> str:
         raise ConfigError(
             f"write the name of the event, as in on_call('hello'), not {event!r:.100}"
         )
-    if _is_taken(event):
+    if _is_reserved(event):
         raise ConfigError(
             f"a handler cannot have the name {event!r}: it is private or GenServer's"
         )
     return event
 
 
-def _is_taken(event: str) -> bool:
+def _is_reserved(event: str) -> bool:
     return event.startswith("_") or event in LIFECYCLE or not event
 
 
 def event_of(function: Callable[..., Any]) -> str:
-    """Return the event of a decorated function until it is the attribute of a class.
+    """Return the name of a function, which is its event until `__set_name__` runs.
 
     Raises:
         ConfigError: The function has no name.
@@ -538,11 +539,7 @@ def event_of(function: Callable[..., Any]) -> str:
 
 
 def no_event(thing: object) -> TypeError:
-    """Return the error for something that is not the name of an event.
-
-    Args:
-        thing: What was given in place of the name.
-    """
+    """Return the error for something that is not the name of an event."""
     handler = getattr(thing, "handler", None)
     if isinstance(handler, Handler):
         return TypeError(

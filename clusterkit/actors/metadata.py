@@ -51,7 +51,7 @@ def checked(entries: dict[str, str]) -> dict[str, str]:
 
 
 def received(entries: object) -> Metadata:
-    """Return what a peer has sent as metadata; if it is not valid, none."""
+    """Return the metadata that a peer has sent; empty if it is not valid."""
     return Metadata(entries if _is_valid(entries) else ())
 
 
@@ -66,7 +66,7 @@ def metadata_of(record: Record) -> Metadata:
 
 
 def stamp(records: list[Record], now: float) -> None:
-    """Note when those messages have arrived that carry metadata."""
+    """Record the time of arrival in each message that carries metadata."""
     for record in records:
         field = _FIELD.get(record[m.KIND])
         if field is not None and len(record) > field:

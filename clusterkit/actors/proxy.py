@@ -27,7 +27,7 @@ S = TypeVar("S", bound=GenServer)
 class Proxy:
     """The base class of all proxies.
 
-    Type checkers take a proxy for the actor itself, so they also accept uses that cannot
+    Type checkers see a proxy as the actor itself, so they also accept uses that cannot
     work. Each of these raises an error that says why, before anything is sent.
     """
 
@@ -98,7 +98,7 @@ class Proxies:
         makers = self._durable_methods if is_durable_class(cls) else self._methods
         methods = {}
         for event, handler in cls._clusterkit_handlers.items():
-            methods[event] = method = makers[handler.mark](event, cls)
+            methods[event] = method = makers[handler.decorator](event, cls)
             method.__name__, method.__doc__ = event, handler.function.__doc__
             method.__qualname__ = f"<proxy of {name}>.{event}"
         return type(f"{name}Proxy", (Proxy,), {**body, **methods})
@@ -117,7 +117,7 @@ def check_alone(ref: object, at: str | None, key: str | None) -> None:
 
 
 def _sender(ref: ActorRef[Any]) -> Any:
-    """Return what sends for a reference in the present thread, as in `ActorRef`."""
+    """Return the runtime, or its stand-in for code that is not on the node's trio loop."""
     runtime = ref._runtime  # noqa: SLF001
     return runtime if runtime.thread.ours else runtime.foreign
 

@@ -248,30 +248,30 @@ class ActorRef(Generic[S_co]):
         self, key: str | None, handler: Any, args: Any, kwargs: Any
     ) -> Coroutine[Any, Any, None]:
         event = posted_event(handler, self.name, self.node)
-        terms = Terms(self._timeout, key, is_post=True)
+        options = Terms(self._timeout, key, is_post=True)
         if current_turn.get() is not None:
             post = self._runtime.durable.turn_post(
                 self.name, handler, args, kwargs, key
             )
-            # At once: a turn that forgets the `await` must not commit without its post.
+            # Join now: a turn that forgets the `await` must not commit without its post.
             if post.join():
                 return _joined(post)
             if post.needs_view:
-                return self._post_with_view(post, event, args, kwargs, terms)
-        return self._call(event, args, kwargs, terms)
+                return self._post_after_finding_host(post, event, args, kwargs, options)
+        return self._call(event, args, kwargs, options)
 
-    async def _post_with_view(
-        self, post: TurnPost, event: str, args: Any, kwargs: Any, terms: Terms
+    async def _post_after_finding_host(
+        self, post: TurnPost, event: str, args: Any, kwargs: Any, options: Terms
     ) -> None:
         with suppress(HostFound):
-            await self._call(event, (), {}, terms._replace(is_probe=True))
+            await self._call(event, (), {}, options._replace(is_probe=True))
         if not post.join():
-            await self._call(event, args, kwargs, terms)
+            await self._call(event, args, kwargs, options)
 
     def _call(self, event: str, *message: Any) -> Coroutine[Any, Any, Any]:
         runtime = self._runtime
-        here = runtime if runtime.thread.ours else runtime.foreign
-        return here.call(self.node, self.name, event, *message)
+        sender = runtime if runtime.thread.ours else runtime.foreign
+        return sender.call(self.node, self.name, event, *message)
 
     def stream(
         self, handler: StreamHandler[S_co, P, R], /, *args: P.args, **kwargs: P.kwargs
@@ -312,10 +312,9 @@ class ActorRef(Generic[S_co]):
         if not isinstance(handler, StreamHandler):
             raise not_a_handler(handler, "stream")
         runtime = self._runtime
-        here = runtime if runtime.thread.ours else runtime.foreign
-        return here.stream(
-            self.node, self.name, handler.event, args, kwargs, self._timeout
-        )
+        sender = runtime if runtime.thread.ours else runtime.foreign
+        event, timeout = handler.event, self._timeout
+        return sender.stream(self.node, self.name, event, args, kwargs, timeout)
 
     def subscribe(
         self,
@@ -357,9 +356,9 @@ class ActorRef(Generic[S_co]):
             watch, and middleware sees only that. They also share each value, so do not
             change it.
         """
-        terms = watch_terms((self.node, self.name), feed, since, who, self._timeout)
+        options = watch_terms((self.node, self.name), feed, since, who, self._timeout)
         runtime = self._runtime
-        return (runtime if runtime.thread.ours else runtime.foreign).subscribe(terms)
+        return (runtime if runtime.thread.ours else runtime.foreign).subscribe(options)
 
     def cast(
         self, handler: CastHandler[S_co, P], /, *args: P.args, **kwargs: P.kwargs
@@ -403,7 +402,7 @@ class ActorRef(Generic[S_co]):
             `trio.Cancelled` was not sent.
         """
         burst = self._burst
-        if burst is not None:  # a shortcut, which `quick_casts` has left here
+        if burst is not None:  # a fast path for repeated casts, set by `quick_casts`
             if not kwargs and (done := burst(handler, args)) is not None:
                 return done
             self._burst = None
@@ -415,8 +414,8 @@ class ActorRef(Generic[S_co]):
             return quick.cast(
                 self.node, self.name, handler.event, args, kwargs, self, handler
             )
-        here = runtime if runtime.thread.ours else runtime.foreign
-        return here.cast(self.node, self.name, handler.event, args, kwargs)
+        sender = runtime if runtime.thread.ours else runtime.foreign
+        return sender.cast(self.node, self.name, handler.event, args, kwargs)
 
     def cast_nowait(
         self, handler: CastHandler[S_co, P], /, *args: P.args, **kwargs: P.kwargs
@@ -434,19 +433,19 @@ class ActorRef(Generic[S_co]):
         if not isinstance(handler, CastHandler) or handler.may_be_durable:  # type: ignore[redundant-expr]
             check_cast(handler, self._is_kind_durable)
         runtime = self._runtime
-        here = runtime if runtime.thread.ours else runtime.foreign
-        here.cast_nowait(self.node, self.name, handler.event, args, kwargs)
+        sender = runtime if runtime.thread.ours else runtime.foreign
+        sender.cast_nowait(self.node, self.name, handler.event, args, kwargs)
 
     def _is_kind_durable(self) -> bool:
         return self.node == OWNER and self._runtime.durable.is_durable(self.name)
 
 
 async def _joined(post: TurnPost) -> None:
-    """Be what the sender of a post awaits in a turn."""
+    """The coroutine that `post` returns for a post that has joined its turn already."""
     await post.give_way()
 
 
-# Python names a coroutine that is never awaited as its function is named.
+# Python's warning about a coroutine that was never awaited shows this name.
 _joined.__qualname__ = "ActorRef.post"
 
 
@@ -478,8 +477,8 @@ class IdempotentRef(Keyed, Generic[S_co]):
             As for `ActorRef.call`.
         """
         ref = self._ref
-        terms = Terms(ref._timeout, self.key)  # noqa: SLF001
-        return ref._call(keyed_event(handler), args, kwargs, terms)  # noqa: SLF001
+        options = Terms(ref._timeout, self.key)  # noqa: SLF001
+        return ref._call(keyed_event(handler), args, kwargs, options)  # noqa: SLF001
 
     def post(
         self,

@@ -1,4 +1,4 @@
-"""`Runner`: how the node enters the code of an actor, and how that code gets back.
+"""`Runner`: how the node calls the methods of an actor, and how they call the node.
 
 On trio these are plain calls. `aio.runner` has the runner for asyncio.
 """
@@ -32,7 +32,7 @@ class Runner:
         return factory
 
     def adapt(self, handler: Handler) -> Handler:
-        """Return the handler that the message loop runs for a marked function."""
+        """Return the handler that the message loop runs for a decorated method."""
         return handler
 
     def run(

@@ -19,17 +19,18 @@ if TYPE_CHECKING:
 def is_secret(cls: type[GenServer], event: str | None) -> bool:
     """Return whether a class, or one of its bases, keeps an event secret.
 
-    A mistake hides more, never less. If the marker names anything but handlers, all
-    events are secret. So is an event without a handler: its sender may have misspelt it.
+    A mistake hides more, never less. If `__clusterkit_secret__` names anything but
+    handlers, all events are secret. So is an event without a handler: its sender may have
+    misspelt it.
     """
     handlers = cls._clusterkit_handlers
     for base in cls.__mro__:
-        marked = vars(base).get("__clusterkit_secret__", False)
-        if marked is False:
+        secret = vars(base).get("__clusterkit_secret__", False)
+        if secret is False:
             continue
-        if not isinstance(marked, (set, frozenset, tuple, list)) or event in marked:
+        if not isinstance(secret, (set, frozenset, tuple, list)) or event in secret:
             return True
-        if not all(isinstance(n, str) and n in handlers for n in (event, *marked)):
+        if not all(isinstance(n, str) and n in handlers for n in (event, *secret)):
             return True
     return False
 

@@ -1,23 +1,25 @@
-"""`GenServer`, the base class of actors.
+"""`GenServer`, the base class of actors, and the `Caller` and `Down` that it receives.
 
 The state is kept in attributes. That is safe because an actor runs one handler at a
 time. The behaviour is that of Erlang's gen_server, but each event has a method of its
-own instead of a clause of `handle_call`. `process` and `loop` run the actors.
+own instead of a clause of `handle_call`. `runtime.process` runs the actors.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from contextvars import ContextVar
+from inspect import currentframe
+from traceback import walk_stack
 from typing import TYPE_CHECKING, Any, ClassVar, Literal, TypeVar, cast as typed
 
 from clusterkit.actors.class_options import check_settings
 from clusterkit.actors.handler_errors import unknown_handler
 from clusterkit.actors.handlers import Handler, Marked, event_name, own_handlers
 from clusterkit.actors.metadata import metadata_of
-from clusterkit.actors.no_process import NoProcess
 from clusterkit.actors.runner import ON_TRIO, Runner
 from clusterkit.actors.tasks import TaskSpec, current_run, specs_of
+from clusterkit.frozen import frozen
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
@@ -86,6 +88,72 @@ class Caller:
         self._runtime.thread.require()
         self.answered = True
         self._runtime.inbound_calls.reply_now(self.origin, self._record, value)
+
+
+@frozen
+class Down:
+    """Reports to `handle_info` that a monitored actor or node has stopped.
+
+    Attributes:
+        monitor: The number that `monitor` or `monitor_node` returned.
+        target: The actor, as it was given to `monitor`, or the node, as `@name`.
+        reason: For an actor: `normal`, `shutdown`, or the name of the exception that it
+            crashed with; `noproc` if there was no such actor; `busy` if this node has
+            too many monitors there; `noconnection` if the node is down, while the actor
+            may still run. For a node: `noconnection`, or `restarted` if another process
+            has its name now.
+    """
+
+    monitor: int
+    target: str
+    reason: str
+
+
+class NoProcess:
+    """Replaces the process of an actor that does not run; each use raises an error."""
+
+    _cls: type = object  # `copy` reads attributes of an object before it sets them
+    _is_entity = False
+
+    def __init__(self, cls: type, *, is_entity: bool = False) -> None:
+        self._cls = cls
+        self._is_entity = is_entity
+
+    def __getattr__(self, _: str) -> Any:
+        raise self.error()
+
+    def error(self, in_constructor: str = "") -> AttributeError:
+        """Return the error that says why the actor has no node yet.
+
+        Args:
+            in_constructor: The text for a use in `__init__`, in place of the usual one.
+        """
+        name = self._cls.__name__
+        if _is_constructing(self._cls):
+            return AttributeError(
+                in_constructor
+                or f"{name} has a node, a name and a caller when it runs, not in "
+                "__init__ yet; use it in init() or later"
+            )
+        if self._is_entity:
+            return AttributeError(
+                f"this {name} is a plain object, and what it uses here needs a node; in a "
+                f"@simulated test, get one that runs with `await sim.entity({name})`. "
+                "There clusterkit.now() tells the time, and sim.skip moves it"
+            )
+        return AttributeError(
+            f"this {name} is a plain object, and what it uses here needs a node; run it "
+            f'with `await node.start("name", {name})`. In a @simulated test, '
+            '`await sim.start("a")` returns a node'
+        )
+
+
+def _is_constructing(cls: type) -> bool:
+    """Return whether the caller runs in the constructor of the class."""
+    found = (vars(base).get("__init__") for base in cls.__mro__)
+    codes = [getattr(function, "__code__", None) for function in found]
+    frames = walk_stack(currentframe())
+    return any(frame.f_code is code for frame, _ in frames for code in codes)
 
 
 class GenServer:
@@ -172,7 +240,7 @@ class GenServer:
                     member.check_name(name)
                     table[name] = cls._clusterkit_runner.adapt(member.handler)
                 elif name in table:
-                    del table[name]  # overridden by something unmarked
+                    del table[name]  # overridden by something that is not a handler
         cls._clusterkit_handlers = table
         cls._clusterkit_tasks = specs_of(cls)
         cls._clusterkit_process = typed("Process", NoProcess(cls))
@@ -408,7 +476,7 @@ def _adding(server: GenServer, event: str, *, is_call: bool) -> Callable[[H], H]
 
 
 def reserve(cls: type[GenServer], name: str) -> None:
-    """Let a property of a class say that it cannot be set, and what to do instead.
+    """Make an assignment to a property raise an error that says what to do instead.
 
     A type checker would accept assignments if the class itself had a setter.
     """
@@ -424,7 +492,7 @@ def reserve(cls: type[GenServer], name: str) -> None:
 class _FormerName:
     """A name that an attribute had in earlier releases, for programs that read it.
 
-    Applications may use it for themselves: many an actor has a `_process`.
+    Applications may use it for themselves: many actors have a `_process`.
     """
 
     def __init__(self, name: str) -> None:

@@ -1,7 +1,11 @@
-"""Streams as users see them: `Stream` in a handler, `OpenStream` for its caller."""
+"""Streams as users see them: `Stream` in a handler, `OpenStream` for its caller.
+
+`send_yielded` connects a handler that yields to its `Stream`.
+"""
 
 from __future__ import annotations
 
+from collections.abc import AsyncGenerator, Generator
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 from clusterkit.errors import ConfigError, StreamTooLong
@@ -227,3 +231,56 @@ def _check_limit(limit: object) -> None:
         raise ConfigError(
             f"limit must be a number of bytes, 0 or more, not {limit!r:.100}"
         )
+
+
+async def send_yielded(generator: object, out: Stream) -> Any:
+    """Run a generator to its end in this task, and send what it yields.
+
+    This runs `@stream` methods that yield: each `yield x` acts as `await out.send(x)`. So
+    an error of `send` is raised at the `yield`, and so is a cancellation. Merely closing
+    the generator would hide it from the generator's cancel scopes and nurseries.
+
+    Returns:
+        What it returns; None if it is asynchronous.
+
+    Raises:
+        TypeError: A decorator of the method has returned something else than a generator.
+    """
+    if isinstance(generator, AsyncGenerator):
+        return await _run_async(generator, out)
+    if isinstance(generator, Generator):
+        return await _run_plain(generator, out)
+    raise TypeError(
+        "a @stream method yields, but its decorator has returned a "
+        f"{type(generator).__name__}; let the decorator return a generator"
+    )
+
+
+async def _run_async(generator: AsyncGenerator[Any, None], out: Stream) -> None:
+    resume = generator.asend(None)
+    while True:
+        try:
+            message = await resume
+        except StopAsyncIteration:
+            return
+        try:
+            await out.send(message)
+        except BaseException as error:  # noqa: BLE001 - raised again at the `yield`
+            resume = generator.athrow(error)
+        else:
+            resume = generator.asend(None)
+
+
+async def _run_plain(generator: Generator[Any, None, Any], out: Stream) -> Any:
+    failure: BaseException | None = None
+    while True:
+        try:
+            message = next(generator) if failure is None else generator.throw(failure)
+        except StopIteration as end:
+            return end.value
+        try:
+            await out.send(message)
+        except BaseException as error:  # noqa: BLE001 - raised again at the `yield`
+            failure = error
+        else:
+            failure = None

@@ -33,7 +33,7 @@ class Update(Generic[E_co]):
     Args:
         value: The snapshot or the event.
         id: Its position in the feed.
-        is_snapshot: Which of both it is.
+        is_snapshot: Whether it is a snapshot.
 
     Attributes:
         value: What the feed's method returned, or what the actor published.
@@ -112,7 +112,11 @@ class Subscription(Generic[E_co]):
 
 
 class WatchTerms(NamedTuple):
-    """The checked arguments of `subscribe`; `since` is an epoch and a number."""
+    """The checked arguments of `subscribe`.
+
+    `since` has the two parts of an update's id: the epoch, which names one run of the
+    actor, and the number of the event.
+    """
 
     node: str
     actor: str
@@ -125,7 +129,7 @@ class WatchTerms(NamedTuple):
 def watch_terms(
     target: tuple[str, str], feed: object, since: object, who: object, timeout: object
 ) -> WatchTerms:
-    """Return the arguments of `ActorRef.subscribe`, or raise as that says."""
+    """Check and return the arguments of `ActorRef.subscribe`, which lists the errors."""
     if not isinstance(feed, Feed):
         raise TypeError(
             f"subscribe needs a method marked @feed, as an attribute of its class such "
@@ -141,7 +145,7 @@ def watch_terms(
         raise ConfigError(
             f"who must be valid text of 1 to {MAX_WHO} characters, not {who!r:.100}"
         )
-    # An id comes from a browser, so one that is not valid is no error of the program.
+    # An id may come from a browser, so an invalid one gets a snapshot, not an error.
     found = re.fullmatch(_ID, since or "")
     position = None if found is None else (found[1], int(found[2]))
     seconds = None if timeout is None else check_timeout(timeout)

@@ -132,12 +132,12 @@ class TaskStatistics(NamedTuple):
 
 
 class TaskSpec(NamedTuple):
-    """A task as one class has it.
+    """The definition of a task in one class.
 
     Attributes:
         name: The name of the attribute.
         function: The method.
-        signature: That of the method.
+        signature: The method's signature.
         durable: See `task`.
         grace: See `task`; in seconds.
         attempts: See `task`.
@@ -161,7 +161,7 @@ class TaskSpec(NamedTuple):
 
 
 def label(name: str, key: str) -> str:
-    """Return a task as messages name it."""
+    """Return the name of a task with its key, for errors and logs."""
     return f"{name}[{key!r:.100}]" if key else name
 
 
@@ -300,9 +300,9 @@ class TaskMethod(Generic[P]):
         """Mark a method as the hook that gets the `TaskRun` when the task has ended.
 
         It runs as a handler does, and may be a plain `def`. An error in it crashes the
-        actor. It may start the task again. It does not run for a task that is cut because
-        its actor stops, moves or crashes. A task that has ended by itself before that still
-        gets its hook, unless the actor has crashed.
+        actor. It may start the task again. It does not run for a task that is cancelled
+        because its actor stops, moves or crashes. A task that has ended by itself before that
+        still gets its hook, unless the actor has crashed.
 
         Args:
             hook: The method.
@@ -336,7 +336,7 @@ def specs_of(cls: type) -> dict[str, TaskSpec]:
             if isinstance(member, TaskMethod):
                 specs[name] = member.spec
             elif name in specs:
-                del specs[name]  # overridden by something unmarked
+                del specs[name]  # overridden by something that is not a task
     for base in reversed(cls.__mro__) if specs else ():
         for name, hook in _hooks_in(base).items():
             if name in specs:
@@ -345,7 +345,9 @@ def specs_of(cls: type) -> dict[str, TaskSpec]:
 
 
 def check_durable_tasks(cls: type[GenServer]) -> None:
-    """Check a class that is no mere base of others; those may be durable.
+    """Check that only a `DurableEntity` has durable tasks.
+
+    Do not call this for a mere base class, since its subclasses may be durable.
 
     Raises:
         ConfigError: It has a durable task, but is no `DurableEntity`.
@@ -469,12 +471,12 @@ def task(
     """
     seconds = _checked_options(durable, grace, attempts)
 
-    def mark(function: Any) -> TaskMethod[Any]:
+    def decorate(function: Any) -> TaskMethod[Any]:
         name, signature = _checked_name(function), signature_of(function)
         spec = TaskSpec(name, function, signature, durable, seconds, attempts)
         return TaskMethod(spec)
 
-    return mark if function is None else mark(function)
+    return decorate if function is None else decorate(function)
 
 
 def _checked_options(durable: object, grace: object, attempts: object) -> float:

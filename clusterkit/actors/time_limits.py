@@ -27,16 +27,16 @@ _RUNTIME: Final = frozenset({"clusterkit", "trio", "asyncio", "contextlib"})
 
 
 class AsyncioWait:
-    """The spot at which a trio task sleeps while a coroutine runs for it on asyncio."""
+    """The `custom_sleep_data` of a trio task that waits for a coroutine on asyncio."""
 
     __slots__ = ()
 
     coroutine: Any
 
     def all_awaited(self) -> dict[Task, list[Any]]:
-        """Return the coroutines of all asyncio tasks that each such trio task waits for.
+        """Return, for each waiting trio task, the coroutines of its asyncio tasks.
 
-        That looks at every task of the node's loop.
+        This scans every task of the node's loop.
         """
         raise NotImplementedError
 
@@ -44,8 +44,8 @@ class AsyncioWait:
 def awaitables(task: Task) -> Iterator[Any]:
     """Yield the coroutine of a task, what that awaits, and so on."""
     yield from chain(task.coro)
-    if isinstance(spot := task.custom_sleep_data, AsyncioWait):
-        yield from chain(spot.coroutine)
+    if isinstance(wait := task.custom_sleep_data, AsyncioWait):
+        yield from chain(wait.coroutine)
 
 
 def chain(coroutine: Any) -> Iterator[Any]:
@@ -90,7 +90,7 @@ def waiting_line(task: Task) -> str | None:
 
 
 def coroutine_line(coroutine: Any) -> str | None:
-    """Return the same for a coroutine, which may be one of asyncio."""
+    """Return where a coroutine of trio or asyncio waits, as `waiting_line` does."""
     return _line_of(chain(coroutine))
 
 
@@ -107,7 +107,7 @@ def raising_line(error: BaseException) -> str | None:
 def application_line(stack: Iterable[tuple[FrameType, int]]) -> str | None:
     """Return the innermost line of a stack that is not in a library.
 
-    If all of it is installed like a library, the outermost package is the application.
+    If the application is installed like a library, the outermost package counts as it.
     """
     lines = [(frame, n) for frame, n in stack if is_application(frame)]
     if not lines:
@@ -141,13 +141,10 @@ def check_time_limit(limit: object) -> float | None:
 async def within(limit: float, what: str, work: Awaitable[R]) -> R:
     """Await the application's code, and cancel it after `limit` seconds.
 
-    Args:
-        limit: Its `time_limit`.
-        what: Its name, for the error.
-        work: Its coroutine.
+    `what` names the handler or job in the error.
 
     Raises:
-        TimeoutError: It was cancelled for that. The text says where it waited.
+        TimeoutError: The time is over. The text says where it waited.
     """
     with trio.move_on_after(limit):
         try:

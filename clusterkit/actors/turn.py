@@ -1,8 +1,8 @@
 """The turn of a durable entity that the current task belongs to.
 
-A turn begins before those in front of it are committed. What it does directly, such as a
-call or a write to a table, waits for them: otherwise others could see a value that never
-counts.
+A turn may begin before the earlier turns are committed. Its side effects, such as a call
+or a write to a table, wait for those commits. Otherwise others could see a value that is
+undone later.
 """
 
 from __future__ import annotations
@@ -33,7 +33,10 @@ class HeldTurn(Protocol):
 
 
 def held_turn(context: Context | None = None) -> HeldTurn | None:
-    """Return the turn of a context, or of the current one, if it has to wait."""
+    """Return the turn of a context if its side effects have to wait; else None.
+
+    Without `context` it uses the current one.
+    """
     turn = current_turn.get() if context is None else context.get(current_turn)
     return turn if turn is not None and turn.is_held else None
 
@@ -42,7 +45,7 @@ async def earlier_turns() -> None:
     """In a turn of a durable entity, wait until the earlier changes are committed.
 
     Raises:
-        NotSaved: They were not.
+        NotSaved: Their commit has failed.
     """
     if (turn := held_turn()) is not None:
         await turn.wait_for_earlier()

@@ -11,7 +11,7 @@ from itertools import count
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from clusterkit.actors.addressing import node_name, parse_target
-from clusterkit.actors.down import Down
+from clusterkit.actors.server import Down
 from clusterkit.errors import ConfigError, NodeUnknown
 from clusterkit.names import OWNER, check_name
 from clusterkit.net.link import Link

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from clusterkit.actors.down import Down
+from clusterkit.actors.server import Down
 from clusterkit.errors import NodeDown
 
 if TYPE_CHECKING:

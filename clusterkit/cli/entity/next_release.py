@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, cast as typed
 
 from clusterkit.actors.durable import DurableEntity, state_codec
 from clusterkit.actors.entity import Entity
-from clusterkit.actors.no_process import NoProcess
 from clusterkit.actors.ref import ActorRef
 from clusterkit.actors.runner import class_of
+from clusterkit.actors.server import NoProcess
 from clusterkit.actors.typecheck.handlers import checked
 from clusterkit.config import MAX_MESSAGE
 from clusterkit.entities.durable.field_history import retired_of

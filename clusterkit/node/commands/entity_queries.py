@@ -72,5 +72,6 @@ def _keys(kind: Kind, limit: int) -> list[dict[str, Any]]:
 
 def _handlers(kind: Kind) -> dict[str, Any]:
     handlers = list(kind.cls._clusterkit_handlers.items())[:MAX_HANDLERS]  # noqa: SLF001
-    names = {by: [n for n, h in handlers if h.mark == by] for by in ("call", "cast")}
+    decorators = "call", "cast"
+    names = {by: [n for n, h in handlers if h.decorator == by] for by in decorators}
     return {"name": kind.name, **names}

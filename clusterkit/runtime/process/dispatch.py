@@ -78,16 +78,16 @@ def handler_for(loop: Loop, record: Record) -> Handler | None:
         NoSuchHandler: The actor takes no such message.
         BadArguments: The arguments do not fit the handler.
     """
-    event, mark = record[EVENT], MARKS[record[KIND]]
+    event, kind = record[EVENT], MARKS[record[KIND]]
     handler = loop.server._clusterkit_handlers.get(event)  # noqa: SLF001
     if handler is not None:
-        if handler.mark != mark:
-            raise NoSuchHandler(f"{event!r} is a {handler.mark}, not a {mark}")
+        if handler.decorator != kind:
+            raise NoSuchHandler(f"{event!r} is a {handler.decorator}, not a {kind}")
         handler.check(record[ARGS], record[KWARGS])
-    elif mark == "stream":
-        raise unknown_handler(loop.server, event, mark)
+    elif kind == "stream":
+        raise unknown_handler(loop.server, event, kind)
     elif (event.startswith("_") or event in LIFECYCLE) and (
-        mark == "cast" or event not in loop.own_calls
+        kind == "cast" or event not in loop.own_calls
     ):
         raise NoSuchHandler(
             f"{event[:MAX_TEXT]!r} is the actor's own: such names cannot be reached "

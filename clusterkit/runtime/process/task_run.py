@@ -4,7 +4,9 @@
            the method ends   the hook ends, or there is none to run
 
 The method runs in a trio task of the node, so it can begin in `init`, and the actor can
-leave it behind if it does not let itself be cancelled.
+abandon it if it ignores its cancellation.
+
+To *cut* a run is to cancel it without running its hook, as when its actor stops or moves.
 """
 
 from __future__ import annotations
@@ -39,19 +41,22 @@ CANCEL_SHARE: Final = 0.25
 shutdown is left for `terminate` and the last save."""
 
 MIN_CANCEL_LIMIT: Final = 0.25
-"""Seconds that it has even on a node that does not drain."""
+"""Seconds that a cancelled task has at least, even if `drain_timeout` is 0."""
 
 
 class NoTurn(BaseException):
-    """Ends a cancelled task that asks for a turn; its canceller may hold the actor."""
+    """Raised in a cancelled task that requests a turn.
+
+    The task must not wait, because the handler that has cancelled it may be waiting for it.
+    """
 
 
 class Run(TaskRun):
-    """A `TaskRun` with what its actor needs to know of it.
+    """A `TaskRun` with the state that the runtime needs to manage it.
 
     Attributes:
         tasks: The tasks of its actor.
-        spec: The task.
+        spec: The definition of the task.
         began: The time of its start.
         task: The trio task that runs the method, or waits for it on asyncio; None before
             and after that.
@@ -61,7 +66,7 @@ class Run(TaskRun):
         is_reported: Whether its hook has begun, or will not run.
         overdue: The error for a method that was cancelled and has not ended in time.
         stopped: Set when the method has ended, or is overdue.
-        finished: Set when the actor has done with it.
+        finished: Set when the hook has ended, or there is none to run.
     """
 
     def __init__(self, tasks: Tasks, spec: TaskSpec, key: str, attempt: int) -> None:
@@ -76,11 +81,11 @@ class Run(TaskRun):
         self.stopped, self.finished = trio.Event(), trio.Event()
         self._scope = trio.CancelScope()
         self._coroutine: object = None
-        self._limit: Timer | None = None
+        self._cancel_timer: Timer | None = None
 
     @property
     def label(self) -> str:
-        """The task and its key, as messages name them."""
+        """The name of the task with its key, for errors and logs."""
         return label(self.name, self.key)
 
     def turn(self) -> AbstractAsyncContextManager[None]:
@@ -97,7 +102,7 @@ class Run(TaskRun):
             self._refuse_turns()
             runtime = self.tasks.process.runtime
             limit = max(runtime.config.drain_timeout * CANCEL_SHARE, MIN_CANCEL_LIMIT)
-            self._limit = runtime.timers.call_after(
+            self._cancel_timer = runtime.timers.call_after(
                 limit, partial(self._abandon, limit)
             )
 
@@ -125,7 +130,7 @@ class Run(TaskRun):
         process, server = self.tasks.process, self.tasks.server
         process.own_context()
         current_run.set(self)
-        current_task_turn.set(None)  # of the task that has started it
+        current_task_turn.set(None)  # it may be inherited from the starting task
         self.task = trio.lowlevel.current_task()
         self.tasks.by_task[self.task] = self
 
@@ -147,12 +152,13 @@ class Run(TaskRun):
                         raise rest from None
         finally:
             del self.tasks.by_task[self.task]
-            # Both lead back here. In a cycle, the actor would wait for the collector.
+            # Both refer to this frame. That cycle would keep the actor in memory until
+            # the garbage collector runs.
             rest = self.task = None
-            if self._limit is not None:
-                self._limit.cancel()
+            if self._cancel_timer is not None:
+                self._cancel_timer.cancel()
         self.outcome = self.outcome or "cancelled"
-        self._refuse_turns()  # of asyncio tasks that it has left behind
+        self._refuse_turns()  # asyncio tasks that the method started may still wait
         if not self.stopped.is_set():
             self.stopped.set()
             self.tasks.stopped(self)

@@ -1,7 +1,8 @@
-"""`TaskTurn`: the block of `run.turn()`, for which an actor handles no message.
+"""`TaskTurn`: the block of `run.turn()`, during which an actor handles no message.
 
-The task queues a step in the mailbox. When the loop takes that step, it lets the block
-begin and waits for its end. So the block is one message to everything that watches the loop.
+The task queues a callback in the mailbox. When the message loop runs that callback, it lets
+the block begin and waits for its end. So the rest of the runtime sees the block as one
+message.
 """
 
 from __future__ import annotations
@@ -22,11 +23,13 @@ if TYPE_CHECKING:
 
 
 class TaskTurn:
-    """One turn of a task. `lend` runs in the actor's task, the rest in that of the block.
+    """One turn of a task.
+
+    `lend` runs in the actor's trio task. The other methods run in that of the block.
 
     Attributes:
-        run: The task.
-        is_open: Whether the block has the actor.
+        run: The run of the task that has requested the turn.
+        is_open: Whether the block is running, while the message loop waits for it.
         task: The trio task that runs the block, or waits for it on asyncio.
     """
 
@@ -45,7 +48,7 @@ class TaskTurn:
         self._require_possible()
         self.task = tasks.process.runtime.thread.task()
         run.turns[self] = None
-        tasks.process.queue_step(self._step, run.name)
+        tasks.process.queue_step(self._take_turn, run.name)
         try:
             await tasks.wait(self._decided)
         except BaseException:
@@ -73,7 +76,7 @@ class TaskTurn:
         run.tasks.process.runtime.thread.require()
         if run.outcome is not None:
             raise self._refusal()
-        if run.tasks.has_actor():
+        if run.tasks.blocks_actor():
             raise RuntimeError(
                 f"run.turn() of {run.label} would wait for ever, since this code is in a "
                 "turn or a handler already; remove the inner block"
@@ -91,7 +94,7 @@ class TaskTurn:
         )
 
     def _as_crash(self, error: BaseException) -> BaseException:
-        """Return the error for the actor's task, which must not get a cancellation."""
+        """Return the error that crashes the actor; a cancellation becomes a `RuntimeError`."""
         if all(isinstance(one, Exception) for one in leaves(error)):
             return error
         line = raising_line(error)
@@ -102,7 +105,7 @@ class TaskTurn:
         )
 
     def failed(self, error: BaseException) -> None:
-        """Cut the task, since this error of its block crashes the actor."""
+        """Cancel the task without its hook, since an error in its block crashes the actor."""
         self.run.tasks.crash = error
         self.run.cut()
 
@@ -118,7 +121,7 @@ class TaskTurn:
         if self.run.is_cancelled:
             self.run.cancel()
 
-    async def _step(self) -> None:
+    async def _take_turn(self) -> None:
         if not self._decided.is_set():
             await self.lend()
 
@@ -129,7 +132,7 @@ class TaskTurn:
         self._decided.set()
         try:
             await self._over.wait()
-        except trio.Cancelled:  # the actor has no time left, as it would for a handler
+        except trio.Cancelled:  # the actor's time to stop is over, as for a handler
             self.is_open = False
             self.run.cut()
             raise

@@ -1,7 +1,8 @@
-"""`Tasks`: the tasks of one run of an actor.
+"""`Tasks`: the background tasks of one instance of an actor.
 
-`start`, `cancel` and `turn` run in the code of the actor, on trio or on asyncio; so they
-wait only through `wait`. A durable entity has a subclass, which ties them to its commits.
+`start`, `cancel` and `turn` run in the code of the actor, on trio or on asyncio. So they
+wait only through `wait`, which works on both. A durable entity uses a subclass, which makes
+them a part of its commits.
 """
 
 from __future__ import annotations
@@ -41,11 +42,9 @@ class Tasks:
     """Starts, cancels and ends the tasks of one instance of an actor.
 
     Attributes:
-        process: The actor.
-        server: The instance.
         runs: The runs that are not finished, oldest first.
-        by_task: Those whose methods run, by their trio tasks.
-        open_turn: The turn that has the actor now.
+        by_task: The runs whose methods are running, by their trio tasks.
+        open_turn: The `run.turn()` block that is running now, if any.
         crash: The error of a turn or task that crashes the actor.
         is_closed: Whether the instance has handled its last message.
     """
@@ -58,7 +57,8 @@ class Tasks:
         self.open_turn: TaskTurn | None = None
         self.crash: BaseException | None = None
         self.is_closed = False
-        self._latest: dict[str, dict[str, Run]] = {}  # by name and key, until reported
+        # The runs by name and key, until their hooks begin.
+        self._latest: dict[str, dict[str, Run]] = {}
 
     def __repr__(self) -> str:
         return f"<Tasks of {self.process.name} running={len(self.runs)}>"
@@ -96,12 +96,12 @@ class Tasks:
         run.cancel()
         if current_run.get() is run:
             return
-        # If this code has the actor, a hook in the mailbox would wait for it.
-        has_actor = self.has_actor()
-        await self.wait(run.stopped if has_actor else run.finished)
+        # A handler or turn runs the hook itself: a hook in the mailbox would wait for it.
+        blocks_actor = self.blocks_actor()
+        await self.wait(run.stopped if blocks_actor else run.finished)
         if run.overdue is not None:
             raise run.overdue
-        if has_actor and run.spec.hook is not None and self.claim(run):
+        if blocks_actor and run.spec.hook is not None and self.claim(run):
             try:
                 await result_of(self._hook_of(run)(run))
             except Exception as error:
@@ -116,7 +116,7 @@ class Tasks:
         """Return the block of `run.turn()`."""
         return TaskTurn(run)
 
-    # The steps of a run.
+    # The life cycle of a run.
 
     def find(self, name: str, key: str) -> Run | None:
         """Return the latest run of a task, unless its hook has begun."""
@@ -152,14 +152,14 @@ class Tasks:
         return run
 
     def stopped(self, run: Run) -> None:
-        """Queue the end of a run whose method has ended."""
+        """Queue the hook of a run whose method has ended; without one, finish the run."""
         if run.is_cut or not self.needs_turn(run):
             self.finish(run)
         else:
             self.process.queue_step(partial(self._end, run), run.spec.hook or run.name)
 
     def needs_turn(self, run: Run) -> bool:
-        """Return whether the end of a run has something to `report`."""
+        """Return whether the end of a run needs a turn, in which `report` runs."""
         return run.spec.hook is not None
 
     async def _end(self, run: Run) -> None:
@@ -195,7 +195,7 @@ class Tasks:
         run.finished.set()
 
     def abandon(self, run: Run, error: TimeoutError) -> None:
-        """Go on without a task that does not end; crash the actor unless it ends anyway."""
+        """Give up a task that ignores its cancellation; crash the actor unless it is ending."""
         self.finish(run)
         if self.is_closed:
             fields = {"actor": self.process.name, "task": run.name, "error": error}
@@ -213,12 +213,12 @@ class Tasks:
         """Wait for an event in the code of the actor, on trio or on asyncio."""
         await self.server._clusterkit_runner.ask(self.server, event.wait)  # noqa: SLF001
 
-    def has_actor(self) -> bool:
-        """Return whether the actor handles no message until the current code goes on."""
+    def blocks_actor(self) -> bool:
+        """Return whether the actor's message loop waits for the current code."""
         return self.process.waits_for(self.process.runtime.thread.task())
 
     def is_in_turn(self, task: trio.lowlevel.Task) -> bool:
-        """Return whether the current code, for which `task` acts, is in the open turn."""
+        """Return whether the current code is in the open turn; `task` is its trio task."""
         turn = self.open_turn
         if turn is None or not turn.is_open or current_task_turn.get() is not turn:
             return False
@@ -234,21 +234,22 @@ class Tasks:
     # The end of the actor.
 
     def in_grace(self, since: float) -> list[Run]:
-        """Return the runs that a move or shutdown still waits for, if it began `since`."""
+        """Return the runs whose `grace` is not over, for a move or shutdown begun at `since`."""
         now = self.process.runtime.now()
         return [run for run in self.runs if since + run.spec.grace > now]
 
     async def wait_for_grace(self, since: float) -> None:
-        """Wait until each task has finished, or has had its grace from a time on."""
+        """Wait until each task has finished, or its `grace` from `since` is over."""
         while runs := self.in_grace(since):
             for run in runs:
                 with trio.move_on_at(since + run.spec.grace):
                     await run.finished.wait()
 
     async def close(self, reason: str) -> str:
-        """Cut the tasks and wait for them, in the actor's task after its last message.
+        """Cancel the tasks without their hooks, and wait for them.
 
-        The hooks of those that have ended before still run, unless the actor has crashed.
+        This runs in the actor's trio task, after its last message. The hooks of tasks that
+        have ended before still run, unless the actor has crashed.
 
         Returns:
             The reason why the actor ends; another one if a hook has crashed.
@@ -261,7 +262,7 @@ class Tasks:
             self._cut(list(self.runs))  # the hooks may have started some
             for run in list(self.runs):
                 await run.stopped.wait()
-        finally:  # a supervisor may have no more time
+        finally:  # a supervisor that runs out of time cancels this wait
             self.is_closed = True
             for run in list(self.runs):
                 run.cut()

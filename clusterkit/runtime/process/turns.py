@@ -1,7 +1,7 @@
-"""`SharedTurns`: one budget of time for all busy actors of a trio run.
+"""`TimeSlices`: divides one budget of time among all busy actors of a trio run.
 
-A pass of trio runs each task that is ready, and cannot be cut. If trio is the guest of
-another loop, that loop waits for the whole pass: for as many turns as actors are busy.
+One pass of trio's scheduler runs every ready task, and cannot be interrupted. In guest mode
+the host loop waits for the whole pass, which takes one time slice for each busy actor.
 """
 
 from __future__ import annotations
@@ -11,23 +11,23 @@ from typing import Final
 import trio
 
 PASS_SECONDS: Final = 0.001
-"""What the busy actors share."""
+"""Seconds that all busy actors share in one pass."""
 
-SHORTEST_TURN: Final = 25e-6
-"""Seconds below which the switches would take more than a tenth of the time."""
+SHORTEST_SLICE: Final = 25e-6
+"""Seconds of the shortest slice. Below that, task switches take over a tenth of the time."""
 
 
 class SharedTurns:
-    """Makes the turns of actors shorter the more of them are busy.
+    """Shortens the time slice of each actor as more actors are busy.
 
     Attributes:
-        seconds: How long a turn may be now.
+        seconds: The present length of a time slice.
     """
 
     __slots__ = ("_busy", "seconds")
 
     def __init__(self) -> None:
-        self._busy = 1  # the actor that runs, and those that wait for their next turn
+        self._busy = 1  # the actor that runs, and those that wait for their next slice
         self.seconds = PASS_SECONDS
 
     def __repr__(self) -> str:
@@ -43,8 +43,8 @@ class SharedTurns:
 
     def _count(self, change: int) -> None:
         self._busy += change
-        self.seconds = max(PASS_SECONDS / self._busy, SHORTEST_TURN)
+        self.seconds = max(PASS_SECONDS / self._busy, SHORTEST_SLICE)
 
 
-SHARED_TURNS: Final = trio.lowlevel.RunVar[SharedTurns | None]("shared turns", None)
-"""Set in a run that is a guest. Elsewhere each turn has the same length."""
+SHARED_TURNS: Final = trio.lowlevel.RunVar[SharedTurns | None]("time slices", None)
+"""Set if trio runs in guest mode. Otherwise all time slices have the same length."""

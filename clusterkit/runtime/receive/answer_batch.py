@@ -5,7 +5,7 @@ calls open, an answer only wakes the writer, which runs after the actors that ar
 An answer never waits for a handler that awaits something.
 
 Nothing can interrupt a handler that computes or blocks. So answers leave before the next
-actor's turn if they have waited for `LINGER`, or if its handler has held them up before.
+actor runs if they have waited for `LINGER`, or if its handler has delayed them before.
 """
 
 from __future__ import annotations
@@ -23,17 +23,14 @@ if TYPE_CHECKING:
     from clusterkit.runtime.process.loop import Loop
 
 LINGER: Final = 0.001
-"""Seconds for which answers wait for further ones. A turn that takes longer is slow."""
+"""Seconds for which answers wait for further ones. A handler that takes longer is slow."""
 
 
 class AnswerBatch:
     """Decides when the queued answers of a node are sent.
 
-    Args:
-        now: Returns the time.
-
     Attributes:
-        peers: Those whose answers may still wait for the writer.
+        peers: The peers whose answers may still wait for the writer.
     """
 
     __slots__ = ("_began", "_due", "_now", "_running", "_slow", "peers")
@@ -42,7 +39,7 @@ class AnswerBatch:
         self.peers: dict[Origin, None] = {}  # a set with the same order in each run
         self._now = now
         self._due = self._began = inf
-        # Handlers, by class and event: the function of one may hold on to its actor.
+        # Handlers are named by class and event: their functions could keep an actor alive.
         self._running: tuple[type, str | int] | None = None
         self._slow: set[tuple[type, str | int]] = set()
 
@@ -53,7 +50,7 @@ class AnswerBatch:
         """Send a queued answer; at once if no other call of its peer may add to it."""
         peers = self.peers
         if peers or self._running is not None:
-            self._end_turn(self._now())
+            self._end_slice(self._now())
         waiting = len(peer.outbox.queue)
         if waiting >= GATHER or len(peer.open_calls) <= peer.served_streams:
             peer.flush()
@@ -66,7 +63,7 @@ class AnswerBatch:
 
     def before_turn(self, loop: Loop, now: float) -> None:
         """Send the answers that must not wait for an actor that has just woken."""
-        self._end_turn(now)
+        self._end_slice(now)
         server, queue = loop.server, loop.mailbox.queue
         if queue:
             record = queue[0][0]
@@ -77,15 +74,14 @@ class AnswerBatch:
             if self._running in self._slow:
                 self._send_all()
 
-    def _end_turn(self, now: float) -> None:
+    def _end_slice(self, now: float) -> None:
         """Note whether the last handler was slow, and send the answers if they are due."""
         if (handler := self._running) is not None:
             self._running = None
             if now - self._began < LINGER:
                 self._slow.discard(handler)
-            elif any(
-                peer.outbox.queue for peer in self.peers
-            ):  # else it may have slept
+            # If the answers have left, the handler may have awaited instead of blocking.
+            elif any(peer.outbox.queue for peer in self.peers):
                 self._slow.add(handler)
         if now >= self._due:
             self._send_all()

@@ -68,9 +68,6 @@ class _Cancellable:
 class InboundCalls:
     """Opens, answers, refuses and cancels the calls that this node has received.
 
-    Args:
-        runtime: The node's.
-
     Attributes:
         batch: Decides when queued answers are sent.
     """
@@ -143,7 +140,10 @@ class InboundCalls:
         self._send_fault(origin, call_id, error)
 
     def send_encoded(self, origin: Origin, record: list[Any], answer: bytes) -> None:
-        """Answer a call with a Reply or Fault that was encoded for call 0; as `reply`."""
+        """Answer a call like `reply`, with a Reply or Fault that is encoded already.
+
+        `answer` has the call number 0, which this replaces.
+        """
         call_id, runtime = record[m.CALL_ID], self._runtime
         if origin.open_calls.get(call_id) is not record:
             self.count_late_reply(origin)

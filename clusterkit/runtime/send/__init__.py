@@ -15,8 +15,8 @@ docs/explanation/architecture.md follows a remote call. Other messages differ li
 - A client's resolver (`client.runtime`) also fills in the connected node, and waits for
   one if necessary.
 - Another thread encodes the arguments itself (`wire.encoded`), and `bridge.requests`
-  calls `try_send` for it. A cast may not even wait for that (`bridge.credit`).
-- An asyncio task in the node's thread begins its message in its own turn (`aio.near`).
+  calls `try_send` for it. A cast with credit does not wait for that (`bridge.credit`).
+- An asyncio task in the node's thread calls `try_send` itself (`aio.near`).
 
 If a caller is cancelled or times out, `outbound` takes the call out of the outbox, or
 sends a Cancel if it has left.

@@ -43,7 +43,7 @@ MAX_CALLS: Final = 64
 MAX_TEXT: Final = 2048
 """Characters in the names of one call that are accepted from a peer."""
 
-LAST_LOOK: Final = 0.8
+RECHECK_SHARE: Final = 0.8
 """Share of the time left after which an actor's call is followed once more."""
 
 
@@ -67,11 +67,7 @@ class Call(NamedTuple):
 
 
 class Cycles:
-    """Searches for cycles of calls, and answers the questions of other searches.
-
-    Args:
-        runtime: The node's.
-    """
+    """Searches for cycles of calls, and answers the questions of other searches."""
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
@@ -96,7 +92,7 @@ class Cycles:
         try:
             cycle = await self._follow([first], set())
             if caller and not cycle:  # the cycle may close late
-                await trio.sleep(max(deadline - trio.current_time(), 0) * LAST_LOOK)
+                await trio.sleep(max(deadline - trio.current_time(), 0) * RECHECK_SHARE)
                 if pending.id in self._runtime.calls.pending:
                     cycle = await self._follow([first], set())
             if cycle:
@@ -219,7 +215,7 @@ def _address(actor: str, node: str) -> str:
 def _described(cycle: list[Call], is_durable: Callable[[str], bool]) -> str:
     """Return the text for a cycle, with the remedy."""
 
-    def steps() -> Iterator[str]:
+    def edges() -> Iterator[str]:
         for call, following in zip(cycle, [*cycle[1:], cycle[0]], strict=True):
             yield f"{call.caller} calls {call.callee} {call.event}"
             if following.caller != call.callee:
@@ -230,4 +226,4 @@ def _described(cycle: list[Call], is_durable: Callable[[str], bool]) -> str:
     remedy = f"make one of these calls {' or '.join(sorted(forms))}"
     if not all(is_durable(call.caller) for call in cycle):
         remedy += ", or make it from a concurrent handler"
-    return f"deadlock in a cycle of calls: {', '.join(steps())}; {remedy}"
+    return f"deadlock in a cycle of calls: {', '.join(edges())}; {remedy}"

@@ -1,13 +1,15 @@
-"""One call to a durable entity: its tries, and the error that tells its outcome.
+"""One call to a durable entity: when it is repeated, and which error ends it.
 
 The call is repeated until a turn answers it, or its deadline passes. It is *in doubt*
-from the first try that may have run. A refusal of a later try says nothing about that
-one, so it cannot end the call any more. Only a row that no host can read ends it early.
+from the first try that may have run. If a later try is refused, the earlier one may still
+have run, so a refusal no longer ends the call. Only a row that no host can read ends it early.
 
-A try has all the time that is left, as a slow handler is no fault. The link ends the try
-if its host is lost.
+A try gets all the time that is left, since a slow handler is not a failure. The link ends
+the try if its host is lost. The call's *expiry* is `LINGER` after its deadline, by the store's
+clock. The entity keeps the answer until then, and refuses the call afterwards.
 
-The router and `Outbound` send the tries, for all fronts alike; this only decides.
+The router and `Outbound` send the tries, whether the caller uses trio, asyncio or threads.
+This module only decides.
 """
 
 from __future__ import annotations
@@ -41,66 +43,64 @@ if TYPE_CHECKING:
     from clusterkit.runtime.send.envelope import Envelope
 
 MAX_LOST_HOSTS: Final = 4
-"""Tries that may lose their host. A handler that ends its process would kill them all."""
+"""Lost hosts after which a call gives up: its handler may be what kills each of them."""
 
-_PASSING: Final = (Moved, NewerState, NodeDown, NodeUnknown, NoSuchActor, WrongTime)
+_TRANSIENT: Final = (Moved, NewerState, NodeDown, NodeUnknown, NoSuchActor, WrongTime)
 
-_PASSING_STARTS: Final = frozenset(
+_TRANSIENT_START_ERRORS: Final = frozenset(
     {cls.__name__ for cls in subclasses(StoreError).values()}
     | {NewerState.__name__, NotSaved.__name__, DecodeError.__name__}
 )
-"""What fails the start of an entity for a while, or only on a host of another release."""
+"""Errors that keep an entity from starting for a while, or only on another release."""
 
 
 class DurableCall:
     """Decides how the tries of a call are sent, and when it ends.
 
     Args:
-        runtime: The caller's.
-        envelope: The call. It gets the deadline of a durable call.
-        terms: What its reference has said.
+        envelope: The call. Its deadline is replaced by that of a durable call.
 
     Attributes:
-        is_plain: Whether the present try is a plain call, for a host without `_turn`.
+        is_plain: Whether the present try is a plain call, because its host runs the kind as
+            a plain `Entity` and so does not know the event `_turn`.
         in_doubt: Whether an earlier try may have run.
     """
 
     is_plain = in_doubt = False
-    _may_land = False  # whether the commit of an earlier try may count
+    _may_have_committed = False  # whether an earlier try did, or still may
     _lost_hosts: tuple[tuple[str, int], ...] = ()  # each with its incarnation
-    _refuser = ""  # the last host that has refused `_turn`
+    _plain_host = ""  # the last host that has refused `_turn`
     _failure: BaseException | None = None
     _cycle = ""
 
-    def __init__(self, runtime: Runtime, envelope: Envelope, terms: Terms) -> None:
+    def __init__(self, runtime: Runtime, envelope: Envelope, options: Terms) -> None:
         self._runtime = runtime
         self._calls = calls = runtime.durable
-        self._terms = terms
+        self._options = options
         self._actor, self._event = envelope.actor, envelope.event
         self._kind = envelope.actor.partition("/")[0]
-        seconds = terms.timeout
+        seconds = options.timeout
         seconds = runtime.config.durable_timeout if seconds is None else seconds
         self._seconds = envelope.patience = min(seconds, LONGEST_CALL)
         self._deadline = envelope.deadline
-        self._end = self._new_end()
+        self._expiry = self._new_expiry()
         self._number = calls.open(self._actor)
 
     def __repr__(self) -> str:
         return f"<DurableCall {self._number} {self._actor} in_doubt={self.in_doubt}>"
 
     def close(self) -> None:
-        """Stop awaiting the answer. The next call lets the entity forget it."""
+        """Stop awaiting the answer. The next call tells the entity to drop it."""
         self._calls.close(self._actor, self._number)
 
-    # A try
+    # Preparing a try
 
     def may_go_to(self, node: str) -> bool:
-        """Choose the form of a try at a host; return False if it must await another."""
-        self.is_plain = node == self._refuser or self._calls.is_plain_at(
-            node, self._kind
-        )
+        """Choose a durable or plain try for a host; return False if neither is possible."""
+        has_refused = node == self._plain_host
+        self.is_plain = has_refused or self._calls.is_plain_at(node, self._kind)
         if self.is_plain and not self._may_fall_back():
-            self._refuser = ""  # it may come back with another release
+            self._plain_host = ""  # it may come back with another release
             self._failure = self._not_durable(node)
             return False
         return True
@@ -110,42 +110,40 @@ class DurableCall:
         return NodeDown(f"{text}; deploy the durable class there", "not sent")
 
     def _may_fall_back(self) -> bool:
-        """Return whether a plain call, which runs at most once, keeps the promises."""
-        return not self.in_doubt and self._terms.key is None and not self._terms.is_post
+        """Return whether a plain call, which runs at most once, keeps the guarantees."""
+        options = self._options
+        return not self.in_doubt and options.key is None and not options.is_post
 
     def timeout(self, now: float) -> float:
         """Return the seconds for a try that begins now."""
         return max(0.0, self._deadline - now)
 
     def head(self) -> list[Any]:
-        """Return the fields of `wire.turn.Head` for a try."""
-        calls, terms = self._calls, self._terms
+        """Return the fields of `wire.turn.CallHeader` for a try."""
+        calls, options = self._calls, self._options
         return [
             self._event,
             calls.caller,
             self._number,
             calls.floor(self._actor),
-            self._end,
-            self._may_land,
-            terms.key,
-            terms.is_post,
+            self._expiry,
+            self._may_have_committed,
+            options.key,
+            options.is_post,
         ]
 
-    def _new_end(self) -> int:
+    def _new_expiry(self) -> int:
         left = self._deadline - self._runtime.now()
         return max(0, int((self._calls.store_time(self._kind) + left + LINGER) * 1000))
 
-    # Its failure
+    # After a failed try
 
     def meaning(self, envelope: Envelope, error: BaseException) -> BaseException:
-        """Return the error of a try, or its cause if a plain entity has refused `_turn`."""
-        if (
-            type(error) is not NoSuchHandler
-            or envelope.pending is None
-            or self.is_plain
-        ):
+        """Return the error of a try; a `NodeDown` if a plain entity has refused `_turn`."""
+        is_refusal = type(error) is NoSuchHandler and envelope.pending is not None
+        if not is_refusal or self.is_plain:
             return error
-        self._refuser = envelope.node
+        self._plain_host = envelope.node
         return self._not_durable(envelope.node)
 
     def verdict(self, envelope: Envelope, error: BaseException) -> BaseException | None:
@@ -166,7 +164,7 @@ class DurableCall:
         if was_tried or self._failure is None:
             self._failure = error
         if was_tried:
-            self._note(envelope.node, error)
+            self._note_failure(envelope.node, error)
         if not self._is_worth_repeating(error):
             return self._outcome(error)
         return None if self._has_time() else self._outcome(self._failure)
@@ -174,18 +172,17 @@ class DurableCall:
     def _is_unreadable_answer(self, error: ClusterError) -> bool:
         return isinstance(error, RemoteFault) and error.type == UNDECODABLE
 
-    def _note(self, node: str, error: ClusterError) -> None:
+    def _note_failure(self, node: str, error: ClusterError) -> None:
         if _may_have_run(error):
             self.in_doubt = True
             # A repeat commits even a read, which fences the other side of a partition.
-            self._may_land |= not (
-                isinstance(error, NotSaved) and error.outcome == "stale"
-            )
+            is_stale = isinstance(error, NotSaved) and error.outcome == "stale"
+            self._may_have_committed |= not is_stale
             if isinstance(error, NodeDown):
                 self._note_lost(node)
 
     def _note_lost(self, node: str) -> None:
-        """Count each run of a host once: if it is lost again, it had not died."""
+        """Count a lost host, but each incarnation once: one that is lost again had not died."""
         incarnation = self._runtime.kernel.latest_incarnation(node)
         if not incarnation or (node, incarnation) not in self._lost_hosts:
             self._lost_hosts += ((node, incarnation),)
@@ -199,7 +196,7 @@ class DurableCall:
             return self._correct_end(error.now)
         if self._waits_for_a_turn() or _may_have_run(error):
             return True
-        return _passes(error, is_plain=self.is_plain)
+        return _is_transient(error, is_plain=self.is_plain)
 
     def _waits_for_a_turn(self) -> bool:
         """Return whether only the answer of a turn can settle the call."""
@@ -209,21 +206,20 @@ class DurableCall:
         return len(self._lost_hosts) >= MAX_LOST_HOSTS
 
     def _correct_end(self, store_now: int) -> bool:
-        """Take the store's time; return whether the call may go on with another end.
+        """Correct the expiry by the store's time; return whether the call may go on.
 
-        After its end the entity forgets an answer, so a call in doubt could run twice.
+        After the expiry the entity drops the answer, so a call in doubt could run twice.
         """
         self._calls.set_store_time(self._kind, store_now / 1000)
-        if self.in_doubt and store_now >= self._end:
+        if self.in_doubt and store_now >= self._expiry:
             return False
-        self._end = self._new_end()
+        self._expiry = self._new_expiry()
         return True
 
     def _has_time(self) -> bool:
         runtime = self._runtime
-        is_hopeless = runtime.ending is not None and not runtime.router.owner(
-            self._actor
-        )
+        is_ending = runtime.ending is not None
+        is_hopeless = is_ending and not runtime.router.owner(self._actor)
         return runtime.now() < self._deadline and not is_hopeless
 
     def _outcome(self, error: BaseException) -> BaseException:
@@ -268,11 +264,11 @@ def _may_have_run(error: ClusterError) -> bool:
     return isinstance(error, (NotSaved, ActorDown))
 
 
-def _passes(error: ClusterError, *, is_plain: bool) -> bool:
-    """Return whether the next try may fare better than one that has not run."""
-    if isinstance(error, RemoteFault):  # of a plain call, it may be the handler's
-        return not is_plain and error.type in _PASSING_STARTS
-    return isinstance(error, (*_PASSING, CallTimeout))
+def _is_transient(error: ClusterError, *, is_plain: bool) -> bool:
+    """Return whether another try may succeed after a try that has not run."""
+    if isinstance(error, RemoteFault):  # in a plain call, it may come from the handler
+        return not is_plain and error.type in _TRANSIENT_START_ERRORS
+    return isinstance(error, (*_TRANSIENT, CallTimeout))
 
 
 def _cause(error: BaseException) -> str:

@@ -58,14 +58,12 @@ def has_not_run(error: BaseException) -> bool:
 class Router:
     """The `Resolver` for entities: it replaces the node `OWNER` by the owner of the key.
 
-    Args:
-        runtime: The node's.
-
     Attributes:
         placement: The hosts, as this node sees them now.
-        is_starting: Whether the node starts its `actors=`, and has met no other yet.
-        why_no_view: Says why no host can be known just now, if that is so.
-        cut_off: Says why the hosts in `placement` miss what other hosts commit, if known.
+        is_starting: Whether the node starts its `actors=`, and has met no other node yet.
+        why_no_view: Returns why this node cannot know any host at present; else None.
+        cut_off: The error that subscriptions show while the hosts in `placement` are known
+            to miss the commits of other hosts; else None.
     """
 
     def __init__(self, runtime: Runtime) -> None:
@@ -93,7 +91,7 @@ class Router:
         return True
 
     async def changed(self) -> None:
-        """Wait until `placement` is another one."""
+        """Wait until `placement` changes."""
         await self._changed.park()
 
     def owner(self, name: str) -> str | None:
@@ -135,7 +133,7 @@ class Router:
         return link is not None and link.connection is not None
 
     def resolve(self, envelope: Envelope) -> Wait | None:
-        """Address a message for an entity to its owner, or return the pause to make."""
+        """Address a message for an entity to its owner, or return what it has to wait for."""
         if envelope.node != OWNER:
             return None
         runtime, name = self._runtime, envelope.actor
@@ -145,7 +143,7 @@ class Router:
         owner = self.owner(name)
         if owner is None and not envelope.may_wait:
             raise self.unreachable(name, None)
-        if owner is None or envelope.redirects or not self._aim(envelope, owner):
+        if owner is None or envelope.redirects or not self._prepare(envelope, owner):
             return partial(self._pause, envelope, envelope.failure)
         if envelope.kind == CAST and owner != runtime.name:
             # A cast in the outbox to a node that has crashed would never reach the next
@@ -168,11 +166,11 @@ class Router:
             and self._durable.is_durable(envelope.actor)
             and not envelope.event.startswith("_")
         ):
-            terms = Terms(envelope.asked)
-            envelope.durable = DurableCall(self._runtime, envelope, terms)
+            options = Terms(envelope.asked)
+            envelope.durable = DurableCall(self._runtime, envelope, options)
 
-    def _aim(self, envelope: Envelope, host: str) -> bool:
-        """Fit a try to a host; return whether it may go there."""
+    def _prepare(self, envelope: Envelope, host: str) -> bool:
+        """Prepare a try for a host; return whether it may be sent there."""
         if envelope.durable is None:
             return True
         may_go = envelope.durable.may_go_to(host)
@@ -194,7 +192,7 @@ class Router:
         self.begin_if_durable(envelope)
         follows = envelope.redirects <= REDIRECTS
         moved_to = error.node if follows and isinstance(error, Moved) else None
-        if moved_to is None or not self._aim(envelope, moved_to):
+        if moved_to is None or not self._prepare(envelope, moved_to):
             moved_to = OWNER
         envelope.readdress(moved_to)
         envelope.shorten_timeout(self._now())
@@ -237,7 +235,7 @@ class Router:
         raise self.unreachable(name, failure)
 
     def unreachable(self, name: str, failure: BaseException | None) -> NodeDown:
-        """Return the error for an entity that no try has reached, given the last."""
+        """Return the error for an entity that no try has reached; `failure` is the last."""
         if self._runtime.kernel.ended:
             why = "this node has ended"
         elif self.owner(name) is None or failure is None:

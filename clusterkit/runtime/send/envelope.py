@@ -48,7 +48,7 @@ class Opener(Protocol):
 
 
 class Envelope:
-    """A message, and how far it has come. `Outbound.envelope` makes one.
+    """A message, and the state of its sending. `Outbound.envelope` makes one.
 
     A sender may set `may_wait`, `context`, `make` and `opener` before the first try.
 
@@ -56,30 +56,30 @@ class Envelope:
         kind: `CALL`, `CAST` or `OPEN`.
         node: The actor's node. It may be `OWNER`, or a client's `CONNECTED`, until the
             resolver has replaced that.
-        encoded: Stands for `args` and `kwargs` until `decode`, if another thread sends.
+        encoded: The arguments as another thread has encoded them, until `decode`.
         timeout: Seconds that a call has left, or for which a cast waits.
         patience: Seconds from `began` to the deadline.
         asked: The timeout that the sender has named; None for the default.
         durable: The state of a call to a durable entity.
-        is_post: Whether it is a post: a call from outside, or a cast in a turn, which is
-            never sent.
+        is_post: Whether it is a post. Outside of a turn a post is a call. In a turn it is a
+            cast that only middleware sees, and that is never sent.
         is_probe: Whether it ends as soon as it has a node; see `Terms`.
         began: When the message began to wait.
         metadata: What middleware has added.
         may_wait: Whether a cast waits, rather than raise, if it cannot be queued.
         context: Where middleware runs, if not in the context of the current task.
-        make: Returns the entry of a call among the pending ones.
+        make: Creates the `Pending` of a call.
         opener: The caller's end of a stream.
         is_keyed: Whether the actor is an entity that the router looks for.
         is_resolved: Whether `node` is settled, and middleware has seen the message.
-        on_end: What observers want to have called when this try ends.
+        on_end: The observers' callbacks for the end of this try.
         link: The link to `node`, once it was looked up.
         data: The encoded record of a cast, once there is one.
         is_admitted: Whether a cast may be queued although its actor has no room.
         pending: The entry of a call that is queued.
         failure: Why the last try to call an entity has not run.
         failed_at: The host of that try.
-        redirects: Such tries since the last pause.
+        redirects: The number of failed tries since the last pause.
         pause: Seconds of that pause.
     """
 
@@ -143,7 +143,7 @@ class Envelope:
             self.encoded = None
 
     def record(self, *of_a_call: int) -> list[Any]:
-        """Return the record of a cast; with a number and a budget, that of a call."""
+        """Return the wire record. A call also passes its number and its time budget."""
         if self.encoded is not None:
             self.decode()
         args, kwargs = [*self.args], self.kwargs or None

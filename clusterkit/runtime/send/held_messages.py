@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 def hold(runtime: Runtime, envelope: Envelope, turn: HeldTurn) -> Wait | None:
-    """Return what a message has to wait for; None for a cast that leaves by itself later.
+    """Return what a message has to wait for; None for a cast that is deferred.
 
     Raises:
         NotSaved: An earlier turn has failed, so the message is not sent.
@@ -54,7 +54,7 @@ def _timed_out(envelope: Envelope) -> CallTimeout:
 
 
 def _defer(runtime: Runtime, envelope: Envelope, turn: HeldTurn) -> None:
-    """Let a cast leave later, with copies of the arguments: they may be parts of a state."""
+    """Send a cast after the commit. Copy its arguments, which may be parts of the state."""
     record = runtime.copy_of(envelope.record())
     envelope.args, envelope.kwargs = record[m.ARGS], record[m.KWARGS] or {}
     envelope.context = envelope.context or copy_context()

@@ -25,11 +25,7 @@ _SIZED: Final = frozenset({bytes, bytearray, str})
 
 
 class LinkRoom:
-    """Admits messages to links.
-
-    Args:
-        runtime: The node's.
-    """
+    """Admits messages to links."""
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
@@ -152,7 +148,8 @@ class LinkRoom:
             error.outcome = "not sent"
             raise error
         if link.progress.get(actor, -inf) > envelope.began and not link.full:
-            envelope.is_admitted = True  # a surplus delays the Unchoke, not the actor
+            # The actor makes progress; only its backlog delays the Unchoke.
+            envelope.is_admitted = True
             return
         if link.choke_on(actor):
             raise self._runtime.backpressure.full(link.name, actor, event)

@@ -42,7 +42,7 @@ class Pending:
         actor: The name of the actor.
         event: The event.
         timeout: Seconds until it times out.
-        deadline: When it times out; None once the reaper has taken that over.
+        deadline: When it times out; None once the reaper's heap has the deadline.
         task: The task that waits, or has waited, for the answer.
         owner: Only set for a call from asyncio in the node's thread, which has no `task`:
             the task in whose name it was made.
@@ -115,7 +115,7 @@ class Calls:
     Attributes:
         pending: The calls, by number; the newest is the last.
         last_id: The number of the newest call; increase it before `open`.
-        reaps_at: When timeouts are looked for next, at the latest.
+        reaps_at: The latest time of the next check for timeouts.
     """
 
     def __init__(

@@ -53,11 +53,7 @@ class ClientEnd(StreamEnd):
     """The caller's end of a stream to an actor.
 
     Args:
-        runtime: The node's.
         target: The names of the actor's node and of the actor.
-        event: The event of the handler.
-        args: Its arguments.
-        kwargs: Its keyword arguments.
         idle_timeout: Seconds that either end may wait while nothing moves; None for
             `stream_timeout` of the config.
     """

@@ -1,7 +1,7 @@
 """`Cursor`: the position of one watcher in a buffer that it shares with others.
 
-The watcher may be in any thread, and moves its cursor itself. While `is_asking` is set,
-only the node's thread touches the position.
+The watcher may run in any thread, and moves its cursor itself. While `is_unplaced` is
+set, only the node's thread touches the position.
 """
 
 from __future__ import annotations
@@ -26,51 +26,49 @@ if TYPE_CHECKING:
 
 
 class Cursor:
-    """What one subscription reads next.
+    """The read position of one subscription.
 
     Args:
-        runtime: That of the watcher's node or client.
-        terms: What it watches.
-        in_node: Calls a function in the node's thread, now or soon.
+        call_in_node: Calls a function in the node's thread, now or soon.
 
     Attributes:
-        stretch: What it reads; None before its first position and after its last.
+        buffer: The updates that it reads; None before its first position, and once closed.
         number: The number of the last update that it has taken, or of its snapshot.
-        is_asking: Whether it waits for a position.
-        since: The epoch and the number after which it asks to begin; None for a snapshot.
-        refusal: Why it gets no first position.
+        is_unplaced: Whether it waits for the node's thread to give it a position.
+        since: The position after which it is to begin; None to begin with a snapshot.
+        refusal: The error that `open` raises, if the feed cannot be watched.
     """
 
     __slots__ = (
-        "_in_node",
+        "_call_in_node",
         "_is_closed",
+        "_options",
         "_replica",
         "_runtime",
         "_snapshot",
-        "_terms",
         "_who",
-        "is_asking",
+        "buffer",
+        "is_unplaced",
         "number",
         "refusal",
         "since",
-        "stretch",
     )
 
     def __init__(
         self,
         runtime: Runtime,
-        terms: WatchTerms,
-        in_node: Callable[[Callable[[], None]], object],
+        options: WatchTerms,
+        call_in_node: Callable[[Callable[[], None]], object],
     ) -> None:
-        self.stretch: Stretch | None = None
+        self.buffer: Stretch | None = None
         self.number = 0
-        self.is_asking = True
-        self.since = terms.since
+        self.is_unplaced = True
+        self.since = options.since
         self.refusal: Exception | None = None
         self._runtime = runtime
-        self._terms: WatchTerms | None = terms
-        self._who = terms.who
-        self._in_node = in_node
+        self._options: WatchTerms | None = options
+        self._who = options.who
+        self._call_in_node = call_in_node
         self._replica: Replica | None = None
         self._snapshot: Update[Any] | None = None
         self._is_closed = False
@@ -83,7 +81,7 @@ class Cursor:
 
     @property
     def error(self) -> Exception | None:
-        """Why nothing arrives."""
+        """The reason why no updates arrive at present; None while they do."""
         replica = self._replica
         if replica is None:
             return None
@@ -104,24 +102,24 @@ class Cursor:
 
     def take(self) -> Update[Any] | None:
         """Return the next update; None if there is none now."""
-        if self.is_asking or (stretch := self.stretch) is None:
+        if self.is_unplaced or (buffer := self.buffer) is None:
             return None
         if (update := self._snapshot) is not None:
             self._snapshot = None
             return update
-        is_over, number = stretch.is_over, self.number + 1
-        if number <= stretch.events.last:
-            if (update := stretch.read(number)) is not None:
+        is_over, number = buffer.is_over, self.number + 1
+        if number <= buffer.events.last:
+            if (update := buffer.read(number)) is not None:
                 self.number = number
                 return update
         elif not is_over:
             return None
-        self.is_asking = True
-        self._in_node(self._catch_up)
+        self.is_unplaced = True
+        self._call_in_node(self._catch_up)
         return self.take()
 
     def may_sleep(self, wake: Callable[[], object]) -> bool:
-        """Ask to be woken, and return False if there is news already.
+        """Register a wake-up for the next update; return False if there is no need to wait.
 
         Args:
             wake: Called in the node's thread, at most once until `stop_sleeping`.
@@ -131,56 +129,58 @@ class Cursor:
         """
         if self._replica is None:
             return False
-        if self._replica.sleepers.setdefault(self, wake) is not wake:
+        if self._replica.waiters.setdefault(self, wake) is not wake:
             raise RuntimeError(
                 "another task or thread waits for this subscription; give each its own"
             )
-        # Only now: the node's thread adds news first, and then looks for sleepers.
-        stretch = None if self.is_asking else self.stretch
-        has_news = stretch is not None and (
+        # Check only after registering. The node's thread adds an update first and then
+        # wakes the waiters, so in this order no wake-up is lost.
+        buffer = None if self.is_unplaced else self.buffer
+        has_update = buffer is not None and (
             self._snapshot is not None
-            or stretch.is_over
-            or stretch.events.last > self.number
+            or buffer.is_over
+            or buffer.events.last > self.number
         )
-        if has_news or self.has_ended:
+        if has_update or self.has_ended:
             self.stop_sleeping()
             return False
         return True
 
     def stop_sleeping(self) -> None:
-        """Take back what `may_sleep` has asked for."""
+        """Remove the wake-up that `may_sleep` has registered."""
         if self._replica is not None:
-            self._replica.sleepers.pop(self, None)
+            self._replica.waiters.pop(self, None)
 
     def close(self) -> None:
         """Stop watching."""
-        self._in_node(self.leave)
+        self._call_in_node(self.leave)
 
     # In the node's thread
 
     async def open(self) -> None:
-        """Wait for the first position; it raises as `ActorRef.subscribe` says."""
-        runtime, terms, self._terms = self._runtime, self._terms, None
-        if terms is None:
+        """Wait for the first position. `ActorRef.subscribe` lists the errors."""
+        runtime, options, self._options = self._runtime, self._options, None
+        if options is None:
             raise RuntimeError(
                 "a subscription can be opened only once; make another with subscribe"
             )
         await trio.lowlevel.checkpoint_if_cancelled()
         runtime.thread.require()
-        _refuse_own(runtime, terms)
-        replica = watcher_of(runtime).replica(terms.node, terms.actor, terms.feed)
+        _refuse_own_actor(runtime, options)
+        replica = watcher_of(runtime).replica(options.node, options.actor, options.feed)
         self._replica = replica
         try:
             replica.join(self, self._who)
-            with trio.move_on_after(_timeout(runtime, terms)):
-                while self.is_asking and self.refusal is None and not self.has_ended:
+            with trio.move_on_after(_timeout(runtime, options)):
+                while self.is_unplaced and self.refusal is None and not self.has_ended:
                     await self._park()
         except BaseException:
             self.leave()
             raise
-        if self.is_asking:
-            self.leave()  # and a copy, since each raise adds to a traceback
-            raise copy(self.refusal or _why_late(runtime, terms, replica.error))
+        if self.is_unplaced:
+            self.leave()
+            # Subscriptions share the error, and each raise would add to its traceback.
+            raise copy(self.refusal or _timeout_error(runtime, options, replica.error))
 
     async def undo_open(self, _: object) -> None:
         """Stop watching, since the watcher was cancelled while `open` returned."""
@@ -200,48 +200,48 @@ class Cursor:
         self.stop_sleeping()
         return trio.lowlevel.Abort.SUCCEEDED
 
-    def place(
-        self, stretch: Stretch, number: int, snapshot: Update[Any] | None
-    ) -> None:
-        """Go on after a number, with a snapshot first if one is given."""
-        self.stretch, self.number, self._snapshot = stretch, number, snapshot
+    def place(self, buffer: Stretch, number: int, snapshot: Update[Any] | None) -> None:
+        """Continue after the event `number`. A given snapshot is delivered first."""
+        self.buffer, self.number, self._snapshot = buffer, number, snapshot
         self.since = None
-        self.is_asking = False
+        self.is_unplaced = False
 
     def leave(self) -> None:
         """Stop watching; further calls do nothing."""
         if self._replica is not None and not self._is_closed:
-            self._is_closed = self.is_asking = True
-            self.stretch = self._snapshot = None
+            self._is_closed = self.is_unplaced = True
+            self.buffer = self._snapshot = None
             self._replica.leave(self, self._who)
 
     def _catch_up(self) -> None:
-        if self._replica is not None and self.stretch is not None:
-            self._replica.catch_up(self, self.stretch)
+        if self._replica is not None and self.buffer is not None:
+            self._replica.catch_up(self, self.buffer)
 
 
-def _refuse_own(runtime: Runtime, terms: WatchTerms) -> None:
-    is_here = terms.node in (OWNER, runtime.name)
-    process = runtime.registry.get(terms.actor) if is_here else None
+def _refuse_own_actor(runtime: Runtime, options: WatchTerms) -> None:
+    is_here = options.node in (OWNER, runtime.name)
+    process = runtime.registry.get(options.actor) if is_here else None
     if process is not None and process.waits_for(runtime.thread.task()):
         raise CallingSelf(
             "a serial handler cannot subscribe to its own actor, whose snapshot waits for "
-            f"it: write self.{terms.feed}(), or subscribe in a @task",
-            to=terms.actor,
-            event=terms.feed,
+            f"it: write self.{options.feed}(), or subscribe in a @task",
+            to=options.actor,
+            event=options.feed,
         )
 
 
-def _timeout(runtime: Runtime, terms: WatchTerms) -> float:
-    if terms.timeout is not None:
-        return terms.timeout
-    is_durable = terms.node == OWNER and runtime.durable.is_durable(terms.actor)
+def _timeout(runtime: Runtime, options: WatchTerms) -> float:
+    if options.timeout is not None:
+        return options.timeout
+    is_durable = options.node == OWNER and runtime.durable.is_durable(options.actor)
     return runtime.config.durable_timeout if is_durable else runtime.config.call_timeout
 
 
-def _why_late(runtime: Runtime, terms: WatchTerms, last: Exception | None) -> Exception:
-    """Return the error of a subscription whose time is over, given that of its last try."""
-    if terms.node == OWNER and isinstance(last, (LinkError, StreamError, Moved)):
-        return runtime.router.unreachable(terms.actor, last)
-    late = f"no answer within {_timeout(runtime, terms):g} s"
-    return last or CallTimeout(late, to=terms.actor, event=terms.feed)
+def _timeout_error(
+    runtime: Runtime, options: WatchTerms, last: Exception | None
+) -> Exception:
+    """Return the error for a timeout in `open`; `last` is the error of the last try."""
+    if options.node == OWNER and isinstance(last, (LinkError, StreamError, Moved)):
+        return runtime.router.unreachable(options.actor, last)
+    late = f"no answer within {_timeout(runtime, options):g} s"
+    return last or CallTimeout(late, to=options.actor, event=options.feed)

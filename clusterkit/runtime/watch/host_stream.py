@@ -24,8 +24,8 @@ if TYPE_CHECKING:
 MAX_MESSAGE: Final = 64 * 1024
 """Bytes of a message to the host, unless `max_message` is less or one item has more."""
 
-ITEM: Final = 48
-"""Most bytes of an item beside its texts, of which each character takes up to 4."""
+OVERHEAD: Final = 48
+"""Most bytes that an item takes without its texts. A character takes up to 4 more."""
 
 
 class HostStream:
@@ -33,13 +33,9 @@ class HostStream:
 
     It ends with its last watch. If it fails, all its watches begin again.
 
-    Args:
-        watcher: Has all replicas of the process.
-        node: The host.
-
     Attributes:
-        node: As given.
-        replicas: Those that have a watch here, by its id.
+        node: The name of the host.
+        replicas: The replicas that watch through this stream, by the id of their watch.
     """
 
     def __init__(self, watcher: Watcher, node: str) -> None:
@@ -58,7 +54,7 @@ class HostStream:
         return f"<HostStream to {self.node} watches={len(self.replicas)}>"
 
     def add(self, replica: Replica) -> int:
-        """Return the id for a new watch. No id is used twice, so late items fit none."""
+        """Return the id for a new watch. Ids are never reused, so late items are ignored."""
         self._last_id += 1
         self.replicas[self._last_id] = replica
         return self._last_id
@@ -72,12 +68,12 @@ class HostStream:
             self._close()
 
     def watch(self, replica: Replica, epoch: str, number: int) -> None:
-        """Ask for what follows a position; without an epoch, for a snapshot."""
+        """Request the events after a position. An empty epoch requests a snapshot."""
         _, actor, feed = replica.key
         metadata = None
         if self._runtime.middleware.outgoing:
-            try:  # a watch serves all subscriptions, so it has the context of none
-                metadata = Context().run(self._pass_middleware, actor, feed)
+            try:  # all subscriptions share the watch, so it gets an empty context
+                metadata = Context().run(self._run_middleware, actor, feed)
             except Exception as error:  # noqa: BLE001 - the subscriptions get it
                 self._watcher.fail(replica, error)
                 return
@@ -85,22 +81,22 @@ class HostStream:
         item = items.Watch(replica.id, actor, feed, epoch, number, metadata)
         self._send(item, sum(map(len, texts)))
 
-    def _pass_middleware(self, actor: str, feed: str) -> dict[str, str] | None:
+    def _run_middleware(self, actor: str, feed: str) -> dict[str, str] | None:
         runtime = self._runtime
         message = Message("watch", actor, feed, (), {}, {}, runtime.name, self.node)
         with runtime.middleware.around_sending(message):
             return checked(message.metadata) or None
 
-    def tell_who(self, replica: Replica, who: str, *, has_come: bool) -> None:
-        """Say that a name has joined a watch, or has left it."""
+    def report_name(self, replica: Replica, who: str, *, has_come: bool) -> None:
+        """Tell the host that a watcher's name has joined a watch, or has left it."""
         came, went = ([who], []) if has_come else ([], [who])
         self._send(items.Who(replica.id, came, went), len(who))
 
     def _send(self, item: items.ToHost, characters: int) -> None:
-        size = ITEM + 4 * characters
+        size = OVERHEAD + 4 * characters
         if not self._unsent or size > self._room:
             self._unsent.append([])
-            self._room = min(MAX_MESSAGE, self._runtime.config.max_message - ITEM)
+            self._room = min(MAX_MESSAGE, self._runtime.config.max_message - OVERHEAD)
         self._unsent[-1].append(items.as_list(item))
         self._room -= size
         self._has_unsent.unpark()
@@ -146,7 +142,7 @@ class HostStream:
         async for message in stream:
             for item in message if type(message) is list else ():
                 self._receive(items.read_to_watcher(item))
-            # The watchers read these events before the next ones can push them out.
+            # Let the watchers read these events before later ones evict them.
             await trio.lowlevel.checkpoint()
         raise NodeDown(f"{self.node} serves its feeds no more")
 

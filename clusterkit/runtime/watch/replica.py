@@ -1,7 +1,8 @@
-"""`Replica`: one feed in a process that watches it, for any number of subscriptions.
+"""`Replica`: the local copy of one feed, shared by all subscriptions of a process.
 
-It has one watch at the host, with at most one request under way. Its cursors get their
-positions from the buffer if they can, and otherwise share the next answer.
+It has one watch at the host, with at most one request under way. A cursor gets its position
+from the buffer if possible. All other cursors wait for the host's next answer, which is a
+`Snapshot`, or a `Past` that replays earlier events.
 """
 
 from __future__ import annotations
@@ -24,42 +25,38 @@ if TYPE_CHECKING:
     from clusterkit.wire.feeds import Events
 
 SNAPSHOT_AGE: Final = 1.0
-"""Seconds for which a snapshot serves further watchers at most."""
+"""Longest time, in seconds, for which new subscriptions reuse a snapshot."""
 
 _SNAPSHOT: Final = ("", 0)
 """The position that asks for a snapshot."""
 
 
 class Replica:
-    """What a process knows of one feed, and who reads it.
-
-    Args:
-        watcher: Has all replicas of the process.
-        key: The names of the node, the actor and the feed.
+    """The buffered updates of one feed, its cursors, and its watch at the host.
 
     Attributes:
-        watcher: As given, like `key`.
+        key: The names of the node, the actor and the feed.
         cursors: The number of its subscriptions.
-        names: How many of them have each `who`; None until one has.
-        sleepers: How to wake each cursor that waits. Any thread adds to it.
-        error: Why its last watch has ended, until the next one is answered.
+        names: The number of subscriptions for each `who`; None until one gives a name.
+        waiters: The function that wakes each waiting cursor. Any thread may add to it.
+        error: Why the last watch has ended; None once the next one is answered.
         host: The stream that has its watch; None between two tries.
         id: The number of that watch.
         tries: How many watches in a row have ended before all cursors had a position.
     """
 
     __slots__ = (
-        "_asked",
-        "_asking",
-        "_stretch",
+        "_buffer",
+        "_requested",
+        "_unplaced",
         "cursors",
         "error",
         "host",
         "id",
         "key",
         "names",
-        "sleepers",
         "tries",
+        "waiters",
         "watcher",
     )
 
@@ -68,12 +65,12 @@ class Replica:
         self.key = key
         self.cursors = self.id = self.tries = 0
         self.names: dict[str, int] | None = None
-        self.sleepers: dict[Cursor, Callable[[], object]] = {}
+        self.waiters: dict[Cursor, Callable[[], object]] = {}
         self.error: Exception | None = None
         self.host: HostStream | None = None
-        self._stretch: Stretch | None = None
-        self._asking: dict[Cursor, None] = {}
-        self._asked: tuple[str, int] | None = None
+        self._buffer: Stretch | None = None
+        self._unplaced: dict[Cursor, None] = {}
+        self._requested: tuple[str, int] | None = None
 
     def __repr__(self) -> str:
         return f"<Replica {self.key[1]} {self.key[2]} cursors={self.cursors}>"
@@ -81,86 +78,86 @@ class Replica:
     # Cursors
 
     def join(self, cursor: Cursor, who: str | None) -> None:
-        """Take a new cursor. It does not wait for the pause after a failed try."""
+        """Add a cursor. If the watch has failed, try again now, without the backoff."""
         self.cursors += 1
         if who is not None:
-            self._count(who, 1)
+            self._count_name(who, 1)
         self._serve(cursor)
         self.retry()
 
     def leave(self, cursor: Cursor, who: str | None) -> None:
         """Forget a cursor; after the last one, end the watch."""
         self.cursors -= 1
-        self._asking.pop(cursor, None)
+        self._unplaced.pop(cursor, None)
         self._wake(cursor)
         if not self.cursors:
             self.detach()
             self.watcher.forget(self)
-            if self._stretch is not None:
-                self._stretch.events.drop_through(self._stretch.events.last)
-            self._end_stretch()
+            if self._buffer is not None:
+                self._buffer.events.drop_through(self._buffer.events.last)
+            self._end_buffer()
         elif who is not None:
-            self._count(who, -1)
+            self._count_name(who, -1)
 
-    def catch_up(self, cursor: Cursor, stretch: Stretch) -> None:
+    def catch_up(self, cursor: Cursor, buffer: Stretch) -> None:
         """Give a new position to a cursor that has not found its next event."""
         number = cursor.number
-        if stretch.events.reaches(number) and number < stretch.events.last:
-            cursor.place(stretch, number, None)  # it has read during a change
+        if buffer.events.reaches(number) and number < buffer.events.last:
+            cursor.place(buffer, number, None)  # the buffer changed during its read
             self._wake(cursor)
             return
-        if not stretch.events.reaches(number):
+        if not buffer.events.reaches(number):
             self.watcher.overruns += 1
         self._serve(cursor)
 
-    def _count(self, who: str, change: int) -> None:
+    def _count_name(self, who: str, change: int) -> None:
         names = self.names = self.names or {}
         before = names.get(who, 0)
         names[who] = before + change
         if not names[who]:
             del names[who]
         if self.host is not None and not (before and who in names):
-            self.host.tell_who(self, who, has_come=not before)
+            self.host.report_name(self, who, has_come=not before)
 
     def _serve(self, cursor: Cursor) -> None:
         if not self._place(cursor):
-            self._asking[cursor] = None
-            self._ask_for_cursors()
+            self._unplaced[cursor] = None
+            self._request_position()
 
     def _place(self, cursor: Cursor, answered: tuple[str, int] | None = None) -> bool:
         """Give a cursor a position if there is one for it; return whether there was.
 
-        Args:
-            cursor: One that asks.
-            answered: The position whose past the host has just sent, if it had that.
+        `answered` is the position in the request that the host has just answered. If a
+        cursor's events are missing although that request covered them, the host no longer
+        has them, and the cursor gets a snapshot.
         """
-        stretch = self._stretch
-        if stretch is None or self.error is not None:
+        buffer = self._buffer
+        if buffer is None or self.error is not None:
             return False
-        if (since := cursor.since) is not None and since[0] == stretch.epoch:
-            if stretch.events.reaches(since[1]):
-                cursor.place(stretch, since[1], None)
+        if (since := cursor.since) is not None and since[0] == buffer.epoch:
+            if buffer.events.reaches(since[1]):
+                cursor.place(buffer, since[1], None)
                 return True
             if answered is None or answered[0] != since[0] or answered > since:
                 return False
         cursor.since = None
-        if stretch.snapshot is None:
+        if buffer.snapshot is None:
             return False
-        number, snapshot = stretch.snapshot
-        is_passed = cursor.stretch is stretch and number <= cursor.number
-        if is_passed or not stretch.events.reaches(number):
+        number, snapshot = buffer.snapshot
+        is_passed = cursor.buffer is buffer and number <= cursor.number
+        if is_passed or not buffer.events.reaches(number):
             return False
-        cursor.place(stretch, number, snapshot)
+        cursor.place(buffer, number, snapshot)
         self._wake(cursor)
         return True
 
     def _wake(self, cursor: Cursor) -> None:
-        if (wake := self.sleepers.pop(cursor, None)) is not None:
+        if (wake := self.waiters.pop(cursor, None)) is not None:
             wake()
 
     def wake_all(self) -> None:
         """Wake the cursors that wait."""
-        for cursor in list(self.sleepers):
+        for cursor in list(self.waiters):
             self._wake(cursor)
 
     # The watch
@@ -173,39 +170,39 @@ class Replica:
     def attach(self, host: HostStream) -> None:
         """Begin a watch at a host, after the last event that has arrived."""
         self.host, self.id = host, host.add(self)
-        if (stretch := self._stretch) is None:
-            self._ask_for_cursors()
+        if (buffer := self._buffer) is None:
+            self._request_position()
         else:
-            self._asked = stretch.epoch, stretch.events.last
-            host.watch(self, *self._asked)
+            self._requested = buffer.epoch, buffer.events.last
+            host.watch(self, *self._requested)
         if self.host is host:  # middleware may have refused it
             for who in self.names or ():
-                host.tell_who(self, who, has_come=True)
+                host.report_name(self, who, has_come=True)
 
     def detach(self) -> None:
         """End its watch, if it has one."""
-        host, self.host, self._asked = self.host, None, None
+        host, self.host, self._requested = self.host, None, None
         if host is not None:
             host.remove(self)
 
     def refuse(self, error: Exception) -> None:
         """Fail the subscriptions that are being opened."""
-        for cursor in [c for c in self._asking if c.stretch is None]:
-            del self._asking[cursor]
+        for cursor in [c for c in self._unplaced if c.buffer is None]:
+            del self._unplaced[cursor]
             cursor.refusal = error
             self._wake(cursor)
 
-    def _ask_for_cursors(self) -> None:
-        """Ask for the oldest position that a cursor wants, or else for a snapshot."""
-        if self.host is not None and self._asked is None:
-            wanted = (cursor.since for cursor in self._asking if cursor.since)
-            self._asked = min(wanted, default=_SNAPSHOT)
-            self.host.watch(self, *self._asked)
+    def _request_position(self) -> None:
+        """Request the oldest position that a cursor needs, or else a snapshot."""
+        if self.host is not None and self._requested is None:
+            wanted = (cursor.since for cursor in self._unplaced if cursor.since)
+            self._requested = min(wanted, default=_SNAPSHOT)
+            self.host.watch(self, *self._requested)
 
     # What the host sends
 
     def receive(self, item: Snapshot | Events | Past) -> None:
-        """Take an item.
+        """Apply a snapshot or events from the host, and wake the cursors.
 
         Raises:
             DecodeError: It has a value that cannot be decoded, or it leaves a gap.
@@ -215,50 +212,50 @@ class Replica:
         else:
             try:
                 self._take_events(item)
-            except DecodeError:  # a snapshot has what the event would have told
-                for cursor in self._asking:
+            except DecodeError:  # a new snapshot includes the effect of the event
+                for cursor in self._unplaced:
                     cursor.since = None
-                if not self._is_only_past(item):
-                    self._end_stretch()
+                if not self._is_only_replay(item):
+                    self._end_buffer()
                     raise
         if isinstance(item, (Snapshot, Past)):
-            answered, self._asked, self.error = self._asked, None, None
-            self._asking = {
-                c: None for c in self._asking if not self._place(c, answered)
+            answered, self._requested, self.error = self._requested, None, None
+            self._unplaced = {
+                c: None for c in self._unplaced if not self._place(c, answered)
             }
-            if self._asking:
-                self._ask_for_cursors()
+            if self._unplaced:
+                self._request_position()
             else:
                 self.tries = 0
         self.wake_all()
 
-    def _is_only_past(self, item: Events | Past) -> bool:
-        """Return whether an item concerns only cursors that have asked for the past."""
-        stretch, last = self._stretch, item.first + len(item.data) - 1
-        return isinstance(item, Past) and bool(stretch and last <= stretch.events.last)
+    def _is_only_replay(self, item: Events | Past) -> bool:
+        """Return whether an item only replays old events, and has no new ones."""
+        buffer, last = self._buffer, item.first + len(item.data) - 1
+        return isinstance(item, Past) and bool(buffer and last <= buffer.events.last)
 
     def _take_snapshot(self, item: Snapshot) -> None:
         _, epoch, number, data = item
         value = self._decoded(data, "snapshot")
-        stretch = self._stretch
-        if stretch is None or stretch.epoch != epoch or number > stretch.events.last:
-            stretch = self._begin_stretch(epoch, number)
-        stretch.snapshot = number, Update(value, f"{epoch}-{number}", is_snapshot=True)
+        buffer = self._buffer
+        if buffer is None or buffer.epoch != epoch or number > buffer.events.last:
+            buffer = self._begin_buffer(epoch, number)
+        buffer.snapshot = number, Update(value, f"{epoch}-{number}", is_snapshot=True)
         self.watcher.snapshots += 1
-        self.watcher.within(SNAPSHOT_AGE, stretch.forget_snapshot)
+        self.watcher.call_within(SNAPSHOT_AGE, buffer.forget_snapshot)
 
     def _take_events(self, item: Events | Past) -> None:
         _, epoch, first, data = item
-        stretch, after = self._stretch, first - 1
-        if stretch is None and isinstance(item, Past):
-            stretch = self._begin_stretch(epoch, after)
-        if stretch is None or stretch.epoch != epoch or after > stretch.events.last:
-            if isinstance(item, Past):  # it was asked for by a cursor, and does not fit
+        buffer, after = self._buffer, first - 1
+        if buffer is None and isinstance(item, Past):
+            buffer = self._begin_buffer(epoch, after)
+        if buffer is None or buffer.epoch != epoch or after > buffer.events.last:
+            if isinstance(item, Past):  # a replay that does not fit this buffer
                 return
             raise DecodeError(
                 f"the host has left a gap before the event {epoch}-{first}"
             )
-        events = stretch.events
+        events = buffer.events
         is_older = after < events.dropped and after + len(data) >= events.last
         skipped = 0 if is_older else events.last - after
         updates = [
@@ -266,9 +263,9 @@ class Replica:
             for number, each in enumerate(data[skipped:], first + skipped)
         ]
         if is_older:
-            stretch.replace(self.watcher.budget, after, updates)
+            buffer.replace(self.watcher.budget, after, updates)
         else:
-            stretch.extend(updates)
+            buffer.extend(updates)
         self.watcher.count_events(len(updates))
 
     def _decoded(self, data: bytes, what: str) -> Any:
@@ -280,12 +277,12 @@ class Replica:
             )
         return value
 
-    def _begin_stretch(self, epoch: str, number: int) -> Stretch:
-        self._end_stretch()
-        self._stretch = Stretch(self.watcher.budget, epoch, number)
-        return self._stretch
+    def _begin_buffer(self, epoch: str, number: int) -> Stretch:
+        self._end_buffer()
+        self._buffer = Stretch(self.watcher.budget, epoch, number)
+        return self._buffer
 
-    def _end_stretch(self) -> None:
-        """Let the cursors read what has arrived, and then ask for a snapshot."""
-        if self._stretch is not None:
-            self._stretch.is_over, self._stretch = True, None
+    def _end_buffer(self) -> None:
+        """Close the buffer. Its cursors read the rest of it, and then request a snapshot."""
+        if self._buffer is not None:
+            self._buffer.is_over, self._buffer = True, None

@@ -1,4 +1,4 @@
-"""`Stretch`: events of one feed without a gap, decoded once for all watchers of a process.
+"""`UpdateBuffer`: consecutive events of a feed, decoded once for all local watchers.
 
 Only the node's thread changes it. Watchers in other threads read it without a lock.
 """
@@ -17,15 +17,13 @@ if TYPE_CHECKING:
 
 
 class Stretch:
-    """The latest events since a snapshot or a resumption. After a gap a new one begins.
+    """The latest events of a feed, without a gap. After a gap a new buffer replaces it.
 
     Args:
-        budget: The limits of its buffer.
-        epoch: The run of the actor.
         number: The number before that of the first event.
 
     Attributes:
-        epoch: As given.
+        epoch: The id of the actor's run that has published the events.
         events: The updates, each with its number.
         snapshot: The latest snapshot with its number, while it is fresh.
         is_over: Whether no event will be added.
@@ -64,14 +62,14 @@ class Stretch:
         after: int,
         updates: Iterable[tuple[Update[Any], int]],
     ) -> None:
-        """Take events that begin before the oldest one here, and include the newest."""
+        """Replace the events by a replay that begins earlier and includes the newest one."""
         old, new = self.events, EventBuffer[Any](budget, after)
         _fill(new, updates)
         self.events = new
         old.drop_through(old.last)
 
     def forget_snapshot(self) -> None:
-        """Let further watchers ask for a new snapshot."""
+        """Drop the snapshot, so that later subscriptions request a new one."""
         self.snapshot = None
 
 

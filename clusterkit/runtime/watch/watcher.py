@@ -1,7 +1,7 @@
-"""`Watcher`: the feeds that one process watches; finds their hosts, again and again.
+"""`Watcher`: finds the host of each feed that a process watches, also after a failure.
 
-The watching process owns its subscriptions, and a host remembers none. So a watch that
-ends, for whatever reason, begins again after the last event that has arrived.
+The watching process owns its subscriptions, and a host does not store them. So a watch
+that ends for any reason begins again after the last event that has arrived.
 """
 
 from __future__ import annotations
@@ -36,20 +36,20 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("clusterkit.actors")
 
-PAUSES: Final = (0.02, 0.05, 0.1, 0.2, 0.5, 0.5, 1.0, 1.0, 2.0)
-"""Seconds before the next watch, by the number of tries. A change of the hosts ends them."""
+BACKOFF: Final = (0.02, 0.05, 0.1, 0.2, 0.5, 0.5, 1.0, 1.0, 2.0)
+"""Seconds before the next try, by the number of tries. A change of hosts ends the wait."""
 
 ENDED: Final = "this node or client has ended"
 
-_PASSING: Final = (LinkError, StreamError, Moved, NoSuchActor, ActorDown, NotSaved)
+_TRANSIENT: Final = (LinkError, StreamError, Moved, NoSuchActor, ActorDown, NotSaved)
 """Errors after which another host of an entity, or another run, may answer."""
 
 
 def watcher_of(runtime: Runtime) -> Watcher:
-    """Return the watcher of a node or client, which its first subscription makes.
+    """Return the watcher of a node or client; the first subscription creates it.
 
     Raises:
-        NodeDown: It has ended.
+        NodeDown: The node or client has ended.
     """
     if runtime.nursery is None or runtime.kernel.ended:
         raise NodeDown(ENDED, "not sent")
@@ -61,17 +61,13 @@ def watcher_of(runtime: Runtime) -> Watcher:
 class Watcher:
     """Has a replica for each feed that a node or client watches, and a stream for each host.
 
-    Args:
-        runtime: The node's.
-
     Attributes:
-        runtime: As given.
         replicas: By the names of the node, the actor and the feed.
         hosts: The streams, by node.
         budget: The limits of the replicas' buffers.
-        events: How many have arrived; likewise `snapshots`.
+        events: The number of events received. `snapshots` counts the snapshots.
         overruns: How often a subscription has fallen behind its buffer.
-        has_ended: Whether the node has.
+        has_ended: Whether the node or client has ended.
     """
 
     def __init__(self, runtime: Runtime) -> None:
@@ -121,7 +117,7 @@ class Watcher:
         replica.attach(self.hosts[node])
 
     def follow(self, replica: Replica, node: str) -> None:
-        """Go to the node that a host has named, even if it is no host of new keys."""
+        """Follow a host's redirect, even to a node that takes no new keys."""
         if node and replica.tries % (REDIRECTS + 1) != REDIRECTS:
             replica.tries += 1
             replica.detach()
@@ -132,27 +128,31 @@ class Watcher:
 
     def fail(self, replica: Replica, error: Exception) -> None:
         """End a watch with an error, and begin another after a pause."""
-        if not (replica.key[0] == OWNER and isinstance(error, _PASSING)):
+        if not (replica.key[0] == OWNER and isinstance(error, _TRANSIENT)):
             replica.refuse(error)
-        self._pause(replica, error)
+        self._back_off(replica, error)
 
     def fail_decoding(
         self, replica: Replica, error: DecodeError, *, is_final: bool
     ) -> None:
-        """End a watch whose value cannot be used; a snapshot replaces an event."""
+        """End a watch after a value that cannot be decoded, and begin another later.
+
+        A new snapshot makes up for an event. Nothing makes up for a snapshot, so with
+        `is_final` the subscriptions that are being opened fail.
+        """
         _, actor, feed = replica.key
         if (due := self._throttle.due(actor.partition("/")[0], feed)) is not None:
             fields = {"actor": actor, "feed": feed, "error": error, **due}
             log(logger, logging.WARNING, "feed_not_decoded", **fields)
         if is_final:
             replica.refuse(error)
-        self._pause(replica, error)
+        self._back_off(replica, error)
         replica.wake_all()
 
-    def _pause(self, replica: Replica, error: Exception) -> None:
+    def _back_off(self, replica: Replica, error: Exception) -> None:
         replica.detach()
         replica.error = error
-        self.within(PAUSES[min(replica.tries, len(PAUSES) - 1)], replica.retry)
+        self.call_within(BACKOFF[min(replica.tries, len(BACKOFF) - 1)], replica.retry)
         replica.tries += 1
 
     async def _follow_hosts(self) -> None:
@@ -179,20 +179,20 @@ class Watcher:
     # Time
 
     def count_events(self, n: int) -> None:
-        """Note that events were added to a buffer, where they must not grow old."""
+        """Count events that were buffered, and schedule their removal after `feed_age`."""
         self.events += n
         self._sweep_later()
 
     def _sweep_later(self) -> None:
         if self.budget.buffers:
-            self.within(self.runtime.config.feed_age / SWEEPS, self._sweep)
+            self.call_within(self.runtime.config.feed_age / SWEEPS, self._sweep)
 
     def _sweep(self) -> None:
         self.budget.sweep()
         self._sweep_later()
 
-    def within(self, seconds: float, function: Callable[[], None]) -> None:
-        """Call a function once within some time; all with the same time share a timer."""
+    def call_within(self, seconds: float, function: Callable[[], None]) -> None:
+        """Call a function within `seconds`. Calls with the same delay share a timer."""
         if seconds not in self._due:
             self._due[seconds] = {}
             self.spawn(self._call_due, seconds)
@@ -204,5 +204,5 @@ class Watcher:
             function()
 
     def spawn(self, task: Callable[..., Awaitable[None]], *args: Any) -> None:
-        """Start a task without the turn or the trace of the subscriber that causes it."""
+        """Start a task in an empty context, without the subscriber's turn or trace."""
         Context().run(self.runtime.spawn, task, *args)
