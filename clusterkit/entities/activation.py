@@ -1,15 +1,20 @@
-"""An activation: all that one host has of one key, from its first message until it is gone.
+"""`Activation`: one key on one host, from its first message until it is gone.
 
     asking ──► starting ──► running ──► closing ──► moving ──► gone
                   ▲                        │
                   └─── resting, saving ◄───┘
 
-Messages wait in its mailbox in every state. Between two runs it decides anew where the
-key belongs. A message at the wrong host makes an activation that is moving at once. A
-resting one keeps a value for the next message, after a failed start or during a shutdown.
-On a full host an activation is *waiting* before it asks; see `waiting_list`. It is *saving*
-until the store has the value of its last run; see `last_save`. A *running* one may be without
-a task while it is idle; see `hibernation`.
+A *run* is the life of one instance of the entity, from `starting` to `closing`. Between two
+runs the activation decides anew where the key belongs. Messages wait in its mailbox in
+every state. The states outside of a run are:
+
+- `waiting`: the host is full, so the activation may not ask yet; see `waiting_list`.
+- `asking`: it asks the other hosts whether one has the key; see `lookup`.
+- `saving`: the store has not taken the value of its last run yet; see `last_save`.
+- `resting`: it keeps a value for the next message, after a failed start or in a shutdown.
+- `moving`: it hands the key over. A message at the wrong host leads here at once.
+
+While a running entity is idle, it may have no trio task; see `hibernation`.
 """
 
 from __future__ import annotations
@@ -45,10 +50,11 @@ if TYPE_CHECKING:
 _MERGE: Final = object()
 """The internal message that gives `merge` its turn."""
 
-FUTILE_RUNS: Final = 10
-FUTILE_PAUSE: Final = 1.0
-"""After so many runs in a row that leave as many messages as the one before, the next
-waits so many seconds, or for a new message. `init` may send the cast that crashes it."""
+MAX_STALLED_RUNS: Final = 10
+STALLED_PAUSE: Final = 1.0
+"""A run has stalled if it leaves as many messages queued as the run before. That happens if
+`init` sends the cast that crashes the entity. After this many stalled runs in a row, the next
+one waits for this many seconds, or for a new message."""
 
 
 class RowEdit(Protocol):
@@ -65,27 +71,23 @@ class RowEdit(Protocol):
 
 
 class Activation(EntityProcess):
-    """One key on one host.
-
-    Args:
-        host: The host of this node's entities.
-        kind: The entity's kind.
-        name: `kind/key`.
+    """Decides where and when the entity of one key runs.
 
     Attributes:
-        has_key: Whether this node holds the key: no other had it, or it was given here.
-        heir: A host that has asked for the key, or holds it for its tasks. It gets the key
-            and the messages instead of the owner.
+        has_key: Whether this node holds the key, because no other had it or it was handed over.
+        heir: The next owner, if a host has asked for the key or keeps it for its tasks.
+            That host gets the key and the messages, whichever host the ring names.
         is_in_init: Whether the entity is being started, even if it is closing already.
-        counted: Its `handled` at the last sweep for idle entities, plus internal messages.
-        used_at: The first sweep after its last call or cast.
+        counted: The value of `handled` that means "unused". It is that of the last sweep for
+            idle entities, plus the internal messages since.
+        used_at: The time of the first sweep after its last call or cast.
     """
 
     __slots__ = (
-        "_futile",
+        "_context",
         "_resumes",
+        "_stalled",
         "_ties",
-        "_variables",
         "counted",
         "has_key",
         "heir",
@@ -101,16 +103,14 @@ class Activation(EntityProcess):
         super().__init__(host, kind, name)
         self.state = "asking"
         self.has_key = self.is_in_init = self.hibernates = False
-        self._ties: object = None  # those of its task, when that began
-        self._variables: Context | None = None  # those for its next task
+        # What referred to its task when that began. The task may end only if it is the same.
+        self._ties: object = None
+        self._context: Context | None = None  # the context variables for its next task
         self.heir: str | None = None
         self.counted = 0
         self.used_at = host.runtime.now()
         self._resumes = False  # whether it starts even without a message
-        self._futile = (
-            0,
-            0,
-        )  # messages that the last runs have left, and how many runs
+        self._stalled = 0, 0  # the messages left queued, and the number of stalled runs
 
     @property
     def is_running(self) -> bool:
@@ -236,11 +236,11 @@ class Activation(EntityProcess):
             await self.mailbox.park(trio.lowlevel.current_task())
 
     def hibernate(self) -> None:
-        """Let its task end, if that only waits for a message."""
+        """Let its trio task end, if that only waits for a message."""
         is_idle = self.state == "running" and self.awaits_message and self.is_waiting()
         if is_idle and self.task is not None and not self.mailbox.queue:
             self.hibernates = True
-            unpark(self.task, self.mailbox)  # for all others, it goes on waiting
+            unpark(self.task, self.mailbox)  # to others it still seems to wait
 
     def wake(self) -> None:
         """End the hibernation; the mailbox calls this."""
@@ -249,7 +249,7 @@ class Activation(EntityProcess):
         self.hibernates = False
 
     def _enter_task(self) -> None:
-        variables, self._variables = self._variables, None
+        variables, self._context = self._context, None
         if variables is not None:
             for variable, value in variables.items():
                 variable.set(value)
@@ -259,10 +259,11 @@ class Activation(EntityProcess):
         mailbox = self.mailbox
         if mailbox.queue or self.exit_reason is not None:
             return False
-        mailbox.leave_to(self)  # now, since its reference to the task would be a tie
+        # First, or `ties_of` would count the mailbox's reference to the task.
+        mailbox.leave_to(self)
         if self.task and self._ties is not None and self._ties == ties_of(self.task):
-            self._variables = self.host.hibernation.admit(self)
-        if self._variables is None:
+            self._context = self.host.hibernation.admit(self)
+        if self._context is None:
             self._keep_task()
             return False
         self.task = self._ties = None
@@ -272,7 +273,7 @@ class Activation(EntityProcess):
         self.hibernates = False
 
     async def _begin(self) -> str | None:
-        if await self._settle():
+        if await self._acquire_or_hand_over():
             self._resumes, self.exit_reason = False, None
             self.open_nurseries = 0
             self.is_in_init = True
@@ -282,7 +283,7 @@ class Activation(EntityProcess):
         self.state, self.has_key = "gone", False
         return "gone"
 
-    async def _settle(self) -> bool:  # noqa: C901 - one branch for each state
+    async def _acquire_or_hand_over(self) -> bool:  # noqa: C901 - one branch for each state
         """Fetch the key or pass it on; return whether the entity shall run here."""
         await repeat_last_save(self)
         while not self.host.has_ended:
@@ -329,18 +330,18 @@ class Activation(EntityProcess):
             return False
         self._resumes = reason == "moved"  # for the case that the key stays after all
         left = len(self.mailbox.queue)
-        runs = self._futile[1] + 1 if left == self._futile[0] else 0
-        self._futile = left, runs
-        if left and runs >= FUTILE_RUNS:
+        runs = self._stalled[1] + 1 if left == self._stalled[0] else 0
+        self._stalled = left, runs
+        if left and runs >= MAX_STALLED_RUNS:
             self.state = "resting"
-            await self.wait(self.runtime.now() + FUTILE_PAUSE)
+            await self.wait(self.runtime.now() + STALLED_PAUSE)
         elif left:  # each of these messages may crash the entity again
             await trio.lowlevel.checkpoint()
         return True
 
     async def _handle_internal(self, record: list[Any]) -> None:
         if record[m.KIND] == INFO:
-            self.counted += 1  # or a periodic timer would keep it for ever
+            self.counted += 1  # or a periodic timer would prevent passivation
             if self.is_merge(record):
                 self.mailbox.mark -= 1  # see `put_internal`
                 self.merge_values()

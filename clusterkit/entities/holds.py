@@ -1,12 +1,12 @@
-"""Holds: a key that has to move stays with its old host while its tasks have grace.
+"""`Holds`: delays the move of an entity until its tasks end, or their grace period does.
 
-That host goes on answering. The owner learns of the hold in each lookup, and keeps nothing
-of it: it passes the casts on and redirects the calls, as any host without the key does.
-So a call takes two more round trips. After a partition, the entity on the wrong side also
-has its grace before its value is merged.
+During such a *hold* the old host goes on answering. The new owner learns of the hold in each
+lookup, and does not remember it. It forwards casts and redirects calls, as any host without
+the key does, so a call takes two more round trips. After a partition, the entity on the wrong
+side also gets its grace period before its value is merged.
 
-A handler may be about to start a task. So the entity itself decides whether it stays, between
-two messages.
+A handler may be about to start a task. So the decision whether the entity stays is made in
+the entity's own task, between two messages.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class _Hold:
-    """The wait of one move. `is_granted` is set once the entity has found a task."""
+    """One delayed move. `is_granted` is set once the entity turns out to have a task."""
 
     __slots__ = ("is_granted", "since")
 
@@ -43,7 +43,7 @@ class Holds:
         return f"<Holds of {len(self._holds)} keys>"
 
     def limit(self, since: float) -> None:
-        """Let no grace count from a later time, since the host's drain has begun then."""
+        """Let every grace period begin at `since` at the latest, as the host drains."""
         self._latest_start = min(self._latest_start, since)
 
     def lift_limit(self) -> None:
@@ -62,18 +62,18 @@ class Holds:
         return sum(a.kind.name == kind and self.is_held(a) for a in self._holds)
 
     def send_off(self, activation: Activation) -> None:
-        """Stop an entity for its move, after its tasks or their grace."""
+        """Stop an entity for its move, once its tasks or their grace period have ended."""
         if not activation.kind.grace or activation.state not in ("starting", "running"):
             activation.close("moved")
         elif activation not in self._holds:
             hold = self._holds[activation] = _Hold(activation.runtime.now())
-            self._ask(activation, hold)
+            self._queue_decision(activation, hold)
 
     def forget(self, activation: Activation) -> None:
         """End the hold of a key that stays, or whose entity has ended."""
         self._holds.pop(activation, None)
 
-    def _ask(self, activation: Activation, hold: _Hold) -> None:
+    def _queue_decision(self, activation: Activation, hold: _Hold) -> None:
         if activation.paused:
             activation.close("moved")
         else:
@@ -83,11 +83,14 @@ class Holds:
 
     async def _decide(self, activation: Activation, hold: _Hold) -> None:
         await activation.wait_until_settled()  # a task begins only after its commit
-        if not self._is_open(activation, hold):
+        if not self._is_current(activation, hold):
             return
         tasks, since = activation.tasks, min(hold.since, self._latest_start)
         if tasks is not None and tasks.in_grace(since):
-            hold.is_granted, activation.heir = True, None  # its asker may be long gone
+            hold.is_granted, activation.heir = (
+                True,
+                None,
+            )  # that host may be gone by then
             activation.runtime.spawn(self._wait, activation, hold, tasks, since)
         elif activation.is_foreign():
             activation.close("moved")
@@ -98,8 +101,8 @@ class Holds:
         self, activation: Activation, hold: _Hold, tasks: Tasks, since: float
     ) -> None:
         await tasks.wait_for_grace(since)
-        if self._is_open(activation, hold):
-            self._ask(activation, hold)
+        if self._is_current(activation, hold):
+            self._queue_decision(activation, hold)
 
-    def _is_open(self, activation: Activation, hold: _Hold) -> bool:
+    def _is_current(self, activation: Activation, hold: _Hold) -> bool:
         return self._holds.get(activation) is hold and activation.state == "running"

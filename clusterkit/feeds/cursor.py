@@ -1,4 +1,4 @@
-"""`Cursor`: one watch of one process, as a position in the events of a feed."""
+"""`WatchCursor`: how far one watching process has got in the events of one feed."""
 
 from __future__ import annotations
 
@@ -9,28 +9,28 @@ from clusterkit.wire.feeds import Events, Past, Snapshot
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from clusterkit.feeds.follower import Follower
-    from clusterkit.feeds.topic import EventLog, Topic
+    from clusterkit.feeds.follower import SubscriberConnection
+    from clusterkit.feeds.topic import EpochBuffer, Topic
 
 ITEM_BYTES: Final = 64
-"""An upper limit for the bytes of an item beside its values."""
+"""The most bytes that an item of `wire.feeds` needs in addition to its values."""
 
 _VALUE_BYTES: Final = 5  # the header of each value
-_NOTHING: Final = -1  # the position before the first answer
+_NOTHING: Final = -1  # the position of a watch that has got nothing yet
 
 
-class Answer(NamedTuple):
-    """What brings a watcher to a position.
+class CatchUp(NamedTuple):
+    """Brings a watcher to a position, by a snapshot or by a replay of the events it missed.
 
     Attributes:
-        log: The events of the epoch.
-        number: The position in it.
-        way: The snapshot, or the number of the last event that the watcher has.
+        buffer: The events of the epoch.
+        number: The position that the watcher has afterwards.
+        start: The snapshot, or the number of the event after which the replay begins.
     """
 
-    log: EventLog
+    buffer: EpochBuffer
     number: int
-    way: bytes | int
+    start: bytes | int
 
 
 def size_of(item: Snapshot | Events | Past) -> int:
@@ -40,67 +40,67 @@ def size_of(item: Snapshot | Events | Past) -> int:
     return ITEM_BYTES + _VALUE_BYTES * len(item.data) + sum(map(len, item.data))
 
 
-class Cursor:
-    """How far a process has got in a feed, and what else it has to get.
-
-    Args:
-        follower: The stream of the process.
-        id_: The id of the watch in that stream.
+class WatchCursor:
+    """The position of one watch in a feed, and what it still has to be sent.
 
     Attributes:
+        id: The number that the watching process has given to this watch.
         topic: The feed, from the admission of the watch until its end.
-        names: The names that it stands for.
-        is_present: Whether the feed counts these. It does from the first answer on.
-        error: Why the watch ends; its last item says so.
+        names: The names that the subscribers of this watch have given as `who`.
+        is_counted: Whether the feed lists these names as present. It does so from the first
+            snapshot or replay on.
+        error: Why the watch ends. Its last item carries this error.
     """
 
     __slots__ = (
-        "_answer",
-        "_log",
+        "_buffer",
+        "_catch_up",
         "_sent",
+        "connection",
         "error",
-        "follower",
         "id",
-        "is_present",
+        "is_counted",
         "names",
         "topic",
     )
 
-    def __init__(self, follower: Follower, id_: int) -> None:
-        self.follower = follower
+    def __init__(self, connection: SubscriberConnection, id_: int) -> None:
+        self.connection = connection
         self.id = id_
         self.topic: Topic | None = None
         self.names: dict[str, None] = {}
-        self.is_present = False
+        self.is_counted = False
         self.error: BaseException | None = None
-        self._log: EventLog | None = None
+        self._buffer: EpochBuffer | None = None
         self._sent = _NOTHING
-        self._answer: Answer | None = None
+        self._catch_up: CatchUp | None = None
 
     def __repr__(self) -> str:
-        return f"<Cursor {self.id} of {self.follower.origin.name} at {self._sent}>"
+        return (
+            f"<WatchCursor {self.id} of {self.connection.origin.name} at {self._sent}>"
+        )
 
     @property
-    def has_answer(self) -> bool:
-        """Whether an answer waits to be sent."""
-        return self._answer is not None
+    def has_catch_up(self) -> bool:
+        """Whether a snapshot or a replay waits to be sent."""
+        return self._catch_up is not None
 
-    def answer(self, answer: Answer) -> None:
-        """Send a snapshot or a past, in place of one that is not sent yet."""
+    def catch_up(self, catch_up: CatchUp) -> None:
+        """Schedule a snapshot or a replay. It replaces one that is not sent yet."""
         if self.topic is None:
             return
-        self._answer = answer
-        self.follower.mark(self)
-        if not self.is_present:
-            self.is_present = True
+        self._catch_up = catch_up
+        self.connection.schedule(self)
+        if not self.is_counted:
+            self.is_counted = True
             self.topic.count(self.names, ())
 
-    def rename(self, came: list[str], went: list[str]) -> None:
-        """Remove some names, and add others."""
+    def update_names(self, came: list[str], went: list[str]) -> None:
+        """Add the names of subscribers who came, and remove those of the ones who left."""
         gone = [name for name in went if self.names.pop(name, name) is None]
         new = dict.fromkeys(name for name in came if name not in self.names)
         self.names |= new
-        if self.topic is not None and self.is_present:
+        if self.topic is not None and self.is_counted:
             self.topic.count(new, gone)
 
     def end(self, error: BaseException) -> None:
@@ -108,7 +108,7 @@ class Cursor:
         if self.error is None:
             self.error = error
             self.close()
-            self.follower.mark(self)
+            self.connection.schedule(self)
 
     def close(self) -> None:
         """Leave the feed."""
@@ -117,49 +117,51 @@ class Cursor:
             topic.remove(self)
 
     def take(self, room: int) -> Iterator[Snapshot | Events | Past]:
-        """Yield all that can be sent now; items of events have about `room` bytes."""
-        answer, self._answer = self._answer, None
-        if answer is not None:
-            # So a watcher that has not asked for this answer sees no gap.
-            log = self._log
-            if log is not None and log.reaches(self._sent):
-                through = answer.number if log is answer.log else log.last
-                yield from self._events(log, through, room)
-            if (item := self._item_for(answer)) is not None:
-                self._log, self._sent = answer.log, answer.number
+        """Yield all that can be sent now. Events are batched up to about `room` bytes."""
+        catch_up, self._catch_up = self._catch_up, None
+        if catch_up is not None:
+            # Send the earlier events first: a watcher that has not asked to catch up
+            # must see no gap.
+            buffer = self._buffer
+            if buffer is not None and buffer.reaches(self._sent):
+                through = catch_up.number if buffer is catch_up.buffer else buffer.last
+                yield from self._events(buffer, through, room)
+            if (item := self._catch_up_item(catch_up)) is not None:
+                self._buffer, self._sent = catch_up.buffer, catch_up.number
                 yield item
             else:
                 self._ask_for_snapshot()
-        if (log := self._log) is None:
+        if (buffer := self._buffer) is None:
             return
-        if log.reaches(self._sent):
-            yield from self._events(log, log.last, room)
+        if buffer.reaches(self._sent):
+            yield from self._events(buffer, buffer.last, room)
         else:
-            self._log = None
+            self._buffer = None
             self._ask_for_snapshot()
 
     def _ask_for_snapshot(self) -> None:
         if self.topic is not None:
             self.topic.ask_for_snapshot(self)
 
-    def _item_for(self, answer: Answer) -> Snapshot | Past | None:
-        """Return an answer as an item; None for a past that would leave a gap, or not fit."""
-        log, number, way = answer
-        if isinstance(way, bytes):
-            return Snapshot(self.id, log.epoch, number, way)
-        follows = self._sent == _NOTHING or (self._log, self._sent) == (log, number)
-        if not (follows and log.reaches(way)):
+    def _catch_up_item(self, catch_up: CatchUp) -> Snapshot | Past | None:
+        """Return the item to send, or None if a replay would leave a gap or not fit."""
+        buffer, number, start = catch_up
+        if isinstance(start, bytes):
+            return Snapshot(self.id, buffer.epoch, number, start)
+        position = self._buffer, self._sent
+        follows = self._sent == _NOTHING or position == (buffer, number)
+        if not (follows and buffer.reaches(start)):
             return None
-        past = Past(self.id, log.epoch, way + 1, log.between(way, number))
-        return past if size_of(past) <= self.follower.item_limit else None
+        past = Past(self.id, buffer.epoch, start + 1, buffer.between(start, number))
+        return past if size_of(past) <= self.connection.item_limit else None
 
-    def _events(self, log: EventLog, through: int, room: int) -> Iterator[Events]:
-        item, used = Events(self.id, log.epoch, self._sent + 1, []), ITEM_BYTES
-        for data in log.between(self._sent, through):
+    def _events(self, buffer: EpochBuffer, through: int, room: int) -> Iterator[Events]:
+        item, used = Events(self.id, buffer.epoch, self._sent + 1, []), ITEM_BYTES
+        for data in buffer.between(self._sent, through):
             used += (size := _VALUE_BYTES + len(data))
             if used > room and item.data:
                 yield item
-                item = Events(self.id, log.epoch, item.first + len(item.data), [])
+                item = Events(self.id, buffer.epoch, item.first + len(item.data), [])
                 used = ITEM_BYTES + size
             item.data.append(data)
         if item.data:

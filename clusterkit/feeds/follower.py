@@ -1,7 +1,8 @@
-"""`Follower`: the stream of one process that watches feeds of this node.
+"""`SubscriberConnection`: the stream to one process that watches feeds of this node.
 
-An event only marks the watches of its feed. The follower's own task sends what they lack,
-as fast as its stream takes it. So a slow process holds up neither an actor nor another one.
+Publishing an event only schedules the watches of its feed. The connection's own task then
+sends what they lack, as fast as the stream takes it. So a slow process delays neither an
+actor nor another process.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from clusterkit.errors import (
     Moved,
     Rejected,
 )
-from clusterkit.feeds.cursor import ITEM_BYTES, Cursor, size_of
+from clusterkit.feeds.cursor import ITEM_BYTES, WatchCursor, size_of
 from clusterkit.names import MAX_WHO
 from clusterkit.runtime.faults import fault_forms
 from clusterkit.runtime.local_peer import LocalPeer
@@ -34,27 +35,23 @@ if TYPE_CHECKING:
 
 MAX_WATCHES: Final = 250_000
 MAX_NAMES: Final = 1_000_000
-"""Most watches of one stream, and most names in all of them."""
+"""The limits for the watches of one connection, and for the subscriber names in them all."""
 
 MESSAGE_BYTES: Final = 64 * KIB
-"""Size at which a message takes no further item."""
+"""A message of this size takes no further item."""
 
 YIELD_EVERY: Final = 200
-"""Items after which other tasks run."""
+"""Other tasks get to run after this many requests."""
 
 _LIST_BYTES: Final = 5
 
 
-class Follower:
+class SubscriberConnection:
     """Reads the requests of one process, and sends it snapshots and events.
 
-    Args:
-        host: The feeds of this node.
-        origin: The process.
-        stream: Its stream.
-
     Attributes:
-        item_limit: Bytes of the largest item that it can get.
+        origin: The peer that stands for the process.
+        item_limit: The size in bytes of the largest item that the process can receive.
     """
 
     def __init__(self, host: FeedHost, origin: Origin, stream: Stream) -> None:
@@ -65,74 +62,74 @@ class Follower:
         self.item_limit = most - CHUNK_ROOM - _LIST_BYTES
         self._host = host
         self._stream = stream
-        self._cursors: dict[int, Cursor] = {}
-        self._marked: dict[Cursor, None] = {}
+        self._cursors: dict[int, WatchCursor] = {}
+        self._ready: dict[WatchCursor, None] = {}
         self._names = 0
         self._idle = trio.lowlevel.ParkingLot()
 
     def __repr__(self) -> str:
-        return f"<Follower {self.origin.name} watches={len(self._cursors)}>"
+        return f"<SubscriberConnection {self.origin.name} watches={len(self._cursors)}>"
 
     async def run(self) -> None:
         """Serve the stream until it ends; then end its watches."""
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._send)
-                is_orderly = await self._receive()
+                is_within_limit = await self._receive()
                 nursery.cancel_scope.cancel()
         finally:
             for cursor in list(self._cursors.values()):
                 self.forget(cursor)
-        if not is_orderly:
+        if not is_within_limit:
             raise Rejected(
                 "this stream asks for watches, but does not read the refusals"
             )
 
-    def mark(self, cursor: Cursor) -> None:
-        """Note that a watch has something to send."""
-        self._marked[cursor] = None
+    def schedule(self, cursor: WatchCursor) -> None:
+        """Note that a watch has something to send, and wake the sending task."""
+        self._ready[cursor] = None
         if self._idle:
             self._idle.unpark()
 
-    def forget(self, cursor: Cursor) -> None:
+    def forget(self, cursor: WatchCursor) -> None:
         """Drop a watch, and send nothing more for it."""
         del self._cursors[cursor.id]
-        self._marked.pop(cursor, None)
+        self._ready.pop(cursor, None)
         self._names -= len(cursor.names)
         cursor.close()
 
     async def _receive(self) -> bool:
-        """Carry out requests until the stream ends; return False if they pile up."""
+        """Handle requests until the stream ends. Return False if refusals pile up unread."""
         async for message in self._stream:
             for index, item in enumerate(message if type(message) is list else (), 1):
-                self._carry_out(items.read_to_host(item))
+                self._handle(items.read_to_host(item))
                 if len(self._cursors) > 2 * MAX_WATCHES:
                     return False
                 if index % YIELD_EVERY == 0:
                     await trio.lowlevel.checkpoint()
         return True
 
-    def _carry_out(self, item: items.ToHost | None) -> None:
+    def _handle(self, item: items.ToHost | None) -> None:
         if item is None:
             return
         cursor = self._cursors.get(item.id)
         if isinstance(item, items.Watch):
             self._watch(cursor, item)
         elif cursor is not None and isinstance(item, items.Who):
-            self._rename(cursor, item)
+            self._update_names(cursor, item)
         elif cursor is not None:
             self.forget(cursor)
 
-    def _watch(self, cursor: Cursor | None, watch: items.Watch) -> None:
+    def _watch(self, cursor: WatchCursor | None, watch: items.Watch) -> None:
         if cursor is None:
-            cursor = self._cursors[watch.id] = Cursor(self, watch.id)
+            cursor = self._cursors[watch.id] = WatchCursor(self, watch.id)
             if len(self._cursors) > MAX_WATCHES:
                 text = f"a process can watch {MAX_WATCHES:,} feeds of one node"
                 cursor.end(MailboxFull(f"{text}; close some, or add hosts"))
-        if cursor.error is None:  # otherwise that is the answer
+        if cursor.error is None:  # otherwise the error answers this request
             self._host.watch(cursor, watch)
 
-    def _rename(self, cursor: Cursor, who: items.Who) -> None:
+    def _update_names(self, cursor: WatchCursor, who: items.Who) -> None:
         if self._names + len(who.came) > MAX_NAMES:
             text = f"a process can give {MAX_NAMES:,} names to the feeds of one node"
             cursor.end(MailboxFull(f"{text}; close some subscriptions, or add hosts"))
@@ -140,17 +137,17 @@ class Follower:
             cursor.end(BadArguments(f"who has more than {MAX_WHO} characters"))
         else:
             self._names -= len(cursor.names)
-            cursor.rename(who.came, who.went)
+            cursor.update_names(who.came, who.went)
             self._names += len(cursor.names)
 
     async def _send(self) -> None:
         room = min(MESSAGE_BYTES, self.item_limit)
         while True:
-            while not self._marked:
+            while not self._ready:
                 await self._idle.park()
-            marked, self._marked = self._marked, {}
+            ready, self._ready = self._ready, {}
             message, used = list[Any](), 0
-            for cursor in marked:
+            for cursor in ready:
                 for item, size in self._items_of(cursor, room):
                     if message and used + size > room:
                         await self._stream.send(message)
@@ -160,7 +157,9 @@ class Follower:
             if message:
                 await self._stream.send(message)
 
-    def _items_of(self, cursor: Cursor, room: int) -> list[tuple[items.ToWatcher, int]]:
+    def _items_of(
+        self, cursor: WatchCursor, room: int
+    ) -> list[tuple[items.ToWatcher, int]]:
         """Return what a watch has to send now, each item with its size."""
         if self._cursors.get(cursor.id) is not cursor:
             return []

@@ -1,9 +1,9 @@
-"""`FeedHost`: the watched actors of one node. It admits watches, and hears of each run.
+"""`FeedHost`: admits the watches of a node, and passes its actors' events on to them.
 
-    Follower ──► Cursor ──► Topic ──► Source ──► the actor
-    a process    a watch    a feed    a name
+    SubscriberConnection ──► WatchCursor ──► Topic ──► FeedSource ──► the actor
+    one for each process     each watch      each feed   each actor
 
-An actor that nobody watches has no `Source`, and its events are dropped.
+An actor that nobody watches has no `FeedSource`, and its events are dropped.
 """
 
 from __future__ import annotations
@@ -18,21 +18,22 @@ import trio
 from clusterkit.actors.secrecy import as_logged
 from clusterkit.core.event_buffer import SWEEPS, BufferBudget
 from clusterkit.entities.rebalancer import YIELD_EVERY
-from clusterkit.entities.revalidation import revalidate
+from clusterkit.entities.revalidation import BATCH, are_current, revalidate
 from clusterkit.errors import BadArguments, CallError, Moved, NoSuchActor
-from clusterkit.feeds.revalidation import renew_stale
 from clusterkit.feeds.snapshot import feed_of
-from clusterkit.feeds.source import Source
-from clusterkit.feeds.topic import EventLog, Topic
+from clusterkit.feeds.source import FeedSource
+from clusterkit.feeds.topic import EpochBuffer, Topic
 from clusterkit.logs import LogThrottle, log
 from clusterkit.runtime.faults import describe
 from clusterkit.runtime.send.outbound import no_actor
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from clusterkit.actors.server import GenServer
     from clusterkit.entities.host import EntityHost
     from clusterkit.entities.kind import Kind
-    from clusterkit.feeds.cursor import Cursor
+    from clusterkit.feeds.cursor import WatchCursor
     from clusterkit.runtime.process.process import Process
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.wire.feeds import Watch
@@ -40,15 +41,11 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.actors")
 
 MIN_INTERVAL: Final = 0.01
-"""Seconds between two sweeps at least."""
+"""The least seconds between two sweeps for old events."""
 
 
 class FeedHost:
-    """Serves the feeds of a node; see `actors.feeds.FeedKeeper`.
-
-    Args:
-        runtime: The node's.
-        entities: The host of its entities; None if it has no kinds.
+    """Serves the feeds of a node. It implements `actors.feeds.FeedKeeper`.
 
     Attributes:
         budget: Limits the events that it keeps.
@@ -61,13 +58,13 @@ class FeedHost:
         self.budget = BufferBudget(
             config.feed_events, config.feed_bytes, config.feed_total_bytes
         )
-        self.sources: dict[str, Source] = {}
+        self.sources: dict[str, FeedSource] = {}
         self._entities = entities
         self._revalidated: set[Kind] = set()
         self._throttle = LogThrottle(runtime.now, silence=10.0)
         runtime.spawn(self._sweep)
         if entities is not None:
-            runtime.spawn(self._follow_owners)
+            runtime.spawn(self._redirect_moved_keys)
 
     def __repr__(self) -> str:
         return f"<FeedHost actors={len(self.sources)} {self.budget!r}>"
@@ -75,7 +72,7 @@ class FeedHost:
     # What actors report.
 
     def publish(self, process: Process, feed: str, data: bytes) -> None:
-        """Send an encoded event, when the turn that has published it counts."""
+        """Send an encoded event, once the turn that has published it has succeeded."""
         if (source := self.sources.get(process.name)) is not None:
             source.publish(process, feed, data)
 
@@ -96,7 +93,7 @@ class FeedHost:
     def outdated(self, actor: str) -> None:
         """Send new snapshots, since the state has changed without an event."""
         if (source := self.sources.get(actor)) is not None:
-            source.start_over()
+            source.send_new_snapshots()
 
     def began(self, process: Process) -> None:
         """Note that a run of an actor has passed its `init`."""
@@ -104,7 +101,7 @@ class FeedHost:
             source.began(process)
 
     def ended(self, process: Process, reason: str) -> None:
-        """Note that a run has ended; with `gone`, that no further one follows."""
+        """Note that a run has ended. The reason `gone` says that no further one follows."""
         if (source := self.sources.get(process.name)) is not None:
             source.ended(process, reason)
 
@@ -115,25 +112,25 @@ class FeedHost:
 
     # Watches.
 
-    def watch(self, cursor: Cursor, watch: Watch) -> None:
-        """Admit a watch or its repetition, or end it with an error."""
+    def watch(self, cursor: WatchCursor, watch: Watch) -> None:
+        """Admit a new or repeated request for a watch, or end the watch with an error."""
         try:
             cls = self._class_of(watch.name)
-            # In a copy, so that no hook leaves its variables to other watches.
+            # A copy keeps the context variables that middleware sets from other watches.
             copy_context().run(self._admit, cls, cursor, watch)
         except CallError as error:
             cursor.end(error.with_traceback(None))
             return
         if (source := self.sources.get(watch.name)) is None:
-            source = self.sources[watch.name] = Source(self, watch.name)
+            source = self.sources[watch.name] = FeedSource(self, watch.name)
             self._revalidate(watch.name)
         if (topic := source.topics.get(watch.feed)) is None:
             topic = source.topics[watch.feed] = Topic(source, watch.feed)
         topic.add(cursor, watch.epoch, watch.number)
 
-    def _admit(self, cls: type[GenServer], cursor: Cursor, watch: Watch) -> None:
+    def _admit(self, cls: type[GenServer], cursor: WatchCursor, watch: Watch) -> None:
         """Raise if middleware refuses a watch, or if there is no such feed."""
-        origin, topic = cursor.follower.origin, cursor.topic
+        origin, topic = cursor.connection.origin, cursor.topic
         with self.runtime.middleware.around_watch(cls, watch, origin):
             feed_of(cls, watch.feed)
         if topic and (topic.source.name, topic.name) != (watch.name, watch.feed):
@@ -177,9 +174,11 @@ class FeedHost:
             raise Moved
         return process
 
-    def new_log(self) -> EventLog:
-        """Begin an epoch."""
-        return EventLog(self.budget, f"{self.runtime.kernel.rng.getrandbits(64):016x}")
+    def new_epoch(self) -> EpochBuffer:
+        """Return the buffer for a new epoch."""
+        return EpochBuffer(
+            self.budget, f"{self.runtime.kernel.rng.getrandbits(64):016x}"
+        )
 
     def report_failure(self, process: Process, feed: str, error: BaseException) -> None:
         """Log that the method of a feed has raised."""
@@ -192,7 +191,7 @@ class FeedHost:
     # In the background.
 
     def _revalidate(self, name: str) -> None:
-        """Begin to compare the versions of a kind, with the first watch of it."""
+        """Start `renew_stale` for a stored kind when it gets its first watch."""
         kind = self._kind_of(name)
         if (
             kind
@@ -203,20 +202,20 @@ class FeedHost:
             compare = partial(renew_stale, self.sources)
             self.runtime.spawn(revalidate, self._entities, kind, compare)
 
-    async def _follow_owners(self) -> None:
-        """Send on the watchers of idle keys that get another owner, until cancelled."""
+    async def _redirect_moved_keys(self) -> None:
+        """Redirect the watchers of passivated keys that change owner, until cancelled."""
         router = self.runtime.router
         while True:
             placement = router.placement
             for index, source in enumerate(list(self.sources.values()), 1):
-                self._let_go_if_foreign(source)
+                self._redirect_if_moved(source)
                 if index % YIELD_EVERY == 0:
                     await trio.lowlevel.checkpoint()
             if router.placement is placement:
                 await router.changed()
 
-    def _let_go_if_foreign(self, source: Source) -> None:
-        # An activation decides by itself, and refuses the watches with its calls.
+    def _redirect_if_moved(self, source: FeedSource) -> None:
+        # A key with an activation needs nothing: that redirects watches as it does calls.
         name = source.name
         if self.runtime.registry.get(name) is None and self._kind_of(name):
             try:
@@ -233,9 +232,45 @@ class FeedHost:
             for index, source in enumerate(list(self.sources.values()), 1):
                 before = self.runtime.now() - age
                 for topic in list(source.topics.values()):
-                    if not (topic.cursors or topic.has_work or topic.left_at > before):
+                    if not (
+                        topic.cursors or topic.has_work or topic.last_left_at > before
+                    ):
                         del source.topics[topic.name]
                 if not source.topics:
                     del self.sources[source.name]
                 if index % YIELD_EVERY == 0:
                     await trio.lowlevel.checkpoint()
+
+
+async def renew_stale(
+    sources: Mapping[str, FeedSource], host: EntityHost, kind: Kind
+) -> None:
+    """Send a new snapshot to the watchers of keys whose row another node has changed.
+
+    That happens in a partition. `entities.revalidation` decides when this runs. Its own check
+    covers only the entities that run, while a watched key may be passivated.
+    """
+    prefix = f"{kind.name}/"
+    watched = [source for name, source in sources.items() if name.startswith(prefix)]
+    for start in range(0, len(watched), BATCH):
+        batch = watched[start : start + BATCH]
+        shown = {s: v for s in batch if (v := _shown_version(s, kind)) is not None}
+        versions = {s.name.removeprefix(prefix): v for s, v in shown.items()}
+        current = await are_current(host, kind, versions)
+        for (source, version), is_current in zip(shown.items(), current, strict=True):
+            if is_current or _shown_version(source, kind) != version:
+                continue
+            if source.process is None:
+                source.send_new_snapshots()
+            else:
+                kind.activations[source.name].close("stale")
+
+
+def _shown_version(source: FeedSource, kind: Kind) -> int | None:
+    """Return the version that the watchers have, or None if it is not checked here."""
+    if source.process is not None and kind.is_durable:
+        return None
+    activation = kind.activations.get(source.name)
+    if source.row is None or (activation is not None and activation.last_save):
+        return None
+    return source.row.version

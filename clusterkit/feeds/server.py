@@ -1,6 +1,6 @@
-"""The actor `_feeds`: has one stream for each process that watches actors of this node.
+"""The actor `_feeds`, to which each process that watches this node opens one stream.
 
-It imports the rest of this package with its first stream.
+It imports the rest of this package when the first stream opens.
 """
 
 from __future__ import annotations
@@ -16,11 +16,7 @@ if TYPE_CHECKING:
 
 
 class FeedServer(GenServer):
-    """Takes the streams of watching processes.
-
-    Args:
-        entities: The host of this node's entities; None if it has no kinds.
-    """
+    """Takes the streams of watching processes."""
 
     _lingers = False  # else a watcher would delay the node's shutdown
 
@@ -30,11 +26,11 @@ class FeedServer(GenServer):
     @stream
     async def follow(self, both: Stream) -> None:
         """Exchange the items of `wire.feeds`, until the other end leaves."""
-        from clusterkit.feeds.follower import Follower  # noqa: PLC0415
+        from clusterkit.feeds.follower import SubscriberConnection  # noqa: PLC0415
         from clusterkit.feeds.host import FeedHost  # noqa: PLC0415
 
         runtime = self._clusterkit_process.runtime
         host = runtime.feeds
         if not isinstance(host, FeedHost):
             host = runtime.feeds = FeedHost(runtime, self._entities)
-        await Follower(host, self.caller.origin, both).run()
+        await SubscriberConnection(host, self.caller.origin, both).run()

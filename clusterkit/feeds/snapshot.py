@@ -1,7 +1,8 @@
 """Takes the snapshot of a feed between two turns, for the watches that wait for it.
 
-It queues behind the events that are published so far, so its number is that of the last
-event which it shows. On a durable entity it is a read, and waits at the gate.
+The snapshot queues behind the events that were published so far. So it gets the number of
+the last event that it includes. The snapshot of a durable entity leaves only when the store
+has confirmed the state that it shows.
 """
 
 from __future__ import annotations
@@ -12,14 +13,14 @@ from typing import TYPE_CHECKING, Any
 from clusterkit.actors.feeds import feeds_of
 from clusterkit.actors.runner import call_method
 from clusterkit.errors import NoSuchHandler
-from clusterkit.feeds.cursor import Answer
+from clusterkit.feeds.cursor import CatchUp
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.faults import is_an_answer, text_of
 
 if TYPE_CHECKING:
     from clusterkit.actors.feeds import Feed
-    from clusterkit.feeds.cursor import Cursor
-    from clusterkit.feeds.topic import EventLog, Topic
+    from clusterkit.feeds.cursor import WatchCursor
+    from clusterkit.feeds.topic import EpochBuffer, Topic
     from clusterkit.runtime.process.process import Process
 
 
@@ -37,19 +38,20 @@ def feed_of(cls: type, name: str) -> Feed[Any, Any]:
 
 
 def take_snapshot(process: Process, topic: Topic) -> None:
-    """Answer the waiting watches of a feed; call it in the actor's task."""
+    """Send a snapshot to the waiting watches of a feed. Call this in the actor's task."""
     cursors, topic.waiting = list(topic.waiting), {}
     held = topic.source.held
     outcome, found = held.read(process, partial(_encoded, process, topic))
     if isinstance(found, bytes):
-        topic.log = topic.source.host.new_log() if topic.log is None else topic.log
-        held.add(outcome, partial(_answer, cursors, topic.log, found))
+        if topic.buffer is None:
+            topic.buffer = topic.source.host.new_epoch()
+        held.add(outcome, partial(_catch_up, cursors, topic.buffer, found))
     else:
         held.add(outcome, partial(_refuse, cursors, found))
 
 
 def _encoded(process: Process, topic: Topic) -> bytes | BaseException:
-    """Return the snapshot, or why there is none."""
+    """Return the encoded snapshot, or the error that the feed's method has raised."""
     server = process.server
     try:
         value = call_method(server, feed_of(type(server), topic.name).function, server)
@@ -62,13 +64,13 @@ def _encoded(process: Process, topic: Topic) -> bytes | BaseException:
         return error.with_traceback(None)
 
 
-def _answer(cursors: list[Cursor], log: EventLog, data: bytes) -> None:
-    answer = Answer(log, log.last, data)
+def _catch_up(cursors: list[WatchCursor], buffer: EpochBuffer, data: bytes) -> None:
+    catch_up = CatchUp(buffer, buffer.last, data)
     for cursor in cursors:
-        cursor.answer(answer)
+        cursor.catch_up(catch_up)
 
 
-def _refuse(cursors: list[Cursor], error: BaseException) -> None:
+def _refuse(cursors: list[WatchCursor], error: BaseException) -> None:
     for cursor in cursors:
         if cursor.topic is not None:
             cursor.end(error)

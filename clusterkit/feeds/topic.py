@@ -1,4 +1,4 @@
-"""`Topic`: one feed of one actor, with its latest events, its watches and their names."""
+"""`Topic`: one feed of one actor, with its latest events and those who watch it."""
 
 from __future__ import annotations
 
@@ -6,22 +6,21 @@ from typing import TYPE_CHECKING
 
 from clusterkit.actors.feeds import WatchersChanged
 from clusterkit.core.event_buffer import EventBuffer
-from clusterkit.feeds.cursor import Answer
+from clusterkit.feeds.cursor import CatchUp
 
 if TYPE_CHECKING:
     from collections.abc import Collection
 
     from clusterkit.core.event_buffer import BufferBudget
-    from clusterkit.feeds.cursor import Cursor
-    from clusterkit.feeds.source import Source
+    from clusterkit.feeds.cursor import WatchCursor
+    from clusterkit.feeds.source import FeedSource
 
 
-class EventLog(EventBuffer[bytes]):
-    """The latest events of one epoch.
+class EpochBuffer(EventBuffer[bytes]):
+    """The latest events of one epoch, from which watchers are served and can resume.
 
-    Args:
-        budget: That of the node.
-        epoch: A random name.
+    Attributes:
+        epoch: The random id of the epoch.
     """
 
     __slots__ = ("epoch",)
@@ -34,37 +33,34 @@ class EventLog(EventBuffer[bytes]):
 class Topic:
     """A feed that is watched, or was until lately.
 
-    Args:
-        source: The actor.
-        name: The name of the feed.
-
     Attributes:
-        log: The present epoch, which begins with a snapshot; None before that.
+        source: The actor that publishes it.
+        buffer: The events of the current epoch, or None until its snapshot is taken.
         cursors: The watches.
-        waiting: Those that need a snapshot which is not taken yet.
-        left_at: When a watch has ended last.
+        waiting: The watches that need a snapshot which is not taken yet.
+        last_left_at: The time at which the latest watch ended.
     """
 
     __slots__ = (
         "_changed",
         "_counts",
         "_names",
+        "buffer",
         "cursors",
-        "left_at",
-        "log",
+        "last_left_at",
         "name",
         "source",
         "waiting",
     )
 
-    def __init__(self, source: Source, name: str) -> None:
+    def __init__(self, source: FeedSource, name: str) -> None:
         self.source = source
         self.name = name
-        self.log: EventLog | None = None
-        self.cursors: dict[Cursor, None] = {}
-        self.waiting: dict[Cursor, None] = {}
-        self.left_at = 0.0
-        self._counts: dict[str, int] = {}  # the watches that have each name
+        self.buffer: EpochBuffer | None = None
+        self.cursors: dict[WatchCursor, None] = {}
+        self.waiting: dict[WatchCursor, None] = {}
+        self.last_left_at = 0.0
+        self._counts: dict[str, int] = {}  # how many watches have each name
         self._changed: dict[str, None] = {}  # names that the actor was not told of
         self._names: frozenset[str] | None = None
 
@@ -76,40 +72,42 @@ class Topic:
         """Whether it needs the actor, for a snapshot or for `WatchersChanged`."""
         return bool(self.waiting or self._changed)
 
-    def add(self, cursor: Cursor, epoch: str, number: int) -> None:
-        """Answer a watch: with the events after its position if they are here."""
-        cursor.topic, self.cursors[cursor], log = self, None, self.log
-        is_kept = log is not None and log.epoch == epoch and log.reaches(number)
-        if log is not None and is_kept and not cursor.has_answer:
-            cursor.answer(Answer(log, log.last, number))
+    def add(self, cursor: WatchCursor, epoch: str, number: int) -> None:
+        """Add a watch. Replay the events after its position, or else send a snapshot."""
+        cursor.topic, self.cursors[cursor], buffer = self, None, self.buffer
+        is_kept = (
+            buffer is not None and buffer.epoch == epoch and buffer.reaches(number)
+        )
+        if buffer is not None and is_kept and not cursor.has_catch_up:
+            cursor.catch_up(CatchUp(buffer, buffer.last, number))
         else:
             self.ask_for_snapshot(cursor)
 
-    def remove(self, cursor: Cursor) -> None:
+    def remove(self, cursor: WatchCursor) -> None:
         """Forget a watch that has ended."""
         del self.cursors[cursor]
         self.waiting.pop(cursor, None)
-        self.left_at = self.source.host.runtime.now()
-        if cursor.is_present:
+        self.last_left_at = self.source.host.runtime.now()
+        if cursor.is_counted:
             self.count((), cursor.names)
 
-    def ask_for_snapshot(self, cursor: Cursor) -> None:
+    def ask_for_snapshot(self, cursor: WatchCursor) -> None:
         """Let a watch get the next snapshot."""
         self.waiting[cursor] = None
-        self.source.summon()
+        self.source.request_callback()
 
     def append(self, data: bytes) -> None:
         """Send an event."""
-        assert self.log is not None  # noqa: S101 - held events end with their epoch
-        self.log.append(data, len(data))
+        assert self.buffer is not None  # noqa: S101 - held events end with their epoch
+        self.buffer.append(data, len(data))
         for cursor in self.cursors:
-            cursor.follower.mark(cursor)
+            cursor.connection.schedule(cursor)
 
     def end_epoch(self) -> None:
         """Take no more events, until all watches get a new snapshot."""
-        self.log, self.waiting = None, self.cursors.copy()
+        self.buffer, self.waiting = None, self.cursors.copy()
 
-    # Presence.
+    # Presence: the names that subscribers have given as `who`.
 
     @property
     def names(self) -> frozenset[str]:
@@ -119,7 +117,7 @@ class Topic:
         return self._names
 
     def count(self, came: Collection[str], went: Collection[str]) -> None:
-        """Note the names that one watch has gained and lost."""
+        """Record the subscriber names that one watch has gained and lost."""
         counts = self._counts
         for names, step in ((came, 1), (went, -1)):
             for name in names:
@@ -128,10 +126,10 @@ class Topic:
                     counts[name] = before + step
                 if not (before and before + step):
                     self._names = None
-                    if self._changed.pop(name, name) is not None:  # else it is undone
+                    if self._changed.pop(name, name) is not None:  # two changes cancel
                         self._changed[name] = None
         if self._changed:
-            self.source.summon()
+            self.source.request_callback()
 
     def take_changes(self) -> WatchersChanged | None:
         """Return how the names have changed since the last call; None if they have not."""

@@ -1,8 +1,8 @@
-"""Requests that look at an actor or a kind, or repair it, past its mailbox.
+"""Requests that inspect or repair an actor or a kind, without going through its mailbox.
 
-`show`, `entity`, `find` and `keys` send a request to the actor `_node` of a host.
-`sender` and `place` choose that host. There `receiver` runs one of the `operations`
-inside incoming middleware, as the tool or client that has asked.
+The commands `show` and `entity`, and the methods `find`, `keys` and `erase`, send a request
+to the actor `_node` of a host. `sender` chooses that host. There `receiver` runs one of the
+`operations` inside incoming middleware, on behalf of the tool or client that has asked.
 
 `exclusion` keeps an entity from starting during a repair. `rows` replaces its row,
 `ending` stops it, and `deletion` erases it.

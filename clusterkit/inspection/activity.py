@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from clusterkit.runtime.process.process import Process
 
 MAX_ROWS: Final = 20
-"""Rows of each list. The report counts the others."""
+"""The most rows of each list. The report counts the others."""
 
 MAX_NAME: Final = 100
 """Characters of an event, or of a task's key."""
@@ -31,16 +31,11 @@ MAX_NAME: Final = 100
 _KINDS: Final = {m.CALL: "call", m.CAST: "cast", m.OPEN: "stream"}
 
 Rows = tuple[list[dict[str, Any]], int]
-"""The first rows of a list, and the length of all of it."""
+"""The first rows of a list, and the length of the whole list."""
 
 
 def activity_of(process: Process, show: Callable[[Any], Any]) -> dict[str, Rows]:
-    """Return the lists of an actor by name.
-
-    Args:
-        process: The actor.
-        show: Returns what is shown of a timer's message.
-    """
+    """Return the lists of an actor by name. `show` formats the message of a timer."""
     stacks = Stacks()
     return {
         "handling": _handling(process, stacks),
@@ -51,13 +46,13 @@ def activity_of(process: Process, show: Callable[[Any], Any]) -> dict[str, Rows]
 
 
 def _handling(process: Process, stacks: Stacks) -> Rows:
-    """List the handler that has the actor, and then the concurrent ones."""
+    """List the handler whose turn it is, and then the concurrent ones."""
     turn, rows = process.task_turn(), []
     streams = [each for each in process.concurrent_tasks() if each[1][m.KIND] == m.OPEN]
     for task, record in (*handlers_of(process), *streams):
         if (coroutine := application_coroutine(task)) is not None:
-            has_actor = task is process.task or (turn is not None and task is turn.task)
-            rows.append((not has_actor, handler_name(record, coroutine), task))
+            has_turn = task is process.task or (turn is not None and task is turn.task)
+            rows.append((not has_turn, handler_name(record, coroutine), task))
     rows.sort(key=lambda row: row[:2])
     return [
         {
@@ -81,7 +76,7 @@ def _mailbox(process: Process) -> Rows:
 
 
 def _handler_and_kind(record: list[Any]) -> tuple[str, str] | None:
-    """Return what a queued message is for; None if it is only the node's business."""
+    """Return what a queued message is for; None for the node's internal messages."""
     kind = record[m.KIND]
     if kind in _KINDS:
         if (head := head_of(record)) is not None:

@@ -1,7 +1,7 @@
-"""Cursors: the place after a page, as text that fits only the query it came from.
+"""The cursors of `find` and `keys`: the position after a page, as text.
 
-The checksum catches mistakes, and is no signature. A forged place is harmless, because a
-host reads only within the range of the query.
+A checksum ties a cursor to its query. It catches mistakes, and is no signature. A forged
+position is harmless, because a host reads only within the range of the query.
 """
 
 from __future__ import annotations
@@ -16,17 +16,17 @@ from clusterkit.errors import BadCursor
 CHECK_BYTES: Final = 6
 
 MAX_CURSOR: Final = 4096
-"""Characters of a cursor. The longest position in an index takes about 3,500."""
+"""The most characters of a cursor. The longest position in an index takes about 3,500."""
 
 
-def cursor_of(query: bytes, place: bytes) -> str:
-    """Return the cursor for a place in the result of a query."""
-    check = blake2b(b"%d:%b%b" % (len(query), query, place), digest_size=CHECK_BYTES)
-    return urlsafe_b64encode(check.digest() + place).decode().rstrip("=")
+def cursor_of(query: bytes, position: bytes) -> str:
+    """Return the cursor for a position in the result of a query."""
+    check = blake2b(b"%d:%b%b" % (len(query), query, position), digest_size=CHECK_BYTES)
+    return urlsafe_b64encode(check.digest() + position).decode().rstrip("=")
 
 
-def place_of(query: bytes, cursor: object) -> bytes | None:
-    """Return the place in a cursor; None for the first page.
+def position_in(query: bytes, cursor: object) -> bytes | None:
+    """Return the position in a cursor; None for the first page.
 
     Empty text means the first page, too: a form sends it for a field without a value.
 
@@ -37,9 +37,9 @@ def place_of(query: bytes, cursor: object) -> bytes | None:
         return None
     if isinstance(cursor, str) and len(cursor) <= MAX_CURSOR:
         with suppress(ValueError):
-            place = urlsafe_b64decode(f"{cursor}==")[CHECK_BYTES:]
-            if cursor_of(query, place) == cursor:
-                return place
+            position = urlsafe_b64decode(f"{cursor}==")[CHECK_BYTES:]
+            if cursor_of(query, position) == cursor:
+                return position
     raise bad_cursor(cursor)
 
 

@@ -7,7 +7,11 @@ from typing import TYPE_CHECKING, Any
 from clusterkit.actors.turn import WAKE, current_turn
 from clusterkit.errors import ConfigError, NoSuchHandler, Rejected
 from clusterkit.inspection.ending import stop
-from clusterkit.inspection.exclusion import excluded, renew_feeds, wait_for_entity
+from clusterkit.inspection.exclusion import (
+    kept_from_starting,
+    renew_feeds,
+    wait_for_entity,
+)
 from clusterkit.inspection.search import name_of
 from clusterkit.inspection.sender import EarlierRelease, ask
 from clusterkit.names import check_timeout, entity_name
@@ -15,7 +19,7 @@ from clusterkit.store.erasure import Erasure
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
-    from clusterkit.inspection.request import Request
+    from clusterkit.inspection.request import InspectionRequest
     from clusterkit.names import Duration
     from clusterkit.runtime.runtime import Runtime
 
@@ -44,7 +48,7 @@ async def erase(
         raise NoSuchHandler(text, to=name, event="erase") from error
 
 
-async def delete(request: Request) -> dict[str, Any]:
+async def delete(request: InspectionRequest) -> dict[str, Any]:
     """Delete an entity without loading it. Messages that wait for it find a new one.
 
     Returns:
@@ -53,10 +57,10 @@ async def delete(request: Request) -> dict[str, Any]:
     """
     store, erasure = request.store, Erasure(request.kind_name, request.key)
     if request.requester.role != "tool":
-        request.awaited_kind()
+        request.kind_or_retry()
     elif not store.is_configured:
         request.hosted_kind()
-    async with excluded(request):
+    async with kept_from_starting(request):
         existed = ran = False
         if (activation := request.activation) is not None:
             if ran := activation.is_running:
@@ -76,8 +80,8 @@ async def delete(request: Request) -> dict[str, Any]:
     return {"existed": existed, **erasure.counts}
 
 
-def _cancel_starts(request: Request) -> None:
-    """Keep the posts and tasks that are gone from starting it; `init` might write a row."""
+def _cancel_starts(request: InspectionRequest) -> None:
+    """Keep erased posts and tasks from starting the entity, whose `init` may write a row."""
     durables = request.host.durables if request.host else None
     if durables is not None and request.kind_name in durables.finders:
         durables.finders[request.kind_name].resumed(request.name)

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.actors.time_limits import application_coroutine, waiting_line
 from clusterkit.errors import CallTimeout
-from clusterkit.inspection.exclusion import came_true, excluded, patience
+from clusterkit.inspection.exclusion import kept_from_starting, poll_until, wait_budget
 from clusterkit.runtime.process.crash_log import handler_of
 from clusterkit.trio_internals import Interrupted, interrupt
 from clusterkit.wire.messages import EVENT
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from trio.lowlevel import Task
 
     from clusterkit.entities.activation import Activation
-    from clusterkit.inspection.request import Request
+    from clusterkit.inspection.request import InspectionRequest
 
 GRACE: Final = 0.5
 """Seconds that a handler gets to return by itself."""
@@ -24,7 +24,7 @@ CLEAN_UP: Final = 1.25
 """Seconds for the clean-up after an interruption. Then that is interrupted, too."""
 
 
-async def end(request: Request) -> dict[str, Any]:
+async def end(request: InspectionRequest) -> dict[str, Any]:
     """End the run of an entity. Its next message starts it again.
 
     Returns:
@@ -32,19 +32,19 @@ async def end(request: Request) -> dict[str, Any]:
         interrupted, or None.
     """
     request.hosted_kind()
-    async with excluded(request):
+    async with kept_from_starting(request):
         activation, handler = request.activation, None
         is_running = activation is not None and activation.is_running
         if activation is not None and is_running:
             try:
                 handler = await stop(activation, request.requester.name)
-            finally:  # it is closing, also if that takes longer
+            finally:  # it will end, even if this request times out first
                 request.log_change("entity_ended", handler=handler)
     return {"node": request.runtime.name, "ended": is_running, "handler": handler}
 
 
 async def stop(activation: Activation, by: str) -> str | None:
-    """Stop an entity that is `excluded`; return the handler that had to be interrupted.
+    """Stop an entity, inside `kept_from_starting`. Return the handler that was interrupted.
 
     An interruption is a crash: a durable entity undoes the turn, and another one loses
     what it has not saved.
@@ -53,10 +53,10 @@ async def stop(activation: Activation, by: str) -> str | None:
         CallTimeout: The entity has not stopped in time.
     """
     runtime = activation.runtime
-    deadline, pause, handler = runtime.now() + patience(), GRACE, None
+    deadline, pause, handler = runtime.now() + wait_budget(), GRACE, None
     activation.paused = False
     activation.close("shutdown")
-    while not await came_true(
+    while not await poll_until(
         lambda: not activation.is_running, min(pause, max(deadline - runtime.now(), 0))
     ):
         if runtime.now() >= deadline:
@@ -80,7 +80,7 @@ def _interrupt(activation: Activation, by: str) -> str | None:
 
 
 def _busy_task(activation: Activation) -> Task | None:
-    """Return the entity's own task, or the one that has it in `run.turn()`."""
+    """Return the entity's own task, or the task that is inside `run.turn()`."""
     turn = activation.task_turn()
     return activation.task if turn is None else turn.task
 

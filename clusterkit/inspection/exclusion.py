@@ -1,7 +1,7 @@
 """Keeps an entity from starting while its row is repaired. Its messages wait meanwhile.
 
-That spares callers a `NotSaved`. Safety does not depend on it: the version of the row
-fences an entity on another host.
+That spares callers a `NotSaved`. Safety does not depend on it: an entity on another host
+cannot overwrite the repair, because the version of the row has changed.
 """
 
 from __future__ import annotations
@@ -16,19 +16,19 @@ from clusterkit.errors import CallTimeout
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
-    from clusterkit.inspection.request import Request
+    from clusterkit.inspection.request import InspectionRequest
 
-LOOKS_AGAIN: Final = 0.01
-"""Seconds between two looks at an entity. It gives no signal when its run ends, since
-that would cost memory for each entity."""
+POLL_INTERVAL: Final = 0.01
+"""Seconds between two polls of an entity. It has no event for the end of its run, since that
+would cost memory for each entity."""
 
-PATIENCE: Final = 0.75
+WAIT_SHARE: Final = 0.75
 """The share of a request's time for which it waits for a busy entity."""
 
 
 @asynccontextmanager
-async def excluded(request: Request) -> AsyncIterator[None]:
-    """Let no run of the entity begin on this node, and no other repair of it."""
+async def kept_from_starting(request: InspectionRequest) -> AsyncIterator[None]:
+    """Keep the entity from starting on this node, and make other repairs of it wait."""
     repairs, name = request.host.repairs if request.host else {}, request.name
     while (other := repairs.get(name)) is not None:
         await other.wait()
@@ -41,29 +41,31 @@ async def excluded(request: Request) -> AsyncIterator[None]:
             activation.mailbox.wake()
 
 
-def patience() -> float:
+def wait_budget() -> float:
     """Return the seconds for which the current request may wait for an entity."""
-    return PATIENCE * max(trio.current_effective_deadline() - trio.current_time(), 0.0)
+    return WAIT_SHARE * max(
+        trio.current_effective_deadline() - trio.current_time(), 0.0
+    )
 
 
-async def came_true(condition: Callable[[], bool], seconds: float) -> bool:
-    """Wait for a condition of an entity; return whether it holds."""
+async def poll_until(condition: Callable[[], bool], seconds: float) -> bool:
+    """Poll until a condition holds or the time is up. Return whether it holds."""
     with trio.move_on_after(seconds):
-        while not condition():  # noqa: ASYNC110 - see `LOOKS_AGAIN`
-            await trio.sleep(LOOKS_AGAIN)
+        while not condition():  # noqa: ASYNC110 - see `POLL_INTERVAL`
+            await trio.sleep(POLL_INTERVAL)
     return condition()
 
 
 async def wait_for_entity(name: str, condition: Callable[[], bool]) -> None:
     """Wait for a condition of an entity. Raise `CallTimeout` if it stays busy."""
-    if not await came_true(condition, patience()):
+    if not await poll_until(condition, wait_budget()):
         raise CallTimeout(
             f"{name} is busy, so nothing was changed; `show {name}` says where it waits, "
             f"and `entity end {name}` ends it"
         )
 
 
-def renew_feeds(request: Request) -> None:
+def renew_feeds(request: InspectionRequest) -> None:
     """Send new snapshots to the watchers of an entity whose row has changed."""
     if request.runtime.feeds is not None:
         request.runtime.feeds.outdated(request.name)

@@ -11,13 +11,13 @@ from clusterkit.errors import BadArguments
 from clusterkit.names import entity_name
 
 if TYPE_CHECKING:
-    from clusterkit.inspection.request import Request
+    from clusterkit.inspection.request import InspectionRequest
 
 MAX_POSTS: Final = 20
 """Posts in one answer."""
 
 
-async def failed_posts(request: Request, key: object) -> dict[str, Any]:
+async def failed_posts(request: InspectionRequest, key: object) -> dict[str, Any]:
     """Return the `posts` to a key, or to any for None, and whether there are `more`."""
     if not (key is None or type(key) is str):
         raise BadArguments("a key or none is needed")

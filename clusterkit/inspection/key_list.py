@@ -10,11 +10,11 @@ from clusterkit.store.pages import read_keys
 from clusterkit.store.rows import check_text
 
 if TYPE_CHECKING:
-    from clusterkit.inspection.request import Request
+    from clusterkit.inspection.request import InspectionRequest
 
 
 async def list_keys(
-    request: Request, prefix: object, after: object, limit: object
+    request: InspectionRequest, prefix: object, after: object, limit: object
 ) -> dict[str, Any]:
     """Return the first keys after `after` that begin with `prefix`, with their sizes.
 

@@ -19,13 +19,14 @@ class Operation(NamedTuple):
     """What a request can ask for.
 
     Attributes:
-        code: `module:function` below `clusterkit`. The function is async, and takes a
-            `Request` and the request's arguments by name. It has to check their types.
+        code: `module:function` below `clusterkit`. The function is async, and takes an
+            `InspectionRequest` and the arguments by name. It has to check their types.
         scope: What the request names: an `entity`, a `kind`, or an `actor`, which may be
             an entity.
         is_for_clients: Whether the client of a program may ask, and not only tools and
             members.
-        changes: Whether it must not be sent again if its outcome is unknown.
+        changes: Whether it changes something. It is then not repeated if its outcome is
+            unknown.
     """
 
     code: str

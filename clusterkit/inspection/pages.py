@@ -22,28 +22,28 @@ from clusterkit.store.schema import exists
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from clusterkit.inspection.request import Request
+    from clusterkit.inspection.request import InspectionRequest
     from clusterkit.store.engine import Row, Transaction
 
 PAGE: Final = 1000
 PAGE_BYTES: Final = 512 * 1024
-"""Rows of a page, and their bytes."""
+"""The most rows of a page, and their most bytes."""
 
 ENVELOPE: Final = 2048
-"""Bytes that a message needs beside its rows."""
+"""Bytes that a message needs in addition to its rows."""
 
-STRETCH: Final = 0.005
+TIME_SLICE: Final = 0.005
 """Seconds for which a host loads states before it lets its actors run."""
 
 
-class Table(NamedTuple):
-    """What a page reads.
+class PagedTable(NamedTuple):
+    """A table of the store, and how to read it in pages.
 
     Attributes:
         name: The table, without its prefix.
-        start: The columns of its order, `key` first, each with a value before all rows.
+        start: The columns to sort by, `key` first. Each has a value that precedes all rows.
         columns: Further columns; the last has the data.
-        condition: Which rows count.
+        condition: The SQL condition for the rows to include.
     """
 
     name: str
@@ -54,7 +54,7 @@ class Table(NamedTuple):
     def ranges(self) -> Iterator[str]:
         """Yield the conditions for the rows after a position, the nearest first.
 
-        For one comparison of all columns, SQLite reads a key's posts from the first on.
+        A single comparison of all columns would make SQLite scan a key's posts from the first.
         """
         *leading, last = self.start
         yield " and ".join([*(f"{n} = :{n}" for n in leading), f"{last} > :{last}"])
@@ -71,21 +71,21 @@ class Table(NamedTuple):
 
 
 TABLES: Final = {
-    "states": Table("state", {"key": ""}, ("value",), "value is not null"),
-    "posts": Table(
+    "states": PagedTable("state", {"key": ""}, ("value",), "value is not null"),
+    "posts": PagedTable(
         "post", {"key": "", "due": 0, "id": 0}, ("data",), f"due < {SET_ASIDE}"
     ),
-    "tasks": Table("task", {"key": "", "id": 0}, ("name", "state", "data")),
+    "tasks": PagedTable("task", {"key": "", "id": 0}, ("name", "state", "data")),
 }
 
 
 async def page(
-    request: Request, table: object, after: object, room: int
+    request: InspectionRequest, table: object, after: object, room: int
 ) -> dict[str, Any]:
-    """Return the next rows of a table, with their data in clear.
+    """Return the next rows of a table, without masks for their secrets.
 
     Args:
-        request: For a kind.
+        request: Names the kind.
         table: A key of `TABLES`.
         after: The `after` of the last page; None for the first.
         room: The bytes of the largest message that reaches the tool.
@@ -105,7 +105,7 @@ async def page(
         history = await request.store.database().read_in_background(read)
     limit = min(room, config.max_message)
     room = limit - ENVELOPE - len(history or b"")
-    rows, failures, after = await _admitted(request, TABLES[table], after, room)
+    rows, failures, after = await _read_admitted(request, TABLES[table], after, room)
     too_large = f"it does not fit into a message of {limit:,} bytes"
     return {
         "rows": [row for row in rows if row[-1] is not None],
@@ -117,7 +117,7 @@ async def page(
     }
 
 
-async def outdated(request: Request, after: object) -> dict[str, Any]:
+async def outdated(request: InspectionRequest, after: object) -> dict[str, Any]:
     """Return the next keys whose rows this host's class would write in another form.
 
     Returns:
@@ -133,9 +133,9 @@ async def outdated(request: Request, after: object) -> dict[str, Any]:
         )
     runtime, codec = request.runtime, state_codec(cls)
     room = runtime.config.max_message - ENVELOPE
-    rows, failures, after = await _admitted(request, TABLES["states"], after, room)
+    rows, failures, after = await _read_admitted(request, TABLES["states"], after, room)
     load = partial(codec.load, retired=request.hosted_kind().retired)
-    keys, pause_at = [], runtime.now() + STRETCH
+    keys, pause_at = [], runtime.now() + TIME_SLICE
     for key, row in rows:
         try:
             if row is None or load(row, runtime.kernel.codec).row != row:
@@ -144,13 +144,13 @@ async def outdated(request: Request, after: object) -> dict[str, Any]:
             keys.append(key)  # its owner reads it, or reports why not
         if runtime.now() > pause_at:
             await trio.lowlevel.checkpoint()
-            pause_at = runtime.now() + STRETCH
+            pause_at = runtime.now() + TIME_SLICE
     current = len(rows) - len(keys)
     return {"keys": keys, "current": current, "failures": failures, "after": after}
 
 
-async def _admitted(
-    request: Request, table: Table, after: object, room: int
+async def _read_admitted(
+    request: InspectionRequest, table: PagedTable, after: object, room: int
 ) -> tuple[list[Row], list[list[str]], list[Any] | None]:
     """Return the rows that middleware admits, those it refuses, and the position."""
     position = table.start
@@ -170,7 +170,7 @@ async def _admitted(
 
 
 def _read(
-    table: Table, where: dict[str, Any], room: int, transaction: Transaction
+    table: PagedTable, where: dict[str, Any], room: int, transaction: Transaction
 ) -> list[Row]:
     """Read the sizes first, so that a page of large rows is never in memory."""
     if table.name != "state" and not exists(transaction, table.name):

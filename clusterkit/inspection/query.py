@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from clusterkit.wire.state.index import Index, IndexField
 
 MAX_LIMIT: Final = 1000
-"""Most items of a page."""
+"""The most items of a page."""
 
 
 class Query:
@@ -37,7 +37,7 @@ class Query:
         texts: The JSON of the values, by the names of their fields.
         order: The field to sort by; None if any order will do.
         descending: Whether the greatest comes first.
-        identity: Equal for queries with the same result.
+        identity: Bytes that are equal for equivalent queries. They tie a cursor to its query.
 
     Raises:
         ConfigError: No index of the class fits, or a field cannot have its value.
@@ -70,7 +70,8 @@ class Query:
     def matches(self, state: Any) -> bool:
         """Return whether a state has the values.
 
-        An index can name others: it cuts long values, and does not see `migrate`.
+        An index may also return states that do not match, because it truncates long values
+        and does not see what `migrate` changes.
         """
         return state is not None and all(
             _comparable(field, _value_in(state, field.name)) == wanted
@@ -154,7 +155,7 @@ def _no_index(
 
 
 def _typed(cls: type, field: IndexField, value: Any) -> Any:
-    """Return a value of the field's type. It may be given as a row has it, too."""
+    """Return a value with the type of a field. It may also be given in its stored form."""
     try:
         _text(field, value)
     except Misfit:
@@ -176,7 +177,7 @@ def _text(field: IndexField, value: Any) -> bytes:
 
 
 def _comparable(field: IndexField, value: Any) -> bytes:
-    """Return what equal values share. The same moment may be written in several zones."""
+    """Return bytes that are equal for equal values, even for times in different zones."""
     return field.code(value) if isinstance(value, datetime) else _text(field, value)
 
 

@@ -1,30 +1,32 @@
-"""The handlers of `_node` that take requests: each passes middleware, and then runs.
+"""`Receiver`: checks a request at the actor `_node`, and runs it inside middleware.
 
-No request goes through a mailbox. So it starts no entity, and also reaches one that hangs
-or cannot load.
+No request goes through the mailbox of its target. So it starts no entity, and it also
+reaches one that hangs or cannot load.
 """
 
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
 from clusterkit.actors.handlers import later
 from clusterkit.actors.metadata import received
+from clusterkit.cluster.reserved_names import NODE
 from clusterkit.errors import (
     BadArguments,
     CallTimeout,
     ClusterError,
     Moved,
+    NodeDown,
     NoSuchHandler,
     Rejected,
     RemoteFault,
 )
+from clusterkit.inspection.exclusion import wait_budget
 from clusterkit.inspection.operations import EVENT, OPERATIONS, RUNS
-from clusterkit.inspection.place import require_place, runs
-from clusterkit.inspection.request import Forbidden, Request, logger
+from clusterkit.inspection.request import Forbidden, InspectionRequest, logger
 from clusterkit.inspection.requester import Requester
 from clusterkit.introspection import signature_of
 from clusterkit.logs import log
@@ -33,7 +35,7 @@ from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.faults import text_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
     from clusterkit.actors.server import Caller, GenServer
     from clusterkit.entities.host import EntityHost
@@ -41,16 +43,12 @@ if TYPE_CHECKING:
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.store.store import Store
 
+PEER_TIMEOUT: Final = 1.0
+"""Seconds to wait for other nodes to say whether they host a kind or run an entity."""
+
 
 class Receiver:
-    """Carries out the requests that reach one node.
-
-    Args:
-        runtime: The node's.
-        host: Its entities; None if it hosts none.
-        store: Its store.
-        members: Returns the names of the members of its ring.
-    """
+    """Carries out the requests that reach one node."""
 
     _server: GenServer  # from `add_to` on
 
@@ -73,7 +71,7 @@ class Receiver:
         server.on_call(RUNS)(self._answer_runs)
 
     async def _answer_runs(self, name: object) -> bool:
-        return type(name) is str and runs(self._host, name)
+        return type(name) is str and _runs_here(self._host, name)
 
     async def _take(
         self,
@@ -84,7 +82,7 @@ class Receiver:
         who: Any,
         seconds: Any,
     ) -> Any:
-        """Check a request, since a crash would end `_node`; answer it in a task."""
+        """Validate a request, since a crash would end `_node`. Then answer it in a task."""
         caller = self._server.caller
         if not (
             type(operation) is type(action) is type(name) is str
@@ -101,12 +99,12 @@ class Receiver:
         if requester.role == "client" and not found.is_for_clients:
             raise Forbidden(f"only a tool may {action:.100} {name:.300}, not a client")
         parts = self._runtime, self._host, self._store
-        request = Request(*parts, requester, f"{EVENT}:{action:.100}", name)
+        request = InspectionRequest(*parts, requester, f"{EVENT}:{action:.100}", name)
         self._runtime.spawn(self._answer, caller, request, found, arguments, seconds)
         return later()
 
     def _requester(self, caller: Caller, name: Any, role: Any, meta: Any) -> Requester:
-        """Return who asks. Only a member can ask for another."""
+        """Return who asks. Only a member may ask on somebody else's behalf."""
         own = Requester.of(self._runtime, caller)
         if own.role != "member" or type(name) is not str:
             return own._replace(metadata=received(meta))
@@ -116,7 +114,7 @@ class Receiver:
     async def _answer(
         self,
         caller: Caller,
-        request: Request,
+        request: InspectionRequest,
         operation: Operation,
         arguments: dict[Any, Any],
         seconds: float,
@@ -130,7 +128,7 @@ class Receiver:
             self._fail(caller, CallTimeout(text))
         except (Rejected, RemoteFault, Moved) as error:
             self._fail(caller, error)
-        except ClusterError as error:  # as a fault it would lose its class
+        except ClusterError as error:  # `_fail` would lose its class
             attributes = {k: v for k, v in vars(error).items() if k == "outcome"}
             if not caller.answered:  # by an answer that was too large
                 caller.reply([None, [error.code, text_of(error), attributes]])
@@ -146,11 +144,14 @@ class Receiver:
         caller.origin.wake()
 
     async def _run(
-        self, request: Request, operation: Operation, arguments: dict[Any, Any]
+        self,
+        request: InspectionRequest,
+        operation: Operation,
+        arguments: dict[Any, Any],
     ) -> Any:
         _check_name(request, operation)
         if "/" in request.name:
-            await require_place(request, self._members)
+            await _require_destination(request, self._members)
         with request.around():
             function = operation.function()
             try:
@@ -160,7 +161,7 @@ class Receiver:
             return await function(request, **arguments)
 
 
-def _check_name(request: Request, operation: Operation) -> None:
+def _check_name(request: InspectionRequest, operation: Operation) -> None:
     if operation.scope == "kind":
         check_name(request.kind_name, "kind")
         if request.name != f"{request.kind_name}/":
@@ -169,3 +170,80 @@ def _check_name(request: Request, operation: Operation) -> None:
             )
     elif operation.scope == "entity" or "/" in request.name:
         entity_name(request.kind_name, request.key)
+
+
+def _runs_here(host: EntityHost | None, name: str) -> bool:
+    """Return whether an entity runs on this host."""
+    kind = host.kind_of(name) if host else None
+    activation = kind.activations.get(name) if kind else None
+    return activation is not None and activation.is_running
+
+
+async def _require_destination(
+    request: InspectionRequest, members: Callable[[], list[str]]
+) -> None:
+    """Raise unless this node is the right one for a request about an entity or a kind.
+
+    A node's view of the hosts lags, and leaves out those that are offline or leaving. So the
+    node asks the others before it concludes that a kind has no host, or that an entity does
+    not run.
+
+    Raises:
+        Moved: Another node is the right one.
+        NodeDown: A member does not answer. It may host the kind, and have middleware that
+            refuses the request.
+    """
+    runtime, name, host = request.runtime, request.name, request.host
+    owner = runtime.router.owner(name)
+    if host is None or request.kind is None:
+        if owner is not None:
+            raise Moved(owner)
+        await _require_no_host(runtime, request.kind_name, members())
+    elif request.key and not _runs_here(host, name):
+        if owner not in (None, runtime.name):
+            raise Moved(owner)
+        # An earlier owner may still run it, for example until its tasks end. If that
+        # node does not answer, the version of the row keeps it from overwriting a repair.
+        nodes = [
+            *host.directory.unsettled(request.kind_name),
+            *host.forwarding.leads(name),
+        ]
+        answers = await _ask_all(runtime, nodes, RUNS, name)
+        found = [node for node, answer in answers.items() if answer is True]
+        if found and not _runs_here(host, name):
+            raise Moved(found[0])
+
+
+async def _require_no_host(runtime: Runtime, kind: str, members: list[str]) -> None:
+    answers = await _ask_all(runtime, members, "entities", kind, 0)
+    for node, answer in answers.items():
+        if isinstance(answer, dict) and answer.get("kinds"):
+            raise Moved(node)
+    for node, answer in answers.items():
+        if isinstance(answer, ClusterError) and not isinstance(answer, NoSuchHandler):
+            text = f"{node} does not say whether it hosts {kind}: {answer}"
+            raise NodeDown(text, "not sent")
+
+
+async def _ask_all(
+    runtime: Runtime, nodes: Iterable[str], event: str, *args: object
+) -> dict[str, Any]:
+    """Return the answer or the error of each other node that is not dead."""
+    answers: dict[str, Any] = {
+        node: None
+        for node in nodes
+        if node != runtime.name and node not in runtime.absent
+    }
+
+    timeout = min(PEER_TIMEOUT, wait_budget() / 2)
+
+    async def ask(node: str) -> None:
+        try:
+            answers[node] = await runtime.call(node, NODE, event, args, {}, timeout)
+        except ClusterError as error:
+            answers[node] = error
+
+    async with trio.open_nursery() as nursery:
+        for node in answers:
+            nursery.start_soon(ask, node)
+    return answers

@@ -38,7 +38,7 @@ from clusterkit.wire.state.json_text import plain_of
 if TYPE_CHECKING:
     from clusterkit.entities.reminders.schedule import Schedule
     from clusterkit.inspection.activity import Rows
-    from clusterkit.inspection.request import Request
+    from clusterkit.inspection.request import InspectionRequest
     from clusterkit.runtime.process.process import Process
 
 TURN_WAIT: Final = 0.5
@@ -55,8 +55,8 @@ NOT_RUNNING: Final = "not running"
 _LISTS: Final = ("handling", "mailbox", "timers", "tasks", "reminders")
 
 
-async def show(request: Request) -> dict[str, Any]:
-    """Return the report; the row of the command `show` describes it.
+async def show(request: InspectionRequest) -> dict[str, Any]:
+    """Return the report. The entry `show` in the table of commands describes its fields.
 
     Raises:
         NoSuchActor: This node has no such actor, or no node hosts the kind.
@@ -69,8 +69,8 @@ async def show(request: Request) -> dict[str, Any]:
     return report.data
 
 
-def _process_of(request: Request) -> Process | None:
-    """Return the actor; None for an entity of which this node has nothing."""
+def _process_of(request: InspectionRequest) -> Process | None:
+    """Return the actor; None for an entity without an activation on this node."""
     if "/" in request.name:
         request.hosted_kind()
         return request.activation
@@ -101,13 +101,13 @@ async def _read_between_turns(report: _Report, process: Process) -> bool:
             errors.append(error)
         done.set()
 
-    visit = [BETWEEN, read]
-    process.mailbox.put_first(visit)
+    callback = [BETWEEN, read]
+    process.mailbox.put_first(callback)
     try:
         with trio.move_on_after(TURN_WAIT):
             await done.wait()
     finally:
-        process.mailbox.withdraw_internal(visit)
+        process.mailbox.withdraw_internal(callback)
     if errors:
         raise errors[0]
     return done.is_set()
@@ -116,7 +116,7 @@ async def _read_between_turns(report: _Report, process: Process) -> bool:
 class _Report:
     """Collects the answer to one request, in `data`."""
 
-    def __init__(self, request: Request) -> None:
+    def __init__(self, request: InspectionRequest) -> None:
         self._request = request
         self._cls: type[GenServer] = request.kind.cls if request.kind else GenServer
         self._lacks_row = False
@@ -133,7 +133,7 @@ class _Report:
         }
 
     def read(self, process: Process | None, *, is_between: bool = False) -> None:
-        """Add all that the node has in memory, in one step."""
+        """Add all that the node has in memory. Nothing else runs meanwhile."""
         kind, feeds = self._request.kind, self._request.runtime.feeds
         has_instance = process is not None and process.state != "waiting"
         if process is not None:

@@ -1,4 +1,4 @@
-"""`Request`: what an operation gets at the node that carries it out."""
+"""`InspectionRequest`: the argument of every operation, on the node that runs it."""
 
 from __future__ import annotations
 
@@ -35,20 +35,16 @@ class Forbidden(Rejected):
     code = "forbidden"
 
 
-class Request:
-    """One request at its destination.
-
-    Args:
-        runtime: The node's.
-        host: Its entities; None if it hosts none.
-        store: Its store, configured or not.
-        requester: Who asks.
-        event: What middleware sees as `Message.event`.
-        name: An actor, `kind/key`, or `kind/` for a whole kind.
+class InspectionRequest:
+    """One request, with the parts of the node that an operation may use.
 
     Attributes:
+        host: The host of the node's entities, or None if it hosts none.
+        requester: The tool, client or member that asks.
+        event: What middleware sees as `Message.event`.
+        name: The target: an actor, `kind/key`, or `kind/` for a whole kind.
         kind_name: The part of `name` before the slash.
-        key: The part after it.
+        key: The part after the slash.
         kind: The kind, if this node hosts it.
     """
 
@@ -71,11 +67,11 @@ class Request:
         self.kind = host.kinds.get(self.kind_name) if host and slash else None
 
     def __repr__(self) -> str:
-        return f"<Request {self.event} {self.name} of {self.requester.name}>"
+        return f"<InspectionRequest {self.event} {self.name} of {self.requester.name}>"
 
     @property
     def activation(self) -> Activation | None:
-        """What this node has of the entity just now."""
+        """The entity's current activation on this node, if it has one."""
         return self.kind.activations.get(self.name) if self.kind else None
 
     def hosted_kind(self) -> Kind:
@@ -88,38 +84,44 @@ class Request:
             raise NoSuchActor(self.runtime.router.placement.no_host(self.kind_name))
         return self.kind
 
-    def awaited_kind(self) -> Kind:
-        """Return the kind. Without a host the caller waits for one, and for its guards."""
+    def kind_or_retry(self) -> Kind:
+        """Return the kind, or make the caller try again until the kind has a host.
+
+        Only a host has the middleware that decides who may access the kind.
+
+        Raises:
+            NodeDown: The kind has no host.
+        """
         if self.kind is None:
             why = self.runtime.router.placement.no_host(self.kind_name)
             raise NodeDown(f"{self.kind_name} cannot be reached: {why}", "not sent")
         return self.kind
 
     def around(self) -> Around:
-        """Return the incoming sides of middleware, for the whole operation.
+        """Return a context that runs incoming middleware around the whole operation.
 
-        A guard may name a kind with or without its slash. So it is asked about the bare
-        name first, and about the name of an actor behind an alias.
+        Middleware that controls access may know a kind by its name without the slash, and an
+        actor by its real name instead of an alias. So it is first asked about that name.
 
         Raises:
             Rejected: Middleware refuses that name.
         """
         process = self.runtime.registry.get(self.name)
         if "/" in self.name:
-            self._ask_guards(self.kind_name)
+            self._check_access(self.kind_name)
         elif process is not None and process.name != self.name:
-            self._ask_guards(process.name)
+            self._check_access(process.name)
         return self.runtime.middleware.around_incoming(self._message(self.name))
 
     def admit(self, keys: Iterable[str]) -> None:
-        """Ask middleware about each key that a request for a whole kind is about to show.
+        """Let middleware check each key that a request for a whole kind is about to show.
 
         Raises:
             Rejected: It refuses one.
         """
         if self.runtime.middleware.sees_all:
             for key in keys:
-                self._ask_guards(f"{self.kind_name}/{key}")
+                self._check_access(f"{self.kind_name}/{key}")
 
     def require_values(self) -> None:
         """Raise `Forbidden` unless this node lets operators see values."""
@@ -141,7 +143,11 @@ class Request:
         *,
         only_if: Callable[[], bool] = lambda: True,
     ) -> Iterator[None]:
-        """Log the write of a block, if `only_if` holds after it or its outcome is unknown."""
+        """Log the write that a block makes.
+
+        After a success it is logged if `only_if` returns True. After a failure it is logged if
+        the write may have taken effect all the same.
+        """
         try:
             yield
         except (StoreDown, trio.Cancelled) as error:
@@ -151,7 +157,7 @@ class Request:
         if only_if():
             self.log_change(event, level)
 
-    def _ask_guards(self, name: str) -> None:
+    def _check_access(self, name: str) -> None:
         with self.runtime.middleware.around_guards(self._message(name)):
             pass
 
@@ -168,8 +174,8 @@ class Request:
         return type(process.server) if process else GenServer
 
 
-async def admit(request: Request, keys: object = ()) -> dict[str, str]:
-    """Pass middleware for a node that reads the store itself.
+async def admit(request: InspectionRequest, keys: object = ()) -> dict[str, str]:
+    """The operation `admit`: lets middleware check keys that another node reads itself.
 
     Returns:
         The keys that middleware refuses, each with the text of its error.

@@ -18,8 +18,8 @@ class Requester(NamedTuple):
     Attributes:
         name: `Message.peer`.
         role: `Message.role`.
-        metadata: What its own message has carried. The node that relays adds nothing, or
-            it would lend its credentials.
+        metadata: The metadata of the requester's own message. A node that relays the request
+            adds none, since the requester would then act with the node's credentials.
     """
 
     name: str

@@ -1,25 +1,34 @@
-"""The operations `read`, `write` and `rewrite`, on the row of one entity.
+"""The operations `read`, `write` and `rewrite`, on the stored row of one entity.
 
-They start no entity, so they work on a row that it cannot load. A durable entity that
-runs takes the change as a turn. Another entity stops first, and makes its last save.
+They start no entity, so they also work on a row that the entity cannot load. A durable
+entity that runs commits the change as a turn. Any other entity stops first, and makes its
+last save. A new row is written only if the entity's class can load it.
 """
 
 from __future__ import annotations
 
+import json
 import logging
 from contextlib import nullcontext
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast as typed
 
-from clusterkit.errors import BadArguments, ConfigError, Stale
-from clusterkit.inspection.exclusion import excluded, renew_feeds, wait_for_entity
-from clusterkit.inspection.row_check import checked_row, loaded_row, refuse_new_fields
-from clusterkit.wire.state.form import errors_without_values
+from clusterkit.actors.durable import state_codec
+from clusterkit.errors import BadArguments, ConfigError, DecodeError, NewerState, Stale
+from clusterkit.inspection.exclusion import (
+    kept_from_starting,
+    renew_feeds,
+    wait_for_entity,
+)
+from clusterkit.wire.state.form import Misfit, errors_without_values
+from clusterkit.wire.state.json_text import plain_of
+from clusterkit.wire.state.row import MAX_ROW
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from clusterkit.inspection.request import Request
+    from clusterkit.inspection.request import InspectionRequest
+    from clusterkit.wire.state.row import StateCodec
 
 
 class _Edit:
@@ -27,7 +36,7 @@ class _Edit:
 
     def __init__(
         self,
-        request: Request,
+        request: InspectionRequest,
         change: Callable[[int, bytes | None], bytes | None],
         event: str,
         level: int,
@@ -37,7 +46,7 @@ class _Edit:
         self.wait_for = partial(wait_for_entity, request.name)
 
 
-async def read(request: Request) -> dict[str, Any]:
+async def read(request: InspectionRequest) -> dict[str, Any]:
     """Return the `node`, the `revision` and the `data` of a row, with its secrets.
 
     A key without a value has revision 0 and no data.
@@ -48,14 +57,18 @@ async def read(request: Request) -> dict[str, Any]:
 
 
 async def write(
-    request: Request, data: object, revision: object = None, *, strict: object = False
+    request: InspectionRequest,
+    data: object,
+    revision: object = None,
+    *,
+    strict: object = False,
 ) -> dict[str, Any]:
     """Replace the value of an entity.
 
     Args:
         request: Names the entity.
         data: The row. That of an older version is migrated.
-        revision: The one that it replaces; 0 for a key without a value, None for any.
+        revision: The revision to replace; 0 for a key without a value, None for any.
         strict: Whether to refuse fields that neither the class nor the old row has.
 
     Returns:
@@ -68,17 +81,17 @@ async def write(
     if type(data) is not bytes or not (revision is None or type(revision) is int):
         raise BadArguments("a row as bytes, and a revision or none are needed")
     kind = request.hosted_kind()
-    row = checked_row(request, data)
+    row = _checked_row(request, data)
 
     def change(found: int, old: bytes | None) -> bytes | None:
         if old in (data, row):  # so a repeat succeeds
             return None
         if revision is not None and revision != found:
-            if revision == 0 and loaded_row(request, old) == row:
+            if revision == 0 and _loaded_row(request, old) == row:
                 return None
             raise _outdated(request.name, revision, found)
         if strict is True and kind.is_durable:
-            refuse_new_fields(request, row, old)
+            _refuse_new_fields(request, row, old)
         return row
 
     level = logging.WARNING if strict is True else logging.INFO  # an import has many
@@ -88,7 +101,7 @@ async def write(
     return {"outcome": outcome, "revision": new}
 
 
-async def rewrite(request: Request) -> bool:
+async def rewrite(request: InspectionRequest) -> bool:
     """Save a row as this host's class writes it; return whether that is a change."""
     kind = request.hosted_kind()
     if not kind.is_durable:
@@ -99,7 +112,7 @@ async def rewrite(request: Request) -> bool:
     def change(_: int, old: bytes | None) -> bytes | None:
         shows_values = request.runtime.config.show_values
         with nullcontext() if shows_values else errors_without_values():
-            row = None if old is None else checked_row(request, old)
+            row = None if old is None else _checked_row(request, old)
         return None if row == old else row
 
     edit = _Edit(request, change, "entity_rewritten", logging.INFO)
@@ -107,10 +120,10 @@ async def rewrite(request: Request) -> bool:
     return outcome != "unchanged"
 
 
-async def _apply(request: Request, edit: _Edit) -> tuple[str, int]:
+async def _apply(request: InspectionRequest, edit: _Edit) -> tuple[str, int]:
     """Apply an edit to the row; return the outcome and the revision."""
     store, names = request.store, (request.kind_name, request.key)
-    async with excluded(request):
+    async with kept_from_starting(request):
         while True:
             revision, old = await store.load_encoded(*names)
             row, activation = edit.change(revision, old), request.activation
@@ -127,7 +140,7 @@ async def _apply(request: Request, edit: _Edit) -> tuple[str, int]:
                     continue
                 else:
                     revision, new = done
-            except Stale:  # `change` judges the row of the other writer
+            except Stale:  # another writer was first, so apply the edit to its row
                 continue
             if new == revision:
                 return "unchanged", revision
@@ -143,3 +156,70 @@ def _outdated(name: str, expected: int, found: int) -> Stale:
     return Stale(
         f"{name} has changed since revision {expected}: it {now}; look at it again"
     )
+
+
+def _checked_row(request: InspectionRequest, data: bytes) -> bytes:
+    """Return a row as the entity's class writes it.
+
+    Raises:
+        DecodeError, NewerState: The class cannot load it.
+        ConfigError: The class has no rows, or this one is too large.
+    """
+    kind = request.hosted_kind()
+    name = kind.cls.__name__
+    if not kind.is_durable:
+        if not kind.has_value:
+            raise ConfigError(f"{name} has no dump and load, so it stores nothing")
+        request.store.decode(kind.name, request.key, data)
+        return data
+    try:
+        row = (
+            _codec(request)
+            .load(data, request.runtime.kernel.codec, retired=kind.retired)
+            .row
+        )
+    except DecodeError as error:
+        if isinstance(error.__cause__, Misfit):  # without the advice for a deploy
+            text = f"the state does not fit {name}: {error.__cause__}"
+            raise DecodeError(text) from None
+        raise
+    if len(row) > MAX_ROW:
+        raise ConfigError(f"the state has {len(row):,} bytes; the limit is {MAX_ROW:,}")
+    return row
+
+
+def _loaded_row(request: InspectionRequest, data: bytes | None) -> bytes | None:
+    """Return a row as the entity's class writes it, or None if the class cannot load it."""
+    try:
+        return None if data is None else _checked_row(request, data)
+    except (DecodeError, NewerState):
+        return None
+
+
+def _refuse_new_fields(
+    request: InspectionRequest, row: bytes, old: bytes | None
+) -> None:
+    """Raise a `DecodeError` for a field that neither the class nor the old row has.
+
+    A load would keep it for a newer release, but in an edit it is a typing mistake.
+    """
+    new = _unknown_fields(request, row)
+    if new and (old := _loaded_row(request, old)) is not None:
+        new -= _unknown_fields(request, old)
+    if new:
+        cls, field = min(new)
+        raise DecodeError(f"{cls} has no field {field!r:.100}; remove or correct it")
+
+
+def _unknown_fields(request: InspectionRequest, row: bytes) -> set[tuple[str, str]]:
+    _, reading = _codec(request).read(plain_of(row)["state"])
+    name_in = json.JSONDecoder().raw_decode
+    return {
+        (fields.cls.__name__, name_in(member)[0])
+        for fields in reading.unknown.values()
+        for member in fields.members
+    }
+
+
+def _codec(request: InspectionRequest) -> StateCodec:
+    return state_codec(typed("Any", request.hosted_kind().cls))

@@ -24,7 +24,7 @@ from clusterkit.errors import (
     NoSuchHandler,
     StoreDown,
 )
-from clusterkit.inspection.cursor import bad_cursor, cursor_of, place_of
+from clusterkit.inspection.cursor import bad_cursor, cursor_of, position_in
 from clusterkit.inspection.query import Query, checked_limit
 from clusterkit.inspection.sender import EarlierRelease, ask
 from clusterkit.names import check_name, check_timeout
@@ -53,25 +53,25 @@ async def find(
         "descending": query.descending,
         "limit": checked_limit(limit),
     }
-    place = place_of(query.identity, after)
+    position = position_in(query.identity, after)
     hosts = _Hosts(runtime, "find", query.kind, timeout)
     while True:  # a page is empty only at the end
         try:
-            page = await hosts.read(arguments | {"after": place})
+            page = await hosts.read(arguments | {"after": position})
         except NoSuchHandler as error:
-            if after:  # its index may be gone since
+            if after:  # the index may have been removed since the last page
                 raise bad_cursor(after) from error
             raise
-        place, retired = page["next"], retired_of(cls, page.get("history"))
+        position, retired = page["next"], retired_of(cls, page.get("history"))
         found = (
             Found(key, _state(runtime, cls, key, data, retired))
             for key, data in page["rows"]
         )
         items = [item for item in found if query.matches(item.state)]
-        if place is None:
+        if position is None:
             return Page(items, None)
         if items:
-            return Page(items, cursor_of(query.identity, place))
+            return Page(items, cursor_of(query.identity, position))
 
 
 async def keys(
@@ -85,9 +85,9 @@ async def keys(
     """Return a page of the stored keys of a kind; see `ClusterNode.keys`."""
     kind, prefix = name_of(kind, "keys"), check_text(prefix, "prefix")
     identity = f"{kind}/{prefix}".encode()
-    place = place_of(identity, after)
+    position = position_in(identity, after)
     try:
-        last = None if place is None else check_text(place.decode(), "key")
+        last = None if position is None else check_text(position.decode(), "key")
     except (ValueError, ConfigError):
         raise bad_cursor(after) from None
     arguments = {"prefix": prefix, "after": last, "limit": checked_limit(limit)}
@@ -98,7 +98,7 @@ async def keys(
 
 
 class _Hosts:
-    """Asks the hosts of a kind. A read changes nothing, so it is repeated while it may."""
+    """Asks the hosts of a kind. A read changes nothing, so it is retried until its timeout."""
 
     def __init__(
         self, runtime: Runtime, operation: str, kind: str, timeout: Duration | None

@@ -30,11 +30,12 @@ from clusterkit.wire.state.json_text import plain_of
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from clusterkit.inspection.request import Request
+    from clusterkit.inspection.request import InspectionRequest
     from clusterkit.wire.state.index import Index
 
 TAG_BYTES: Final = 4
-"""A place begins with so many bytes that name its index. Hosts may have different ones."""
+"""A position begins with a hash of this length that identifies its index, since hosts of
+different releases may have different indexes."""
 
 ROW_BYTES: Final = 32
 REPLY_BYTES: Final = 128
@@ -42,7 +43,7 @@ REPLY_BYTES: Final = 128
 
 
 async def find(
-    request: Request,
+    request: InspectionRequest,
     *,
     where: Any,
     order: Any,
@@ -51,15 +52,15 @@ async def find(
     limit: Any,
     room: Any,
 ) -> dict[str, Any]:
-    """Return `rows` of a key and its data, and the place `next` for `after`, or None.
+    """Return `rows` of a key and its data, and the position `next` for `after`, or None.
 
     Args:
-        request: For a kind.
+        request: Names the kind.
         where: The JSON of the values, by the names of their fields.
         order: The field to sort by, or None.
         descending: Whether the greatest comes first.
         after: The `next` of the page before, or None.
-        limit: Most rows.
+        limit: The most rows to return.
         room: The largest message that the caller takes.
 
     Raises:
@@ -79,7 +80,7 @@ async def find(
         raise Rejected(FORBIDDEN)
     index = _index_for(request, where, order, after)
     host: Any = request.host  # with an index it has durable kinds
-    with _blaming_the_store():
+    with _store_timeout():
         await host.durables.history.prepare()
         page = await host.durables.indexes.page(
             request.kind_name,
@@ -113,21 +114,21 @@ async def find(
 
 
 async def keys(
-    request: Request, *, prefix: Any, after: Any, limit: Any, room: Any
+    request: InspectionRequest, *, prefix: Any, after: Any, limit: Any, room: Any
 ) -> dict[str, Any]:
     """Return keys as `rows`, and the key `next` for `after`, or None; see `find`.
 
     Raises:
         ConfigError: The kind is not stored.
     """
-    kind = request.awaited_kind()
+    kind = request.kind_or_retry()
     if not (kind.is_stored or kind.is_durable):
         why = "its host has no store" if kind.has_value else "its class has no dump"
         raise ConfigError(
             f"the kind {kind.name!r} has no stored keys, because {why}; "
             f"`cluster-cli entities {kind.name}` lists those that run"
         )
-    with _blaming_the_store():
+    with _store_timeout():
         page = await list_keys(request, prefix, after, checked_limit(limit))
     found = [row["key"] for row in page["keys"]]
     sizes = ((len(key.encode()),) * 2 for key in found)
@@ -136,8 +137,8 @@ async def keys(
 
 
 @contextmanager
-def _blaming_the_store() -> Iterator[None]:
-    """Raise `StoreDown` just before the request's time ends, which would name no cause."""
+def _store_timeout() -> Iterator[None]:
+    """Raise `StoreDown` just before the request times out, since a timeout names no cause."""
     with trio.move_on_at(trio.current_effective_deadline() - FIRST_PAUSE):
         yield
         return
@@ -145,16 +146,21 @@ def _blaming_the_store() -> Iterator[None]:
 
 
 def _index_for(
-    request: Request, where: dict[str, bytes], order: str | None, after: bytes | None
+    request: InspectionRequest,
+    where: dict[str, bytes],
+    order: str | None,
+    after: bytes | None,
 ) -> Index:
     """Return the first index that fits; for a later page, that of the page before."""
-    for index in fitting(request.awaited_kind().cls, where, order):
+    for index in fitting(request.kind_or_retry().cls, where, order):
         if after is None or after.startswith(_tag(index)):
             return index
-    raise _other_class(request, f"has no index {declaration(where, order)}")
+    raise _class_differs(request, f"has no index {declaration(where, order)}")
 
 
-def _codes(request: Request, index: Index, where: dict[str, bytes]) -> list[bytes]:
+def _codes(
+    request: InspectionRequest, index: Index, where: dict[str, bytes]
+) -> list[bytes]:
     codes = []
     for field in index.fields[: len(where)]:
         try:
@@ -164,7 +170,7 @@ def _codes(request: Request, index: Index, where: dict[str, bytes]) -> list[byte
         try:
             codes.append(field.code(field.form.read(plain, Reading())))
         except Misfit:
-            raise _other_class(request, f"cannot have this {field.name}") from None
+            raise _class_differs(request, f"cannot have this {field.name}") from None
     return codes
 
 
@@ -173,29 +179,32 @@ def _tag(index: Index) -> bytes:
 
 
 def _count_within(
-    request: Request, room: object, sizes: Iterable[tuple[int, ...]], taken: int = 0
+    request: InspectionRequest,
+    room: object,
+    sizes: Iterable[tuple[int, ...]],
+    taken: int = 0,
 ) -> int:
-    """Return how many rows fit into the answer, given the bytes of each and of its place."""
+    """Return how many rows fit into the answer, given the bytes of each and its position."""
     if type(room) is not int:
         raise BadArguments("room must be a number of bytes")
     left = min(room, request.runtime.config.max_message) - REPLY_BYTES - taken
     count = 0
-    for size, place in sizes:
+    for size, position in sizes:
         left -= size + ROW_BYTES
-        if left < place:
+        if left < position:
             break
         count += 1
     return count
 
 
-def _other_class(request: Request, problem: str) -> EarlierRelease:
+def _class_differs(request: InspectionRequest, problem: str) -> EarlierRelease:
     return EarlierRelease(
         f"{request.hosted_kind().cls.__name__} on {request.runtime.name} {problem}; "
         "deploy the caller's class to the hosts"
     )
 
 
-def _outdated(request: Request, index: Index, key: str) -> StoreError:
+def _outdated(request: InspectionRequest, index: Index, key: str) -> StoreError:
     return StoreError(
         f"the row of {request.name}{key} lacks a field of the index "
         f"{declaration(index.names, None)}, so a page could miss keys; run `cluster-cli "

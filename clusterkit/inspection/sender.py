@@ -60,14 +60,14 @@ async def ask(
     node: str | None = None,
     timeout: float = TIMEOUT,
 ) -> Any:
-    """Have an operation carried out behind the incoming middleware of its node.
+    """Let a node run an operation inside its incoming middleware, and return the result.
 
     A request for an entity goes to the host where it runs, or else to its owner. One for
     a kind goes to any host that answers. If the kind has no host, this node takes it,
     or the one that this client is connected to.
 
     Args:
-        runtime: A node's or a client's.
+        runtime: The node or client that sends the request.
         operation: A key of `OPERATIONS`.
         name: `kind/key`; `kind/` for a whole kind; or an actor, with `node`.
         arguments: For the operation's function.
@@ -141,7 +141,7 @@ class _Route:
         runtime, (kind, _, key) = self._runtime, self._name.partition("/")
         placement = runtime.router.placement
         hosts = [host.node.id for host in placement.kinds.get(kind, ())]
-        if not hosts:  # a client's home is its connected node
+        if not hosts:  # ask this node, or the one that this client is connected to
             return [runtime.kernel.home]
         if key:
             return [runtime.router.owner(self._name) or runtime.name]
@@ -160,7 +160,7 @@ class _Route:
             left = self.left()
             what = self._operation, self._action, self._name, dict(arguments)
             values = *what, who, SHARE * left
-            named = node or "the connected node"  # a client's home has no name
+            named = node or "the connected node"  # a client does not know its name
             try:
                 value, failure = await runtime.call(node, NODE, EVENT, values, {}, left)
             except NoSuchHandler as error:

@@ -23,13 +23,13 @@ if TYPE_CHECKING:
     from trio.lowlevel import Task
 
 MAX_FRAMES: Final = 20
-"""Frames of one stack. A deeper one loses its middle."""
+"""The most frames of one stack. A deeper one loses its middle."""
 
 MAX_BRANCHES: Final = 5
-"""Different stacks of the tasks below one handler."""
+"""The most distinct stacks that are shown for the child tasks of one handler."""
 
 MAX_CHILDREN: Final = 200
-"""Tasks below one handler that are looked at."""
+"""The most child tasks of one handler that are examined."""
 
 MAX_CODE: Final = 200
 """Characters of a line of code."""
@@ -44,7 +44,7 @@ Stack = list[dict[str, Any]]
 
 
 class Stacks:
-    """Reads the stacks of tasks, within one step of the node."""
+    """Reads the stacks of tasks. It caches what it finds, so do not keep it across an `await`."""
 
     def __init__(self) -> None:
         self._on_asyncio: dict[Task, list[Any]] | None = None
@@ -67,13 +67,13 @@ class Stacks:
         return {"stack": stacks[0], "branches": branches[:MAX_BRANCHES]}
 
     def _of_one(self, task: Task) -> Iterator[Stack]:
-        spot = task.custom_sleep_data
-        if not isinstance(spot, AsyncioWait):
+        wait = task.custom_sleep_data
+        if not isinstance(wait, AsyncioWait):
             yield _stack(task.coro)
             return
-        yield _stack(task.coro, spot.coroutine)
+        yield _stack(task.coro, wait.coroutine)
         if self._on_asyncio is None:  # it looks at all tasks of the loop
-            self._on_asyncio = spot.all_awaited()
+            self._on_asyncio = wait.all_awaited()
         yield from map(_stack, self._on_asyncio.get(task, [])[:MAX_CHILDREN])
 
 

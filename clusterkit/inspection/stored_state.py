@@ -26,16 +26,19 @@ from clusterkit.wire.state.json_text import bytes_of, plain_of
 from clusterkit.wire.state.row import opened
 
 if TYPE_CHECKING:
-    from clusterkit.inspection.request import Request
+    from clusterkit.inspection.request import InspectionRequest
     from clusterkit.wire.state.row import StateCodec
 
 
-async def show_stored(request: Request, *, whole: object = False) -> dict[str, Any]:
+async def show_stored(
+    request: InspectionRequest, *, whole: object = False
+) -> dict[str, Any]:
     """Return a row with masks for its secrets, and why it does not load, if so.
 
     Args:
         request: Names the entity.
-        whole: Whether to cut nothing. A state that fills half a message is cut anyway.
+        whole: Whether to leave long values untruncated. A state that fills half a message
+            is truncated anyway.
     """
     row = await read(request)
     data, codec = row["data"], _codec(request)
@@ -67,9 +70,9 @@ async def show_stored(request: Request, *, whole: object = False) -> dict[str, A
 
 
 async def edit_stored(
-    request: Request, state: object, version: object, revision: object
+    request: InspectionRequest, state: object, version: object, revision: object
 ) -> dict[str, Any]:
-    """Save a state over a revision, with the stored secret in place of each mask.
+    """Replace a revision by an edited state, with the stored secret in place of each mask.
 
     Args:
         request: Names the entity.
@@ -79,7 +82,7 @@ async def edit_stored(
 
     Raises:
         Stale: The entity has another revision.
-        ConfigError: It is no durable entity, or a mask stands for nothing.
+        ConfigError: It is no durable entity, or a mask has no stored secret behind it.
         DecodeError: The state does not fit the class.
     """
     if not (
@@ -117,7 +120,7 @@ async def edit_stored(
 
 
 def _kept_flags(old: Any, new: Any) -> dict[str, str]:
-    """Return the flags after an edit. A field that the edit has changed is set."""
+    """Return the flags of the fields that an edit leaves unchanged; see `wire.state.flags`."""
     values = {path: item for path, _, item in flags.members_of(new)}
     return {
         path: found
@@ -127,7 +130,7 @@ def _kept_flags(old: Any, new: Any) -> dict[str, str]:
 
 
 def _readable(
-    request: Request, data: bytes | None
+    request: InspectionRequest, data: bytes | None
 ) -> tuple[int | None, Any, str | None]:
     """Return the version of a row, its state with masks, and why it is damaged, if so."""
     cls = request.kind.cls if request.kind else None
@@ -145,7 +148,7 @@ def _readable(
     return 0, shown(plain), None
 
 
-def _codec(request: Request) -> StateCodec | None:
+def _codec(request: InspectionRequest) -> StateCodec | None:
     cls = request.kind.cls if request.kind else None
     return state_codec(cls) if cls and issubclass(cls, DurableEntity) else None
 

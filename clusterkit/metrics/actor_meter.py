@@ -18,16 +18,11 @@ if TYPE_CHECKING:
     from clusterkit.runtime.runtime import Runtime
 
 MAX_CLASSES: Final = 256
-"""Classes with series of their own."""
+"""The most classes that get series of their own."""
 
 
 class ActorMeter(Events[Event]):
-    """Counts restarts as they are published, since an actor's own count ends with it.
-
-    Args:
-        runtime: Runs the node's actors.
-        event_bus: The node's events.
-    """
+    """Counts restarts as they are published, since an actor's own count ends with it."""
 
     def __init__(self, runtime: Runtime, event_bus: EventBus) -> None:
         super().__init__(event_bus, (), 0)

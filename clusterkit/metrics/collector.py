@@ -56,7 +56,7 @@ class Metrics(Middleware):
     A cluster over HTTP has only `members`, `node_info` and `node_ready`.
 
     Args:
-        timeout: Seconds that `collect` waits for event loops that are held. It then
+        timeout: Seconds that `collect` waits for event loops that are blocked. It then
             returns their last values, with `clusterkit_snapshot_age_seconds` above 0.
 
     Raises:

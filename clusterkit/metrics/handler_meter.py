@@ -21,20 +21,22 @@ if TYPE_CHECKING:
     from clusterkit.metrics.series import Sample
 
 MAX_HANDLERS: Final = 256
-"""Handlers with 18 series of their own. Programs can make handlers while they run."""
+"""The most handlers that get series of their own; each has 18. A limit is needed, since
+programs can add handlers while they run."""
 
 
 class _Counts:
     """The counts of one handler.
 
-    Unseen messages get the duration of a later one. An earlier one would hide slow
-    messages, since only a run of fast ones lets others pass unseen. It is the second
-    that is timed after them: the first of a new burst is often slower than the rest.
+    Under load only a sample of the messages is timed. The others are *unseen*, and are counted
+    with the duration of a later message. An earlier one would hide slow messages, since
+    messages go unseen only after a series of fast ones. The second timed message after them is
+    used, because the first of a new burst is often slower than the rest.
 
     Attributes:
-        last: The duration of the last success.
-        unseen: Messages that wait for the second success from now.
-        due: Messages that wait for the next one.
+        last: The duration of the last successful message.
+        unseen: How many messages will get the duration of the second success from now.
+        due: How many will get that of the next success.
     """
 
     __slots__ = ("due", "durations", "errors", "last", "unseen")
@@ -60,11 +62,7 @@ class _Counts:
 
 
 class HandlerMeter:
-    """Times handlers.
-
-    Args:
-        now: Returns the node's time.
-    """
+    """Times handlers."""
 
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from clusterkit.net.peer import LinkStatistics
 
 MAX_PEERS: Final = 128
-"""Peers with 13 series of their own."""
+"""The most peers that get series of their own. Each has 13."""
 
 _STATES: Final = ("up", "connecting", "down", "given_up", "idle")
 _COUNTED: Final = (

@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 from collections import Counter
-from typing import TYPE_CHECKING, get_args
+from typing import TYPE_CHECKING, Final, cast, get_args
 
 from clusterkit.cluster.reserved_names import IN_BACKGROUND
 from clusterkit.config import VERSION
 from clusterkit.errors import ConfigError
 from clusterkit.events import BusyReason, DropReason
 from clusterkit.metrics.actor_meter import ActorMeter
-from clusterkit.metrics.feed_meter import feed_samples
 from clusterkit.metrics.handler_meter import HandlerMeter
 from clusterkit.metrics.link_meter import LinkMeter
 from clusterkit.metrics.series import OTHER
-from clusterkit.metrics.task_meter import TaskMeter
 from clusterkit.node.commands.ring_shares import shares
 
 if TYPE_CHECKING:
@@ -22,9 +20,17 @@ if TYPE_CHECKING:
 
     from clusterkit.core import HashRing
     from clusterkit.entities.kind import Kind
+    from clusterkit.feeds.host import FeedHost
     from clusterkit.httpcluster.cluster import HttpCluster
     from clusterkit.metrics.series import Sample
     from clusterkit.node.node import ClusterNode
+    from clusterkit.runtime.registry import Registry
+    from clusterkit.runtime.runtime import Runtime
+
+MAX_TASKS: Final = 256
+"""The most tasks that get series of their own."""
+
+TASK_OUTCOMES: Final = ("done", "cancelled", "failed", "cut")
 
 
 class NodeMeter:
@@ -41,7 +47,7 @@ class NodeMeter:
         self._runtime = runtime = node._runtime
         self.handlers = HandlerMeter(runtime.now)
         self._actors = ActorMeter(runtime, node._event_bus)
-        self._tasks = TaskMeter(runtime.registry)
+        self._tasks = _TaskMeter(runtime.registry)
         self._links = LinkMeter()
         self._ring: HashRing | None = None
         self._shares: dict[str, float] = {}
@@ -49,7 +55,7 @@ class NodeMeter:
     def samples(self) -> Iterator[Sample]:
         """Yield the present values."""
         node = self._node
-        self._runtime.middleware.sampler.revoke()  # reports the unseen messages
+        self._runtime.middleware.sampler.revoke()  # it then reports the untimed messages
         if node.ring is not self._ring:  # a large ring takes milliseconds
             self._ring, self._shares = node.ring, shares(node.ring)
         yield from member_samples(node)
@@ -63,7 +69,7 @@ class NodeMeter:
         yield from self._stuck()
         yield from self._entities()
         yield from self._tasks.samples(kind.cls for kind in self._kinds())
-        yield from feed_samples(self._runtime)
+        yield from _feed_samples(self._runtime)
         yield from self._store()
 
     def _messages(self) -> Iterator[Sample]:
@@ -135,3 +141,59 @@ def member_samples(node: ClusterNode | HttpCluster) -> Iterator[Sample]:
     states = Counter(member.state for member in node.members.all())
     for state in ("alive", "suspect", "dead", "left"):
         yield "members", (state,), states[state]
+
+
+class _TaskMeter:
+    """Reports by class and name how many tasks run, for how long, and how they end.
+
+    A task has its series before it first starts. Otherwise its first end would show in no rate.
+    """
+
+    def __init__(self, registry: Registry) -> None:
+        self._registry = registry
+        self._known: dict[tuple[str, str], None] = {}
+
+    def samples(self, kinds: Iterable[type]) -> Iterator[Sample]:
+        """Yield the present values; `kinds` are the classes of the node's entities."""
+        registry = self._registry
+        for cls in dict.fromkeys([*kinds, *(type(p.server) for p in registry)]):
+            for name in getattr(cls, "_clusterkit_tasks", ()):
+                self._labels(cls.__name__, name)
+        ages: dict[tuple[str, str], list[float]] = {}
+        for tasks in registry.tasks.values():
+            for task in tasks.statistics():
+                labels = self._labels(type(tasks.server).__name__, task.name)
+                ages.setdefault(labels, []).append(task.age)
+        ends: Counter[tuple[str, ...]] = Counter()
+        for (owner, name, outcome), n in registry.task_ends.items():
+            ends[*self._labels(owner, name), outcome] += n
+        for labels in self._known:
+            yield "tasks", labels, len(ages.get(labels, ()))
+            yield "task_oldest_seconds", labels, max(ages.get(labels, ()), default=0.0)
+            for outcome in TASK_OUTCOMES:
+                yield "task_ends_total", (*labels, outcome), ends[*labels, outcome]
+
+    def _labels(self, owner: str, name: str) -> tuple[str, str]:
+        labels = owner, name
+        if labels not in self._known and len(self._known) >= MAX_TASKS:
+            labels = OTHER, OTHER
+        self._known[labels] = None
+        return labels
+
+
+def _feed_samples(runtime: Runtime) -> Iterator[Sample]:
+    """Yield the values of the feeds that a node serves or watches. All begin at 0."""
+    host = cast("FeedHost | None", runtime.feeds)
+    sources = host.sources.values() if host else ()
+    topics = (topic for source in sources for topic in source.topics.values())
+    yield "feed_watches", (), sum(len(topic.cursors) for topic in topics)
+    yield "feed_buffer_bytes", ("host",), host.budget.used if host else 0
+    watcher, states = runtime.watcher, {"served": 0, "waiting": 0}
+    for replica in watcher.replicas.values() if watcher else ():
+        states["served" if replica.error is None else "waiting"] += replica.cursors
+    for state, n in states.items():
+        yield "feed_subscriptions", (state,), n
+    yield "feed_buffer_bytes", ("watcher",), watcher.budget.used if watcher else 0
+    yield "feed_updates_total", ("event",), watcher.events if watcher else 0
+    yield "feed_updates_total", ("snapshot",), watcher.snapshots if watcher else 0
+    yield "feed_overruns_total", (), watcher.overruns if watcher else 0

@@ -1,4 +1,4 @@
-"""Brings the metrics of a node to any thread.
+"""`Reader`: lets any thread read the metrics of a node.
 
 Only the node's thread reads the node, so messages need no lock. Other threads ask it for
 a snapshot, and take the last one if it does not answer in time.
@@ -46,7 +46,7 @@ class Reader:
         return self._event_bus.closed
 
     def request(self) -> Future[None]:
-        """Ask for a snapshot. Requests to a held event loop do not pile up."""
+        """Ask for a snapshot. Requests to a blocked event loop do not pile up."""
         request: Future[None] = Future()
         if self._final.done():
             return self._final
@@ -66,7 +66,7 @@ class Reader:
         return request
 
     def samples(self, request: Future[None]) -> list[Sample]:
-        """Return the latest snapshot; of an ended node only what it has counted.
+        """Return the latest snapshot. That of a node which has ended has no gauges.
 
         Raises:
             Exception: What has kept the node from answering the request.

@@ -92,25 +92,21 @@ class Runtime:
     """Runs the actors of a node.
 
     Args:
-        name: The node's.
-        config: Limits and timeouts.
         first_call_id: A random number. Answers to calls of an earlier process of this
             node then match no call of this one.
-        notify: Publishes an event.
         copy_local: Whether messages within the node are encoded and decoded, too.
-        middleware: Runs around the messages.
 
     Attributes:
         node: The `ClusterNode`; actors have it as `self.node`.
         kernel: The node's links; see `attach`.
         thread: Guard for the thread that runs the node.
-        foreign: Takes what references are asked for in other threads.
+        foreign: Handles the use of references in other threads.
         home: The `aio.home.Home` if an asyncio loop shares the thread, else None.
         make_home: Makes `home` when it is first needed; a simulation sets this.
         here: The peer that stands for this node itself.
         tools: The peer that stands for the tools whose calls and casts this node makes.
-        for_tools: Sends these; `outbound` sends those of actors and programs.
-        call: That of `outbound`, or its shortcut; likewise `cast` and `cast_nowait`.
+        for_tools: Sends the messages of tools. `outbound` sends those of actors and programs.
+        call: `outbound.call`, or its shortcut. `cast` and `cast_nowait` are alike.
         quick_casts: The shortcut for casts, if it is on; references use it directly.
         link_room: Says whether a link takes a message.
         registry: The actors, by name.
@@ -120,7 +116,7 @@ class Runtime:
         entities: Creates the entity for a name that is not in the registry.
         feeds: Serves those who watch its actors; None until the first one comes.
         watcher: Has the feeds that it watches; None until its first subscription.
-        copies: As `copy_local`.
+        copies: The value of `copy_local`.
         calls: The calls of this node that wait for an answer.
         cycles: Explains the timeouts of calls that wait for each other.
         awaited: The actor whose start or stop a task waits for, by that task.
@@ -130,16 +126,16 @@ class Runtime:
         timers: The timers of all actors.
         drop_counts: Counts messages that were dropped or refused.
         dropped_casts: Logs casts that no actor or no handler took.
-        spent_at_once: Seconds that messages have taken since one last had to take the
-            mailbox; see `fastpath/inline.py`.
+        spent_at_once: Seconds that handlers have run without the mailbox since a message
+            last went through it; see `fastpath/inline.py`.
         inlines: Whether the loop of an actor may run a handler without `dispatch`.
-        shared_turns: The budget of busy actors if trio is a guest, else None.
+        shared_turns: The time budget that busy actors share if trio runs as a guest of
+            asyncio, else None.
         has_turns: Whether it hosts durable entities; see `hold_turns`.
-        absent: The members of the ring that are dead or have left. It always shows the
-            present ones.
+        absent: The members of the ring that are dead or have left. It is a live view.
         ending: Refuses new actors, from `begin_ending` on.
         required: Names of the actors without which the node is not ready.
-        given_up: Those that were given up, and perhaps started again since.
+        given_up: The required actors that were given up. They may have started again.
     """
 
     node: object
@@ -243,7 +239,7 @@ class Runtime:
         self.quick_casts = casts if isinstance(casts, QuickSender) else None
 
     def call_for(self, callers: Callers) -> Callable[..., Coroutine[Any, Any, Any]]:
-        """Return what stands for `call` for callers in this thread outside of trio."""
+        """Return the `call` for code that runs in the node's thread, but outside of trio."""
         if shortcuts.is_on("call"):
             return QuickSender.call_for(self, callers)
         return callers.call_generally
@@ -274,13 +270,7 @@ class Runtime:
         *args: Any,
         name: str | None = None,
     ) -> None:
-        """Start a task that ends with the runtime; do nothing when that has ended.
-
-        Args:
-            task: An async function.
-            args: Its arguments.
-            name: Name of the trio task, by default that of the function.
-        """
+        """Start a task that ends with the runtime; do nothing when that has ended."""
         if not self._ended:
             self._nursery.start_soon(task, *args, name=name)
 
@@ -460,7 +450,7 @@ class Runtime:
     def cursor(
         self, terms: WatchTerms, in_node: Callable[[Callable[[], None]], object]
     ) -> Cursor:
-        """Return the cursor for a subscription of any front, in any thread."""
+        """Return the cursor of a subscription, for trio, asyncio or any thread."""
         from clusterkit.runtime.watch.cursor import Cursor  # noqa: PLC0415 - seldom used
 
         return Cursor(self, terms, in_node)
@@ -479,7 +469,7 @@ class Runtime:
         return self.here if node == self.name else self.kernel.route(node)
 
     def post_control(self, peer: Peer, record: list[Any]) -> int:
-        """Send a record that even a full outbox accepts; return its ticket."""
+        """Send a record that even a full outbox accepts; return its number in the outbox."""
         ticket = peer.post(self.encode(record), record[m.KIND], None)
         peer.wake()
         return ticket

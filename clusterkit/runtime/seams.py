@@ -1,14 +1,13 @@
 """The protocols through which higher layers plug into a `Runtime`.
 
 The runtime cannot import those layers, so they assign an object to one of its attributes.
-This table leads from each attribute to the code behind it.
+This list leads from each attribute to the code behind it.
 
-    attribute              protocol                  implemented in
-    entities               `EntityActivator`         entities/host.py
-    durable.post_in_turn   `PostInTurn`              entities/durable/posts/
-    feeds                  `actors.feeds.FeedKeeper` feeds/host.py
-    foreign                `ForeignThread`, a class  aio/ and blocking/
-    make_home              `LoopBindingFactory`      testing/process_loops.py
+- `entities` is an `EntityActivator`, from `entities/host.py`.
+- `durable.post_in_turn` is a `PostInTurn`, from `entities/durable/posts/`.
+- `feeds` is an `actors.feeds.FeedKeeper`, from `feeds/host.py`.
+- `foreign` is a subclass of `thread_guard.ForeignThread`, from `aio/` or `blocking/`.
+- `make_home` is a `LoopBindingFactory`, from `testing/process_loops.py`.
 """
 
 from __future__ import annotations

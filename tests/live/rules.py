@@ -19,7 +19,7 @@ from clusterkit.entities.durable.tasks.keeper import DurableTasks
 from clusterkit.entities.holds import Holds
 from clusterkit.feeds import host
 from clusterkit.feeds.held import HeldEvents
-from clusterkit.feeds.source import Source
+from clusterkit.feeds.source import FeedSource
 from clusterkit.feeds.topic import Topic
 from clusterkit.runtime.watch.replica import Replica
 from clusterkit.runtime.watch.stretch import Stretch
@@ -83,7 +83,7 @@ RULES = {
     ),
     "a watcher subscribes again": Rule(returns(Replica, "retry"), "final", "crash"),
     "a watched entity starts again after a crash": Rule(
-        returns_later(Source, "_summon_at"),
+        returns_later(FeedSource, "_request_callback_at"),
         "final",
         "",
         "crash",

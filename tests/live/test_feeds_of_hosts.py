@@ -9,7 +9,6 @@ import pytest
 import trio
 
 from clusterkit import Config, Middleware, Rejected
-from clusterkit.feeds import follower
 from clusterkit.testing import simulated
 from clusterkit.wire.feeds import (
     Events,
@@ -349,8 +348,8 @@ async def test_what_exceeds_the_watchers_max_message_ends_only_that_watch(sim):
 async def test_requests_past_the_limits_are_refused_and_garbage_is_ignored(
     sim, monkeypatch
 ):
-    monkeypatch.setattr(follower, "MAX_WATCHES", 3)
-    monkeypatch.setattr(follower, "MAX_NAMES", 2)
+    monkeypatch.setattr("clusterkit.feeds.follower.MAX_WATCHES", 3)
+    monkeypatch.setattr("clusterkit.feeds.follower.MAX_NAMES", 2)
     node, _ = await board(sim, Named)
     async with line_to("a", node) as line:
         for garbage in [

@@ -1,8 +1,10 @@
 """`DurableActivation`: one key of a durable kind on one host.
 
-Each message is a `Turn`, and so is `init`. The answer of a turn waits at the `Gate`, while
-the next turn runs. The value is only in the store: it never travels, and the end of a run
-saves nothing. A run ends when its turns have passed the gate, or have failed there.
+Each message is handled in a `Turn`, and so is `init`. When a turn ends, its answer waits at
+the output gate until the store has confirmed the turn. Meanwhile the next turn runs.
+
+The state lives in the store. So a handover sends no value, and nothing is saved when the
+entity stops. It stops only after all its turns are confirmed or have failed.
 """
 
 from __future__ import annotations
@@ -55,24 +57,22 @@ T = TypeVar("T")
 
 
 class DurableActivation(Activation):
-    """Runs a `DurableEntity`.
-
-    Args:
-        durables: What the durable entities of this host share.
-        kind: The entity's kind.
-        name: `kind/key`.
+    """Runs a `DurableEntity`. A *run* lasts from the load of its state until it stops.
 
     Attributes:
-        answers: What it remembers of its callers; only in a run.
-        deleting: The turn whose deletion waits at the gate; see `deletion`.
-        gate: The turns that are not confirmed yet. Each run has a new one.
-        inbox: Delivers its posts; None while it knows of none.
-        kept: The entity's `state`, and its encoding after the last turn; only in a run.
-        late_restart: The restart that waits for the tasks of this run, after a crash.
-        storing: Set by the task that stores posts beside a turn; None without that task.
+        answers: The deduplication cache for repeated calls. It exists only during a run.
+        deleting: The turn that has deleted the state, until it is committed; see `deletion`.
+        durables: What the durable entities of this host share.
+        gate: Holds the turns that are not confirmed yet. Each run has a new one.
+        inbox: Delivers the posts to this entity. It is None while none are known.
+        kept: The entity's `state`, and its encoding after the last turn. It exists only
+            during a run.
+        late_restart: After a crash, the restart that waits for the tasks of this run.
+        storing: While a task stores the posts that arrive during a turn, an event that is
+            set when it has finished.
         turn: The turn that has begun and not ended.
-        withheld: The first turn of a key without a value, until something needs it; see
-            `creation`.
+        withheld: The `init` turn of a key without a stored value. It is committed only when
+            a later turn needs it; see `creation`.
     """
 
     __slots__ = (
@@ -115,7 +115,7 @@ class DurableActivation(Activation):
 
     @property
     def is_loaded(self) -> bool:
-        """Whether a run has the state, and its gate the version of that state."""
+        """Whether the state is loaded, and the gate has the version of that state."""
         return hasattr(self, "answers")
 
     @property
@@ -124,7 +124,7 @@ class DurableActivation(Activation):
         return typed("DurableTasks | None", super().tasks)
 
     def new_tasks(self, server: GenServer) -> DurableTasks:
-        """Return tasks that follow the turns."""
+        """Return a task manager that starts and ends tasks with the commits of turns."""
         return DurableTasks(self, server)
 
     def has_tasks(self) -> bool:
@@ -161,11 +161,11 @@ class DurableActivation(Activation):
             self._leave(turn)
         if turn.has_changes and loaded.data is None and not loaded.rows.get(MARKS):
             creation.withhold(self, turn)
-        elif turn.has_effects:  # otherwise the load is its check
+        elif turn.has_effects:  # otherwise the load has confirmed it
             self.gate.add(turn)
 
     def state_of(self, row: bytes | None) -> State:
-        """Return the state for a value of the row."""
+        """Decode the state from a row. Without a row, return the initial state."""
         entity, codec = self.entity, self.runtime.kernel.codec
         load = partial(state_codec(type(entity)).load, retired=self.kind.retired)
         return call_method(entity, load, row, codec, entity.initial)
@@ -204,7 +204,7 @@ class DurableActivation(Activation):
             await self.wait_for_room()
 
     async def _run_once(self, turn: Turn, ticket: Ticket) -> None:
-        """Run a try of a call, unless its answer is known; and record the answer."""
+        """Run an attempt of a call unless its answer is cached, and cache the answer."""
         turn.message_id = partial(ticket.message_id, self.name)
         await outcome.run_turn(turn, partial(self.answers.recall, turn, ticket))
         self.answers.record(turn, ticket)
@@ -237,7 +237,7 @@ class DurableActivation(Activation):
         return turn
 
     def end(self, turn: Turn) -> None:
-        """Pass a turn to the gate; after a crash the entity starts anew."""
+        """Pass a turn to the gate. If it has crashed, restart the entity."""
         self._leave(turn)
         turn.error = None  # its traceback holds the frames of the handler
         if self.withheld is not None:
@@ -286,7 +286,7 @@ class DurableActivation(Activation):
         return turn
 
     def wake_for_posts(self) -> bool:
-        """Read the posts in the store; return False if the entity does not run."""
+        """Make the entity read its stored posts. Return False if it does not run."""
         if self.state != "running":
             return False
         if self.inbox is not None:
@@ -300,7 +300,7 @@ class DurableActivation(Activation):
             self.answers.compact()
         return has_left
 
-    # The interface that it shares with other activations; `Activation` and `Loop` explain it.
+    # The interface of all activations; `Activation` and `Loop` explain it.
 
     def stored_row(self) -> StoredValue:
         """Return the row with the version that was loaded or committed last."""
@@ -382,9 +382,9 @@ class DurableActivation(Activation):
         return await reminders.list_all(turn)
 
     async def wait_committed(self, entity: DurableEntity[Any]) -> None:
-        """Wait until the earlier turns are confirmed, and the version as of now."""
+        """Wait until the store confirms the earlier turns, and that the state is current."""
         self.open_turn(entity, "self.committed()")
-        self.gate.add(Turn(self))  # an empty turn gets a check, or shares a commit
+        self.gate.add(Turn(self))  # it causes a version check, or joins a commit
         await self.committed()
 
     def message_id(self, entity: DurableEntity[Any]) -> str:
@@ -429,12 +429,15 @@ class DurableActivation(Activation):
             outcome.answer_with(self.turn, fault)
 
     def end_unconfirmed(self, error: StoreError | None) -> None:
-        """End this run, whose version is not confirmed; an `error` has failed turns."""
+        """End this run, since the store has not confirmed its version.
+
+        `error` is why turns have failed, or None if no turn was waiting.
+        """
         if error is not None:
             self.host.report_failure(self.kind, self.name, error)
         self.close("stale")
         for run in list(self.tasks.runs) if self.tasks is not None else ():
-            if not run.stopped.is_set():  # `_drain` comes only after the running turn
+            if not run.stopped.is_set():  # `_drain` would wait for the current turn
                 run.cut()
 
     async def _drain(self, reason: str) -> str:
@@ -464,7 +467,7 @@ class DurableActivation(Activation):
         self._abort_turn()
         inbox, self.inbox = self.inbox, None
         self.deleting = self.late_restart = self.withheld = None
-        if inbox is not None and self.gate.failure is None:  # or else at the next look
+        if inbox is not None and self.gate.failure is None:  # else the next poll does
             self.durables.posts.wake(self.name)
         if hasattr(self, "kept"):
             del self.kept
@@ -489,8 +492,8 @@ class _EditTurn:
 
     async def run(self) -> tuple[int, int] | None:
         """Let the entity's task make the edit, and wait for it in the request's task."""
-        activation, step = self._activation, [STEP, self._step]
-        activation.mailbox.put_first(step)
+        activation, callback = self._activation, [STEP, self._run_in_entity]
+        activation.mailbox.put_first(callback)
         try:
             await self._edit.wait_for(
                 lambda: self._has_begun or not activation.is_running
@@ -499,12 +502,12 @@ class _EditTurn:
                 await self._done.wait()
         finally:
             self._is_given_up = True
-            activation.mailbox.withdraw_internal(step)
+            activation.mailbox.withdraw_internal(callback)
         if self._error is not None:
             raise self._error
         return self._revisions
 
-    async def _step(self) -> None:
+    async def _run_in_entity(self) -> None:
         self._has_begun = True
         try:
             await self._commit()
@@ -539,7 +542,7 @@ class _EditTurn:
 
 
 class _GatedCaller(Caller):
-    """The sender of a message that only the result of its turn may answer."""
+    """The `caller` in a turn. It cannot reply early: only the handler's result answers."""
 
     __slots__ = ("_entity",)
 

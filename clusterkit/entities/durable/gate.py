@@ -1,7 +1,9 @@
-"""`Gate`: holds the turns of one run of an entity until the store has confirmed them.
+"""The output gate: holds back the answers of an entity until the store confirms their turns.
 
-An entity has one commit under way. The turns that end meanwhile share the next. If none
-of them has changed anything, a check of the version takes the place of the commit.
+So nobody sees a change that is not stored. An entity has at most one commit in flight. The
+turns that end meanwhile form a group, which shares the next commit. If none of them has
+changed anything, a *version check* replaces the commit: a read which confirms that no other
+node has changed the row.
 """
 
 from __future__ import annotations
@@ -24,12 +26,12 @@ if TYPE_CHECKING:
 
 MAX_TURNS: Final = 1000
 MAX_BYTES: Final = 4 * MIB
-"""An entity takes no message while so many turns wait for the next commit, or while
-their answers and rows have so many bytes."""
+"""An entity takes no message while this many turns wait for the next commit, or while
+their answers and rows have this many bytes."""
 
 
 MAX_CASTS: Final = 100_000
-"""Most casts that wait for one commit, without their sender."""
+"""The most casts that may be queued behind one commit while their sender goes on."""
 
 
 class Group:
@@ -37,13 +39,13 @@ class Group:
 
     Attributes:
         turns: The turns, in their order.
-        needs_commit: Whether a check will not do for them.
+        needs_commit: Whether they need a commit, and not only a version check.
         has_changes: Whether one has changed something that a later turn can see.
-        is_refused: Whether their commit has certainly not landed.
+        is_refused: Whether their commit has certainly not taken effect.
         changes_value: Whether one has changed the value.
         value: The value after the last of those.
         size: Bytes of their answers and rows.
-        casts: Each sends a cast of a later turn that could not wait for these.
+        casts: Functions that send the casts of later turns, once this group is committed.
     """
 
     __slots__ = (
@@ -78,7 +80,7 @@ class Group:
             self.changes_value, self.value, turn.value = True, turn.value, None
 
     def rows(self) -> dict[Part, list[Row]]:
-        """Return the rows of the commit, by part; call it once."""
+        """Return the rows for each statement of the commit. Call this only once."""
         rows: dict[Part, list[Row]] = {}
         sources: dict[Source, None] = {}
         for turn in self.turns:
@@ -93,20 +95,15 @@ class Group:
 
 
 class Gate:
-    """The turns of one run that are not confirmed yet.
-
-    Args:
-        activation: The entity.
-        version: The version of the row that it has loaded.
-        is_deleted: Whether that row is the tombstone of a deletion.
+    """Holds the turns of one run of an entity that are not confirmed yet.
 
     Attributes:
-        version: The version that it has loaded or committed last.
-        has_committed: Whether that was a commit.
-        is_deleted: Whether the key is deleted, with the turns that were sent so far.
-        waiting: The turns for the next commit or check.
-        sent: Those of the one that is under way.
-        failure: Why one was not confirmed. No later turn of this run counts.
+        version: The version of the row that the entity has loaded or committed last.
+        has_committed: Whether this run has committed anything.
+        is_deleted: Whether the key is deleted, counting the commit in flight.
+        waiting: The turns for the next commit or version check.
+        sent: The turns of the commit or version check in flight.
+        failure: Why a commit or check has failed. All later turns of this run fail, too.
     """
 
     __slots__ = (
@@ -166,7 +163,7 @@ class Gate:
         )
 
     def add(self, turn: Turn) -> None:
-        """Hold a turn that has ended. Only what begins from now on can confirm it."""
+        """Hold a turn that has ended. Only a commit or check that begins later confirms it."""
         if self.failure is not None:
             self.refuse_turn(turn, self.not_saved())
             return
@@ -177,7 +174,7 @@ class Gate:
             self.activation.durables.committer.enlist(self, self.waiting)
 
     def defer(self, send: Callable[[], None]) -> None:
-        """Send a cast after the commit of the changes that it holds.
+        """Send a cast once the changes that are held now are committed.
 
         Raises:
             OutboxFull: Too many casts wait for that.
@@ -192,9 +189,9 @@ class Gate:
         group.casts.append(send)
 
     def seal(self) -> Group:
-        """Return the waiting turns, whose commit or check begins now."""
+        """Close the waiting group and return it, since its commit or check begins now."""
         group, self.waiting = self.waiting, None
-        assert group is not None  # noqa: S101 - it has enlisted with them
+        assert group is not None  # noqa: S101 - only then is the gate due
         self.sent = group
         if group.changes_value:
             self.is_deleted = group.value is None
@@ -202,7 +199,7 @@ class Gate:
         return group
 
     def confirm(self, version: int) -> None:
-        """Let the turns that were sent pass, unless they have failed meanwhile."""
+        """Release the turns in flight, unless they have failed meanwhile."""
         if self.failure is not None:
             return
         self.has_committed = self.has_committed or version != self.version
@@ -225,9 +222,10 @@ class Gate:
             calls.batch.send_soon(turn.origin)
 
     def fail(self, error: StoreError) -> None:
-        """Fail the turns that were sent and all later ones, and end the entity.
+        """Fail the turns in flight and all later ones, and end the entity.
 
-        Anything may call it. A commit is in doubt until `settle` has its result.
+        It may be called at any time. The callers of a commit in flight are told that its outcome
+        is unknown, unless `settle` has learned that it did not take effect.
         """
         if self.failure is not None:
             return
@@ -248,7 +246,7 @@ class Gate:
         if not isinstance(result, StoreError):
             self.confirm(result)
         elif self.sent is not None:
-            self.sent.is_refused = not _may_have_landed(result)
+            self.sent.is_refused = not _may_have_committed(result)
             self.fail(result)
 
     def fail_as_stale(self) -> None:
@@ -288,7 +286,10 @@ class Gate:
             await self.changed()
 
     async def wait_until_empty(self) -> None:
-        """Wait until it holds no turn. During a turn, posts may keep it busy for ever."""
+        """Wait until it holds no turn.
+
+        Inside a turn use `wait_for_ended`, since arriving posts may keep the gate busy for ever.
+        """
         while self.is_busy:
             await self.changed()
 
@@ -309,6 +310,6 @@ class Gate:
             self._waiters = None
 
 
-def _may_have_landed(error: StoreError) -> bool:
+def _may_have_committed(error: StoreError) -> bool:
     is_not_done = isinstance(error, StoreDown) and error.outcome == "not done"
     return not (is_not_done or isinstance(error, Stale))

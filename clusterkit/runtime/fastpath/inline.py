@@ -178,7 +178,7 @@ def _run_casts(
     server, runtime, mailbox = loop.server, loop.runtime, loop.mailbox
     run, event, is_unary = handler.function, first[EVENT], len(first[ARGS]) == 1
     passes = runtime.middleware.passes_for(loop)
-    stride, looked = 1, runtime.now()
+    stride, checked_at = 1, runtime.now()
     while length_hint(rest):
         if runtime.spent_at_once >= TURN_SECONDS:
             runtime.spent_at_once = 0.0
@@ -198,9 +198,9 @@ def _run_casts(
                 or server._clusterkit_handlers[event] is not handler  # noqa: SLF001
             ):
                 return value
-        spent = (now := runtime.now()) - looked
+        spent = (now := runtime.now()) - checked_at
         runtime.spent_at_once += spent
-        stride, looked = min(4 * stride, STRIDE) if spent < FAST else 1, now
+        stride, checked_at = min(4 * stride, STRIDE) if spent < FAST else 1, now
     return None
 
 

@@ -70,14 +70,14 @@ TURN_SECONDS: Final = 0.005
 seconds."""
 
 STRIDE: Final = 32
-"""Messages between two looks at the clock while they are fast; after a slow one the
-loop looks each time. A look costs a tenth of a fast message."""
+"""Messages between two reads of the clock while they are fast. After a slow one the
+loop reads it each time. A read costs a tenth of a fast message."""
 
-LOOKS: Final = 16
-"""Looks at the clock that fit into a turn, at least, if its messages are fast."""
+CLOCK_READS: Final = 16
+"""The least reads of the clock within `TURN_SECONDS`, if the messages are fast."""
 
-FAST: Final = TURN_SECONDS / LOOKS
-"""Seconds that the messages between two looks may take to count as fast."""
+FAST: Final = TURN_SECONDS / CLOCK_READS
+"""Seconds that the messages between two reads may take to count as fast."""
 
 # The kinds of messages whose handlers the loop runs without `dispatch`.
 _INLINED: Final = CAST, CALL
@@ -86,10 +86,6 @@ _NONE: Final = None, None
 
 class Loop:
     """Takes messages from a mailbox and runs the handlers of an actor.
-
-    Args:
-        runtime: The node's.
-        server: The `GenServer` instance.
 
     Attributes:
         name: The name that the actor is registered under.
@@ -197,7 +193,7 @@ class Loop:
         return (tasks := self.tasks) is not None and bool(tasks.runs)
 
     def task_turn(self) -> TaskTurn | None:
-        """Return the `run.turn()` that has the actor now, if one has."""
+        """Return the `run.turn()` that is open now, if there is one."""
         return tasks.open_turn if (tasks := self.tasks) is not None else None
 
     def tasks_of(self, server: GenServer) -> Tasks:
@@ -298,7 +294,7 @@ class Loop:
         inlines = self.runtime.inlines and not self.needs_dispatch
         cast, call = _INLINED if inlines else _NONE
         turn, since, stride = 0, 0, 1
-        turn_began = looked = time()
+        turn_began = checked_at = time()
         if self.runtime.inbound_calls.batch.peers:
             self.runtime.inbound_calls.batch.before_turn(self, turn_began)
         while self.exit_reason is None:
@@ -323,7 +319,7 @@ class Loop:
                 queue = mailbox.queue
                 passes = chain.passes_for(self) if chain.is_active else None
                 turn, since, stride = 0, 0, 1
-                turn_began = looked = time()
+                turn_began = checked_at = time()
                 if self.runtime.inbound_calls.batch.peers:
                     self.runtime.inbound_calls.batch.before_turn(self, turn_began)
                 continue
@@ -380,7 +376,11 @@ class Loop:
                 turn, since, now = turn + since, 0, time()
                 shared = self.runtime.shared_turns
                 limit = TURN_SECONDS if shared is None else shared.seconds
-                stride = min(4 * stride, STRIDE) if now - looked < limit / LOOKS else 1
+                stride = (
+                    min(4 * stride, STRIDE)
+                    if now - checked_at < limit / CLOCK_READS
+                    else 1
+                )
                 self.open_nurseries = len(me.child_nurseries)
                 # Time stands still during a turn of a simulation: there only the
                 # number of messages ends it.
@@ -391,7 +391,7 @@ class Loop:
                     await (shared.give_way if shared else trio.lowlevel.checkpoint)()
                     passes = chain.passes_for(self) if chain.is_active else None
                     turn, stride, turn_began = 0, 1, (now := time())
-                looked = now
+                checked_at = now
         self.handled += since
         return self.exit_reason
 
@@ -510,7 +510,7 @@ class Loop:
         )
 
     def release_senders(self) -> None:
-        """Let waiting senders continue if the mailbox is down to half its mark."""
+        """Let waiting senders continue if the mailbox is down to half its limit."""
         if self.mailbox.waited_for and self.mailbox.half_empty:
             for peer in self.mailbox.release():
                 self.runtime.post_control(peer, [m.UNCHOKE, self.name])

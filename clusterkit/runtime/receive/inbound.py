@@ -49,9 +49,6 @@ _FOR_MAILBOXES: Final = m.ASKS | {m.CAST}
 class Inbound:
     """Handles everything that peers send.
 
-    Args:
-        runtime: The node's.
-
     Attributes:
         undelivered: Casts from this node that may not have arrived, by peer.
         refused: Casts from this node that a full mailbox refused, by peer.

@@ -1,4 +1,4 @@
-"""What a node or client keeps for its calls to durable entities.
+"""`DurableCalls`: what a node or client keeps for its calls to durable entities.
 
 Hosts announce their durable kinds and their store. A caller decides by that, since a
 reference that has travelled has no class. `DurableCall` has the rules for one call.
@@ -26,7 +26,7 @@ class DurableKinds(NamedTuple):
     """What a host of durable kinds announces.
 
     Attributes:
-        kinds: These kinds.
+        kinds: The names of its durable kinds.
         store: The id of its store.
     """
 
@@ -37,16 +37,13 @@ class DurableKinds(NamedTuple):
 class DurableCalls:
     """Knows the durable kinds, and numbers the calls to them.
 
-    Args:
-        runtime: The node's.
-
     Attributes:
         hosts: The hosts of durable kinds, by name. None on a client whose connected node
             runs 0.1.0, which does not pass them on.
         kinds: The kinds that are durable on some host, or were so on their last one.
         wall_clock: Returns the seconds since 1970.
         store: On a host of durable kinds, the id of its store.
-        token: Leads from other threads to the node's.
+        token: Lets other threads run a function in the node's thread.
         post_in_turn: Adds a post to a turn. Only a host of durable kinds sets it.
     """
 
@@ -145,7 +142,7 @@ class DurableCalls:
         return self._last_number
 
     def floor(self, actor: str) -> int:
-        """Return the lowest number that is awaited from an entity."""
+        """Return the low-water mark: the lowest call number still awaited from an entity."""
         return next(iter(self._awaited[actor]))
 
     def close(self, actor: str, number: int) -> None:

@@ -58,7 +58,6 @@ class Outbound:
     """Sends the messages of a node, for its actors and its `ClusterNode`.
 
     Args:
-        runtime: The node's.
         here: What actors of this node get as the origin of these messages.
 
     Attributes:

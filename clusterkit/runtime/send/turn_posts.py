@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from clusterkit.runtime.runtime import Runtime
 
 SLICE: Final = 100
-"""Most posts of a turn that are added, or announced, before other tasks may run."""
+"""Other tasks get to run after a turn has added or announced this many posts."""
 
 
 class TurnPost:
@@ -151,14 +151,14 @@ class TurnPost:
 
 @coroutine
 def _bare_yield() -> Generator[None, None, None]:
-    """Suspend the task of a front for one pass of its loop."""
+    """Suspend an asyncio task for one pass of its loop."""
     yield
 
 
 def _check_arguments(
     marked: Marked, args: Sequence[Any], kwargs: Mapping[str, Any]
 ) -> None:
-    """Raise no `BadArguments`, which would blame the caller of the sending handler."""
+    """Raise `TypeError` for bad arguments; `BadArguments` would blame the sender's caller."""
     try:
         marked.handler.check(args, kwargs)
     except BadArguments as error:
