@@ -24,14 +24,14 @@ logger = logging.getLogger("clusterkit.locks")
 
 FIRST_POLL: Final = 0.01
 LONGEST_POLL: Final = 0.25
-"""Seconds between two looks of a waiter; they double while the queue stands still."""
+"""Seconds between two polls of a waiter; they double while the queue stands still."""
 
 FRONT: Final = 4
-"""Places at the front of a queue whose waiters listen for releases. Listening takes a
+"""Positions at the front of a queue whose waiters listen for releases. Listening takes a
 connection, and all nodes of a cluster may wait for one lock."""
 
 LISTEN: Final = 1.0
-"""Seconds for which a waiter at the front listens after each look."""
+"""Seconds for which a waiter at the front listens after each poll."""
 
 LATE_GRANTS: Final = 5
 """Number of grants that may come too late for use before the caller gets an error."""
@@ -44,13 +44,10 @@ class Claim:
     """One caller's claim. The caller runs `acquire`, and the store runs `keep`.
 
     Args:
-        database: The node's.
-        terms: What is asked for.
-        node: The node's name.
         listen: Lets releases on other nodes call `wake` for so many seconds.
 
     Attributes:
-        terms: What is asked for.
+        options: What is asked for.
         owner: Identifies the row.
         lease: The lease, after `acquire` has returned.
         blocks: Number of open blocks that hold the claim.
@@ -61,17 +58,17 @@ class Claim:
     def __init__(
         self,
         database: Database,
-        terms: Terms,
+        options: Terms,
         node: str,
         listen: Callable[[float], None],
     ) -> None:
-        self.terms = terms
-        size = terms.size if terms.previous_size else 0
+        self.options = options
+        size = options.size if options.previous_size else 0
         self.owner = Owner(f"{database.rng.getrandbits(96):024x}", node, size)
         self.blocks = 0
         self._database = database
         self._listen = listen
-        self._interval = terms.ttl / 3
+        self._interval = options.ttl / 3
         self._ticket = 0
         self._asked = 0.0
         self._may_have_row = False
@@ -81,7 +78,7 @@ class Claim:
         self._gone = trio.Event()
 
     def __repr__(self) -> str:
-        return f"<Claim of {self.terms} ticket={self._ticket} blocks={self.blocks}>"
+        return f"<Claim of {self.options} ticket={self._ticket} blocks={self.blocks}>"
 
     @property
     def is_released(self) -> bool:
@@ -93,24 +90,24 @@ class Claim:
         late = 0
         while late < LATE_GRANTS:
             if not await self._ask(released):
-                if not self.terms.timeout:
+                if not self.options.timeout:
                     self._may_have_row = False
-                    raise LockTimeout(f"{self.terms} is not free; try again later")
+                    raise LockTimeout(f"{self.options} is not free; try again later")
                 await self._wait()
             elif trio.current_time() < self._asked + self._interval:
-                self.lease = Lease(self.terms, self._ticket, self._asked)
+                self.lease = Lease(self.options, self._ticket, self._asked)
                 self._granted.set()
                 return
             else:
                 late += 1
         raise StoreDown(
-            f"the store takes more than {self._interval:.3g} s to grant {self.terms}, "
+            f"the store takes more than {self._interval:.3g} s to grant {self.options}, "
             "which is a third of its ttl; choose a longer ttl",
             "not done",
         )
 
     def wake(self) -> None:
-        """Make a waiting claim look at the queue now."""
+        """Make a waiting claim poll the queue now."""
         self._woken.set()
 
     def revoke(self, reason: str) -> None:
@@ -124,7 +121,10 @@ class Claim:
         self._wanted.cancel()
 
     def is_worth_settling(self, error: BaseException) -> bool:
-        """Return whether a block that has raised was neither cancelled nor too late."""
+        """Return whether a block that has raised should wait for its release.
+
+        It should not if it was cancelled, or if its lease is over.
+        """
         return isinstance(error, Exception) and self.lease.remaining > 0
 
     async def settle(self) -> None:
@@ -148,28 +148,30 @@ class Claim:
 
     async def _ask(self, released: Sequence[Owner]) -> bool:
         """Renew the claim, or join the queue if it has none; return if it is granted."""
-        terms, transact, place = self.terms, self._database.transact, None
+        options, transact, position = self.options, self._database.transact, None
         self._may_have_row = True
         if self._ticket:
             self._asked = trio.current_time()
-            place = await transact(
-                partial(queue_sql.advance, terms, self.owner, self._ticket)
+            position = await transact(
+                partial(queue_sql.advance, options, self.owner, self._ticket)
             )
-        if place is None:
+        if position is None:
             self._ticket, self._asked = 0, trio.current_time()
-            place = await transact(partial(queue_sql.join, terms, self.owner, released))
-        self._ticket = place.ticket
-        if place.clock_went_back:
-            log(logger, logging.WARNING, "lock_clock_went_back", lock=terms.key)
-        if place.other_size:
-            raise queue_sql.size_differs(terms, place.other_size)
-        return place.is_granted
+            position = await transact(
+                partial(queue_sql.join, options, self.owner, released)
+            )
+        self._ticket = position.ticket
+        if position.clock_went_back:
+            log(logger, logging.WARNING, "lock_clock_went_back", lock=options.key)
+        if position.other_size:
+            raise queue_sql.size_differs(options, position.other_size)
+        return position.is_granted
 
     async def _wait(self) -> None:
         """Read the queue until the claim seems to fit, or has to be renewed."""
-        terms, renewal = self.terms, self._asked + self.terms.waiter_ttl / 3
+        options, renewal = self.options, self._asked + self.options.waiter_ttl / 3
         pause = expiry = FIRST_POLL
-        places, looked = 0.0, trio.current_time()
+        places, polled_at = 0.0, trio.current_time()
         while True:
             with trio.move_on_at(
                 min(renewal, trio.current_time() + min(pause, expiry))
@@ -179,28 +181,31 @@ class Claim:
             if trio.current_time() >= renewal:
                 return
             [(ahead, expiry_us)] = await self._database.read(
-                queue_sql.LIVING_AHEAD, name=terms.key, ticket=self._ticket
+                queue_sql.LIVING_AHEAD, name=options.key, ticket=self._ticket
             )
-            before, places = places, (ahead + terms.weight - terms.size) / terms.weight
+            before, places = (
+                places,
+                (ahead + options.weight - options.size) / options.weight,
+            )
             if places <= 0:
                 return
             now = trio.current_time()
-            if places < before:  # look again when half of the rest should have left
-                pause = (now - looked) * places / (before - places) / 2
+            if places < before:  # poll again when half of the rest should have left
+                pause = (now - polled_at) * places / (before - places) / 2
             else:
                 pause *= 2
                 if places <= FRONT:
                     self._listen(LISTEN)
             pause = min(max(pause, FIRST_POLL), LONGEST_POLL)
-            expiry, looked = expiry_us / 1e6, now
+            expiry, polled_at = expiry_us / 1e6, now
 
     async def _renew(self) -> None:
         """Renew until the row is gone.
 
         This goes on after the lease is over, because a block may take long to end.
         """
-        place = queue_sql.Place(self._ticket, is_granted=True)
-        work = partial(queue_sql.renew, self.terms, self.owner, place)
+        position = queue_sql.QueuePosition(self._ticket, is_granted=True)
+        work = partial(queue_sql.renew, self.options, self.owner, position)
         # Less than the lease, so that a connection that hangs leaves time for another.
         timeout = min(self._interval, self._database.timeout)
         due, is_failing = self._asked + self._interval, False
@@ -219,11 +224,11 @@ class Claim:
                 due, is_failing = asked + self._interval, False
 
     async def _remove(self) -> None:
-        work = partial(queue_sql.release, self.terms, self.owner, self._ticket)
+        work = partial(queue_sql.release, self.options, self.owner, self._ticket)
         try:
-            await self._database.transact(work, timeout=self.terms.ttl)
+            await self._database.transact(work, timeout=self.options.ttl)
         except StoreError as error:  # the row expires by itself
             self._log("lock_not_released", error)
 
     def _log(self, event: str, error: StoreError) -> None:
-        log(logger, logging.WARNING, event, lock=self.terms.key, error=error)
+        log(logger, logging.WARNING, event, lock=self.options.key, error=error)

@@ -30,12 +30,7 @@ _ENDED: Final = "this node has ended"
 
 
 class Locks:
-    """The locks and semaphores of one node.
-
-    Args:
-        store: The node's store.
-        node: The node's name.
-    """
+    """The locks and semaphores of one node."""
 
     def __init__(self, store: Store, node: str) -> None:
         self._store = store
@@ -43,8 +38,8 @@ class Locks:
         self._held: dict[tuple[str, object], Claim] = {}
         self._claims: dict[str, dict[Claim, None]] = {}
         self._waits: dict[trio.CancelScope, None] = {}
-        self._turns: WeakValueDictionary[str, trio.StrictFIFOLock]
-        self._turns = WeakValueDictionary()
+        self._local_queues: WeakValueDictionary[str, trio.StrictFIFOLock]
+        self._local_queues = WeakValueDictionary()
         self._has_ended = False
 
     def __repr__(self) -> str:
@@ -61,8 +56,8 @@ class Locks:
     ) -> Lock:
         """Return a lock; see `ClusterNode.lock`."""
         self._store.database()  # raises without a store
-        terms = lock_terms(name, ttl, timeout, shared=shared, reentrant=reentrant)
-        return Lock(self, terms)
+        options = lock_terms(name, ttl, timeout, shared=shared, reentrant=reentrant)
+        return Lock(self, options)
 
     def semaphore(
         self,
@@ -76,21 +71,21 @@ class Locks:
     ) -> Lock:
         """Return a semaphore; see `ClusterNode.semaphore`."""
         self._store.database()  # raises without a store
-        terms = semaphore_terms(
+        options = semaphore_terms(
             name, size, previous_size, ttl, timeout, reentrant=reentrant
         )
-        return Lock(self, terms)
+        return Lock(self, options)
 
-    async def acquire(self, terms: Terms, caller: object) -> Claim:
+    async def acquire(self, options: Terms, caller: object) -> Claim:
         """Return a granted claim, which needs a `release`; see `ClusterNode.lock`."""
         database = self._store.database()
         await trio.lowlevel.checkpoint()
-        claim = self._held.get((terms.key, caller))
+        claim = self._held.get((options.key, caller))
         if claim is None:
-            claim = await self._within_timeout(database, terms)
-            self._held[terms.key, caller] = claim
+            claim = await self._within_timeout(database, options)
+            self._held[options.key, caller] = claim
         else:
-            _check_reentry(claim.terms, terms)
+            _check_reentry(claim.options, options)
         claim.blocks += 1
         return claim
 
@@ -98,15 +93,15 @@ class Locks:
         """Note the end of a block; after the last one, begin to release the claim."""
         claim.blocks -= 1
         if not claim.blocks:
-            del self._held[claim.terms.key, caller]
+            del self._held[claim.options.key, caller]
             claim.release()
 
-    async def status(self, terms: Terms) -> LockStatus:
+    async def status(self, options: Terms) -> LockStatus:
         """Read who holds and who waits."""
         database = self._store.database()
-        released = {owner.word for owner in self._released(terms)}
-        rows = await database.read(queue_sql.QUEUE, name=terms.key)
-        return status_of(terms.kind, rows, released)
+        released = {owner.claim_id for owner in self._released(options)}
+        rows = await database.read(queue_sql.QUEUE, name=options.key)
+        return status_of(options.kind, rows, released)
 
     def end(self) -> None:
         """Refuse all waiters, and end all leases, since the store is about to close."""
@@ -116,35 +111,35 @@ class Locks:
         for claim in self._held.values():
             claim.revoke(_ENDED)
 
-    async def _within_timeout(self, database: Database, terms: Terms) -> Claim:
+    async def _within_timeout(self, database: Database, options: Terms) -> Claim:
         self._require_open(database)
-        turn = self._turn(terms) if terms.timeout else nullcontext()
-        with trio.move_on_after(terms.timeout or inf) as scope:
+        local_queue = self._local_queue(options) if options.timeout else nullcontext()
+        with trio.move_on_after(options.timeout or inf) as scope:
             self._waits[scope] = None
             try:
-                async with turn:
-                    return await self._claim(database, terms)
+                async with local_queue:
+                    return await self._claim(database, options)
             finally:
                 del self._waits[scope]
         self._require_open(database)
         raise LockTimeout(
-            f"{terms} was not granted within {terms.timeout:g} s: it is held, or the "
+            f"{options} was not granted within {options.timeout:g} s: it is held, or the "
             "store is slow or down; its status() shows the holders, and "
             "timeout=math.inf waits without a limit"
         )
 
-    def _turn(self, terms: Terms) -> trio.StrictFIFOLock:
-        """Return the node's own queue for a name: only its first has a row, and polls."""
-        return self._turns.setdefault(terms.key, trio.StrictFIFOLock())
+    def _local_queue(self, options: Terms) -> trio.StrictFIFOLock:
+        """Return this node's queue for a lock. Only its first waiter has a row and polls."""
+        return self._local_queues.setdefault(options.key, trio.StrictFIFOLock())
 
-    async def _claim(self, database: Database, terms: Terms) -> Claim:
+    async def _claim(self, database: Database, options: Terms) -> Claim:
         listen = partial(database.listen, queue_sql.FREED, self._on_freed)
         listen(0.0)  # the notices of this node need no connection
-        claim = Claim(database, terms, self._node, listen)
-        self._claims.setdefault(terms.key, {})[claim] = None
+        claim = Claim(database, options, self._node, listen)
+        self._claims.setdefault(options.key, {})[claim] = None
         database.spawn_awaited(self._keep, claim)
         try:
-            await claim.acquire(() if terms.timeout else self._released(terms))
+            await claim.acquire(() if options.timeout else self._released(options))
             self._require_open(database)
         except BaseException:
             claim.release()
@@ -155,13 +150,13 @@ class Locks:
         try:
             await claim.keep()
         finally:
-            claims = self._claims[claim.terms.key]
+            claims = self._claims[claim.options.key]
             del claims[claim]
             if not claims:
-                del self._claims[claim.terms.key]
+                del self._claims[claim.options.key]
 
-    def _released(self, terms: Terms) -> list[Owner]:
-        return [c.owner for c in self._claims.get(terms.key, ()) if c.is_released]
+    def _released(self, options: Terms) -> list[Owner]:
+        return [c.owner for c in self._claims.get(options.key, ()) if c.is_released]
 
     def _on_freed(self, key: str) -> None:
         for claim in self._claims.get(key, ()):

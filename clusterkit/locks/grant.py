@@ -9,7 +9,7 @@ from clusterkit.errors import LockLost
 if TYPE_CHECKING:
     from datetime import datetime
 
-    from clusterkit.locks.job_time_limit import Probe, RunWatch
+    from clusterkit.locks.job_time_limit import Probe, RunWatchdog
     from clusterkit.locks.lease import Lease
 
 TTL: Final = 30.0
@@ -27,7 +27,7 @@ class Grant:
 
     def __repr__(self) -> str:
         state = f"token={self.token} remaining={self.remaining:.3f}"
-        return f"<{type(self).__name__} of {self._lease.terms} {state}>"
+        return f"<{type(self).__name__} of {self._lease.options} {state}>"
 
     @property
     def token(self) -> int:
@@ -62,27 +62,27 @@ class JobRun(Grant):
         due: datetime,
         missed: int,
         attempt: int,
-        watch: RunWatch | None = None,
+        watchdog: RunWatchdog | None = None,
     ) -> None:
         super().__init__(lease)
         self.due = due
         self.missed = missed
         self.attempt = attempt
-        self._watch = watch
+        self._watchdog = watchdog
 
     def check(self) -> None:
         """Raise `LockLost` if the grant is over, or the run is past its `time_limit`."""
         super().check()
-        if self._watch is not None and self._watch.overrun:
-            raise LockLost(self._watch.overrun)
+        if self._watchdog is not None and self._watchdog.overrun:
+            raise LockLost(self._watchdog.overrun)
 
 
 def locate(run: JobRun, probe: Probe) -> None:
-    """Tell the watch of a run where a front runs its task."""
-    if (watch := run._watch) is not None:  # noqa: SLF001 - for the fronts
-        watch.probe = probe
+    """Tell the watchdog of a run in which thread or asyncio task it runs."""
+    if (watchdog := run._watchdog) is not None:  # noqa: SLF001 - for aio and blocking
+        watchdog.probe = probe
 
 
 def lease_of(grant: Grant) -> Lease:
     """Return the lease behind a grant."""
-    return grant._lease  # noqa: SLF001 - for the fronts
+    return grant._lease  # noqa: SLF001 - for aio and blocking

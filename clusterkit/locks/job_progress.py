@@ -1,4 +1,4 @@
-"""`Progress`: what the store keeps of a job, and its steps, without I/O.
+"""`JobProgress`: what the store keeps of a job, and how that changes, without I/O.
 
 It is saved as a map of its fields. Times are microseconds of the store's clock.
 """

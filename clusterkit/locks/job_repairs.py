@@ -16,7 +16,7 @@ from clusterkit.locks.job_rows import ONCE, SCHEDULE, JobRow, LastSchedule, deco
 from clusterkit.locks.listing import job_page
 from clusterkit.locks.lock import Lock
 from clusterkit.locks.schedule import as_text, described
-from clusterkit.locks.terms import job_terms
+from clusterkit.locks.terms import job_lock_options
 
 if TYPE_CHECKING:
     from clusterkit.locks.claim_registry import Locks
@@ -27,7 +27,7 @@ _TTL: Final = 10.0
 """Seconds for which the job waits if this node dies during a change."""
 
 _PATIENCE: Final = 1.0
-"""Seconds to wait for the lock. After a run, each node holds it briefly to look."""
+"""Seconds to wait for the lock. After a run, each node holds it briefly to read the job."""
 
 
 class _Job(NamedTuple):
@@ -64,11 +64,11 @@ async def change_job(store: Store, locks: Locks, action: str, name: str) -> None
         DecodeError: A later release has written its progress.
         StoreError: The store has failed.
     """
-    terms = job_terms(name, _TTL, _PATIENCE)
+    options = job_lock_options(name, _TTL, _PATIENCE)
     kind = _decoded(store, (await _one(store, name))[0]).kind
-    row = JobRow(store, kind, terms, Progress)
+    row = JobRow(store, kind, options, Progress)
     try:
-        async with Lock(locks, terms):
+        async with Lock(locks, options):
             await row.load()  # first, so that any later write makes the save stale
             stored, now = await _one(store, name)
             job = _decoded(store, stored)
@@ -78,7 +78,7 @@ async def change_job(store: Store, locks: Locks, action: str, name: str) -> None
     except LockTimeout:
         holder = (await _one(store, name))[0].holder
         raise ConfigError(
-            f"{terms} is running{f' on {holder}' if holder else ''}, and nothing was "
+            f"{options} is running{f' on {holder}' if holder else ''}, and nothing was "
             "changed; try again when that run has ended"
         ) from None
 

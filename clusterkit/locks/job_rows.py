@@ -31,7 +31,7 @@ HANDOVERS: Final = "_handovers"
 
 @frozen
 class LastSchedule:
-    """The schedule of the node that has last looked at a job.
+    """The schedule of the node that has last read a job.
 
     Attributes:
         schedule: Its text; see `describe`.
@@ -70,9 +70,9 @@ def decode_row(store: Store, kind: str, name: str, data: bytes, cls: type[T]) ->
 class JobRow(Generic[T]):
     """One row of a job, and the version in which this node last saw it."""
 
-    def __init__(self, store: Store, kind: str, terms: Terms, cls: type[T]) -> None:
+    def __init__(self, store: Store, kind: str, options: Terms, cls: type[T]) -> None:
         self._store = store
-        self._key = kind, terms.name
+        self._key = kind, options.name
         self._cls = cls
         self._version = 0
 

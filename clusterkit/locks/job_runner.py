@@ -1,8 +1,8 @@
-"""`Runner`: one node's part in a job.
+"""`JobRunner`: runs one job on one node, whenever no other node has done so.
 
-Each node sleeps until the job is due, takes the job's lock, and reads the progress again.
-An attempt is saved before it begins. That save changes the row's version, so a runner
-that has been replaced can no longer save its outcome.
+Each node sleeps until the job is due, takes the job's lock, and reads the progress
+again. An attempt is saved before it begins. That save changes the row's version, so a
+runner that has been replaced can no longer save its outcome.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from clusterkit.frozen import frozen
 from clusterkit.locks.grant import JobRun, lease_of
 from clusterkit.locks.job_progress import Progress
 from clusterkit.locks.job_rows import HANDOVERS, ONCE, REPEATED, Handovers, JobRow
-from clusterkit.locks.job_time_limit import RunWatch
+from clusterkit.locks.job_time_limit import RunWatchdog
 from clusterkit.locks.job_timetable import Timetable
 from clusterkit.locks.lock import Lock
 from clusterkit.locks.schedule import as_datetime
@@ -61,18 +61,18 @@ _NOW: Final = "select {wall}"
 class JobOptions:
     """The checked arguments of `ClusterNode.once`, and `Config.stuck_after`."""
 
-    terms: Terms
+    lock_options: Terms
     schedule: Schedule
     attempts: int
     time_limit: float | None
     stuck_after: float
 
 
-class Runner:
+class JobRunner:
     """Runs a job on this node whenever it is due and no other node has done it.
 
     Attributes:
-        terms: The job's lock.
+        lock_options: The job's lock.
         stopped: Why this node begins no more runs; "" while it does.
         over: Set when `run` has ended.
         task: The trio task of `run`.
@@ -86,23 +86,25 @@ class Runner:
         options: JobOptions,
         is_online: Callable[[], bool],
     ) -> None:
-        self.terms = terms = options.terms
+        self.lock_options = lock_options = options.lock_options
         self.stopped = ""
         self.over = trio.Event()
         self.task: trio.lowlevel.Task | None = None
         self._store = store
         self._database = store.database()
-        self._lock = Lock(locks, terms)
+        self._lock = Lock(locks, lock_options)
         self._work = work
         self._options = options
         self._is_online = is_online
         self._schedule = schedule = options.schedule
-        self._timetable = Timetable(store, terms, schedule)
-        self._row = JobRow(store, REPEATED if schedule else ONCE, terms, Progress)
+        self._timetable = Timetable(store, lock_options, schedule)
+        self._row = JobRow(
+            store, REPEATED if schedule else ONCE, lock_options, Progress
+        )
         self._created = trio.current_time()
         self._scope = trio.CancelScope()
         self._lease: Lease | None = None
-        self._watch: RunWatch | None = None
+        self._watchdog: RunWatchdog | None = None
         self._to_hand_over: Handovers | None = None
         self._handover: trio.Event | None = None
         self._unused_token: int | None = None
@@ -115,12 +117,12 @@ class Runner:
         self._database.add_clock_user(self)
 
     def __repr__(self) -> str:
-        return f"<Runner of {self.terms} {self._seen}>"
+        return f"<JobRunner of {self.lock_options} {self._seen}>"
 
     @property
     def is_stuck(self) -> bool:
         """Whether a run on this node waits for too long."""
-        return self._watch is not None and self._watch.is_stuck
+        return self._watchdog is not None and self._watchdog.is_stuck
 
     async def run(self) -> None:
         """Take part in the job until it is over or stopped."""
@@ -128,7 +130,7 @@ class Runner:
         try:
             with self._scope:
                 while not self.stopped:
-                    await self._step_or_log()
+                    await self._iterate_or_log()
         finally:
             self.stopped = self.stopped or "this node has ended"
             self.over.set()
@@ -164,10 +166,12 @@ class Runner:
         await trio.lowlevel.checkpoint()
         while self._seen is None or self._outcomes == before:
             if self.over.is_set():
-                raise JobFailed(f"{self.terms} no longer runs here: {self.stopped}")
+                raise JobFailed(
+                    f"{self.lock_options} no longer runs here: {self.stopped}"
+                )
             await self._changed.park()
         if self._seen.error:
-            raise JobFailed(f"{self.terms} was given up: {self._seen.error}")
+            raise JobFailed(f"{self.lock_options} was given up: {self._seen.error}")
 
     def until_due(self, transaction: Transaction) -> float:
         """Return the seconds until this node begins a run; see `ClockUser`."""
@@ -182,20 +186,20 @@ class Runner:
         self.wake()
 
     def wake(self) -> None:
-        """Read the job's progress again, now or after the step that is under way."""
+        """Read the job's progress again, now or after the current iteration."""
         self._sleep.cancel()
 
-    async def _step_or_log(self) -> None:
+    async def _iterate_or_log(self) -> None:
         try:
-            await self._step()
-        except Stale:  # another node was first, and the next step reads what it saved
+            await self._iterate()
+        except Stale:  # another node was first, and the next iteration reads its save
             return
         except ClusterError as error:
             self._log_delay(error.code, error)
             if not self.stopped:
                 await trio.sleep(AFTER_ERROR)
 
-    async def _step(self) -> None:
+    async def _iterate(self) -> None:
         self._sleep = trio.CancelScope()  # before the read, or a wake-up could be lost
         progress, now = await self._read()
         await self._timetable.publish(progress, self._began(now), now)
@@ -263,24 +267,26 @@ class Runner:
         else:
             progress = self._give_up(progress, error)
         self._to_hand_over = None
-        await self._persistently(partial(self._save, progress))
+        await self._save_with_retries(partial(self._save, progress))
 
     async def _handovers(self, progress: Progress) -> int:
         """Return how many attempts of an open run do not count."""
         if not (progress.is_open and progress.attempt and self._options.attempts > 1):
             return 0
-        saved = await JobRow(self._store, HANDOVERS, self.terms, Handovers).load()
+        saved = await JobRow(
+            self._store, HANDOVERS, self.lock_options, Handovers
+        ).load()
         return saved.count if saved and saved.due == progress.due else 0
 
     async def _hand_over(self, handovers: Handovers, done: trio.Event) -> None:
-        row = JobRow(self._store, HANDOVERS, self.terms, Handovers)
+        row = JobRow(self._store, HANDOVERS, self.lock_options, Handovers)
 
         async def save() -> None:
             await row.load()
             await row.save(handovers)
 
         try:
-            await self._persistently(save)
+            await self._save_with_retries(save)
         except ClusterError as error:  # then the attempt counts, as after a crash
             self._log_delay(error.code, error)
         finally:
@@ -289,16 +295,22 @@ class Runner:
     async def _call(self, progress: Progress, lease: Lease) -> str:
         """Run the task; return its error as text, or "" if it has none."""
         due = as_datetime(progress.due, self._schedule.zone if self._schedule else UTC)
-        name, attempt, missed = self.terms.name, progress.attempt, progress.missed
+        name, attempt, missed = (
+            self.lock_options.name,
+            progress.attempt,
+            progress.missed,
+        )
         fields = {"job": name, "due": due.isoformat(), "attempt": attempt}
         if missed and attempt == 1:
             log(logger, logging.WARNING, "job_missed", job=name, runs=missed)
         log(logger, logging.INFO, "job_started", **fields)
         options = self._options
-        self._watch = RunWatch(self.terms, options.time_limit, options.stuck_after)
+        self._watchdog = RunWatchdog(
+            self.lock_options, options.time_limit, options.stuck_after
+        )
         try:
-            with self._watch.over(self._database):
-                result = self._work(JobRun(lease, due, missed, attempt, self._watch))
+            with self._watchdog.over(self._database):
+                result = self._work(JobRun(lease, due, missed, attempt, self._watchdog))
                 if isawaitable(result):
                     await result
         except BaseException as error:  # the task's error must not end the node
@@ -315,10 +327,16 @@ class Runner:
         return ""
 
     def _give_up(self, progress: Progress, error: str) -> Progress:
-        log(logger, logging.ERROR, "job_given_up", job=self.terms.name, error=error)
+        log(
+            logger,
+            logging.ERROR,
+            "job_given_up",
+            job=self.lock_options.name,
+            error=error,
+        )
         return progress.given_up(error)
 
-    async def _persistently(self, save: Callable[[], Awaitable[None]]) -> None:
+    async def _save_with_retries(self, save: Callable[[], Awaitable[None]]) -> None:
         """Save until it works, even without the lease: else the work is done again."""
         with trio.CancelScope(shield=True):
             while not self._database.is_closed:
@@ -368,7 +386,7 @@ class Runner:
 
     def _log_delay(self, cause: str, error: object) -> None:
         if (more := self._throttle.due(cause)) is not None:
-            name = self.terms.name
+            name = self.lock_options.name
             log(logger, logging.WARNING, "job_delayed", job=name, error=error, **more)
 
 

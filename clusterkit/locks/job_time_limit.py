@@ -1,7 +1,8 @@
-"""`RunWatch`: ends a run at its time limit, and warns of one that is stuck.
+"""`RunWatchdog`: ends a run at its time limit, and warns of one that is stuck.
 
-A run waits in a task of trio, a task of asyncio, or a thread. A probe reads that place
-from the node's thread, and only when the watch looks.
+A run waits in a task of trio, a task of asyncio, or a thread. A probe is a function
+that returns where it waits. The watchdog calls it from the node's thread, only for a
+sample.
 """
 
 from __future__ import annotations
@@ -35,18 +36,18 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("clusterkit.locks")
 
-LOOKS: Final = 4
-"""Number of looks at a run within `stuck_after`."""
+SAMPLES: Final = 4
+"""Number of samples of a run within `stuck_after`."""
 
 ANSWER_WITHIN: Final = 0.01
-"""Seconds that a look without the GIL waits for asyncio; the node waits, too."""
+"""Seconds that a probe blocks the node to wait for asyncio, on a Python without the GIL."""
 
 
 class Wait(NamedTuple):
-    """Where a run is. Two are equal if the run has not moved between them."""
+    """Where a run waits. Two samples are equal if the run has not moved between them."""
 
     line: str | None
-    marks: list[object]
+    fingerprint: list[object]
 
 
 Probe: TypeAlias = "Callable[[], Wait]"
@@ -73,11 +74,11 @@ def thread_probe() -> Probe:
 
     def probe() -> Wait:
         stack = stack_of(thread)
-        marks: list[object] = [*stack]
+        fingerprint: list[object] = [*stack]
         if clock is not None:
             with suppress(OSError):  # the thread has just ended
-                marks.append(time.clock_gettime_ns(clock))
-        return Wait(application_line(stack), marks)
+                fingerprint.append(time.clock_gettime_ns(clock))
+        return Wait(application_line(stack), fingerprint)
 
     return probe
 
@@ -87,9 +88,7 @@ def coroutine_probe(
 ) -> Probe:
     """Return a probe for a coroutine of the current thread's asyncio loop.
 
-    Args:
-        coroutine: The run.
-        call_soon: The `call_soon_threadsafe` of the loop.
+    `call_soon` is the `call_soon_threadsafe` of that loop.
     """
     while_running = thread_probe()
 
@@ -112,27 +111,27 @@ def coroutine_probe(
     return probe
 
 
-class RunWatch:
+class RunWatchdog:
     """Watches one attempt of a run. The task that makes it runs the attempt.
 
     Attributes:
-        probe: Finds the run; a front that runs it elsewhere replaces this.
+        probe: Finds the run; the asyncio and blocking APIs replace it with their own.
         overrun: Why the run has to end; "" within its time limit.
         is_stuck: Whether it waits for too long now.
     """
 
-    def __init__(self, terms: Terms, limit: float | None, stuck_after: float) -> None:
+    def __init__(self, options: Terms, limit: float | None, stuck_after: float) -> None:
         self.probe = trio_probe()
         self.overrun = ""
         self.is_stuck = False
-        self._terms = terms
+        self._options = options
         self._limit = limit
         self._stuck_after = stuck_after
         self._watching = trio.CancelScope()
         self._warned: set[str | None] = set()
 
     def __repr__(self) -> str:
-        return f"<RunWatch of {self._terms} is_stuck={self.is_stuck}>"
+        return f"<RunWatchdog of {self._options} is_stuck={self.is_stuck}>"
 
     @contextmanager
     def over(self, database: Database) -> Iterator[None]:
@@ -156,24 +155,24 @@ class RunWatch:
 
     async def _enforce(self, limit: float, block: trio.CancelScope) -> None:
         await trio.sleep(limit)
-        self.overrun = past_limit(str(self._terms), limit, self.probe().line)
+        self.overrun = past_limit(str(self._options), limit, self.probe().line)
         block.cancel()
         await trio.sleep(self._stuck_after)
         self._warn(self.probe().line, limit + self._stuck_after)
 
     async def _watch_waits(self) -> None:
-        before, looks = None, 0
+        before, samples = None, 0
         while True:
-            await trio.sleep(self._stuck_after / LOOKS)
+            await trio.sleep(self._stuck_after / SAMPLES)
             wait = self.probe()
-            before, looks = wait, looks + 1 if wait == before else 0
+            before, samples = wait, samples + 1 if wait == before else 0
             self.is_stuck = False
-            if looks >= LOOKS:
+            if samples >= SAMPLES:
                 self._warn(wait.line, self._stuck_after)
 
     def _warn(self, line: str | None, seconds: float) -> None:
         self.is_stuck = True
         if line not in self._warned:
             self._warned.add(line)
-            fields = {"job": self._terms.name, "seconds": f"{seconds:g}", "at": line}
+            fields = {"job": self._options.name, "seconds": f"{seconds:g}", "at": line}
             log(logger, logging.WARNING, "job_stuck", **fields)

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("clusterkit.locks")
 
-SMALL_STEP: Final = 60_000_000
+SMALL_JUMP: Final = 60_000_000
 """Microseconds by which the store's clock may go back while a job only waits for it."""
 
 
@@ -34,11 +34,11 @@ class Timetable:
         since: The time up to which no due times count.
     """
 
-    def __init__(self, store: Store, terms: Terms, schedule: Schedule) -> None:
+    def __init__(self, store: Store, options: Terms, schedule: Schedule) -> None:
         self.schedule = schedule
         self.since = 0
-        self._name = terms.name
-        self._row = JobRow(store, SCHEDULE, terms, LastSchedule)
+        self._name = options.name
+        self._row = JobRow(store, SCHEDULE, options, LastSchedule)
         self._is_known = False
         self._went_back_to: int | None = None
 
@@ -48,12 +48,9 @@ class Timetable:
     async def publish(self, progress: Progress, began: int, now: int) -> None:
         """Learn whether the schedule is new, and leave it in the store as the last one.
 
-        Every step does this, so after a deploy the row has the schedule that has stayed.
-
-        Args:
-            progress: The job's progress.
-            began: When the job was started on this node.
-            now: The store's time.
+        The runner does this at each read, so after a deploy the row has the schedule
+        that has stayed. `began` is when the job was started on this node, and `now` is
+        the store's time.
         """
         if self.schedule is None:
             return
@@ -65,8 +62,8 @@ class Timetable:
             elif last is not None or not progress.fits(self.schedule):
                 self.since = began
                 log(logger, logging.INFO, "job_rescheduled", job=self._name, every=text)
-        if self.since - now > SMALL_STEP and self._went_back_to is None:
-            self._log_step(self.since - now)
+        if self.since - now > SMALL_JUMP and self._went_back_to is None:
+            self._log_jump(self.since - now)
         self.since = min(self.since, now)
         if last is None or last.schedule != text or last.since > now:
             await self._row.save(LastSchedule(text, self.since))
@@ -80,12 +77,12 @@ class Timetable:
         schedule = self.schedule
         last_failure = progress.retry - LONGEST_RETRY * 1_000_000
         ahead = max(last_failure, progress.due if schedule else 0) - now
-        if ahead <= SMALL_STEP:
+        if ahead <= SMALL_JUMP:
             self._went_back_to = None
             return progress
         if self._went_back_to is None or self._went_back_to > now:
             self._went_back_to = now
-            self._log_step(ahead)
+            self._log_jump(ahead)
         if schedule and (
             not progress.attempt
             or schedule.next_after(self._went_back_to) < progress.due
@@ -94,6 +91,6 @@ class Timetable:
         # The last run was for the next due time, so it was only early.
         return replace(progress, retry=0) if last_failure > now else progress
 
-    def _log_step(self, ahead: int) -> None:
+    def _log_jump(self, ahead: int) -> None:
         fields = {"job": self._name, "seconds": ahead // 1_000_000}
         log(logger, logging.WARNING, "job_clock_went_back", **fields)

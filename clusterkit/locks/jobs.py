@@ -12,9 +12,9 @@ import trio
 from clusterkit.actors.time_limits import check_time_limit
 from clusterkit.errors import ConfigError, NodeDown
 from clusterkit.introspection import signature_of
-from clusterkit.locks.job_runner import JobOptions, Runner
+from clusterkit.locks.job_runner import JobOptions, JobRunner
 from clusterkit.locks.schedule import parse_schedule
-from clusterkit.locks.terms import job_terms
+from clusterkit.locks.terms import job_lock_options
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container
@@ -32,11 +32,11 @@ _ENDING: Final = "this node shuts down"
 class Job:
     """This node's part in a job; `ClusterNode.once` returns it."""
 
-    def __init__(self, runner: Runner) -> None:
+    def __init__(self, runner: JobRunner) -> None:
         self._runner = runner
 
     def __repr__(self) -> str:
-        return f"<Job {self._runner.terms.name!r}: {self._runner.stopped or 'active'}>"
+        return f"<Job {self._runner.lock_options.name!r}: {self._runner.stopped or 'active'}>"
 
     def cancel(self) -> None:
         """Take this node out of the job, and cancel its run. Other nodes go on."""
@@ -61,8 +61,6 @@ class Jobs:
     """The jobs of one node.
 
     Args:
-        store: The node's store.
-        locks: Its locks.
         stuck_after: See `Config.stuck_after`.
         is_online: Returns whether the node may begin runs.
     """
@@ -78,7 +76,7 @@ class Jobs:
         self._is_online = is_online
         self._store = store
         self._locks = locks
-        self._runners: dict[Runner, None] = {}
+        self._runners: dict[JobRunner, None] = {}
         self._is_stopped = False
 
     def __repr__(self) -> str:
@@ -96,7 +94,10 @@ class Jobs:
     ) -> Job:
         """Take part in a job; see `ClusterNode.once`."""
         database = self._store.database()
-        terms, schedule = job_terms(name, ttl, inf), parse_schedule(every, zone)
+        lock_options, schedule = (
+            job_lock_options(name, ttl, inf),
+            parse_schedule(every, zone),
+        )
         limit = check_time_limit(time_limit)
         check_task(task)
         if type(attempts) is not int or attempts < 1:
@@ -104,25 +105,32 @@ class Jobs:
                 f"attempts must be an integer of at least 1, not {attempts!r:.100}"
             )
         if self._is_stopped or database.is_closed:
-            raise NodeDown(f"{terms} was not started: {_ENDING}", "not sent")
-        if any(r.terms.key == terms.key and not r.stopped for r in self._runners):
-            raise ConfigError(f"this node has {terms} already; cancel that one first")
-        options = JobOptions(terms, schedule, attempts, limit, self._stuck_after)
-        runner = Runner(self._store, self._locks, task, options, self._is_online)
+            raise NodeDown(f"{lock_options} was not started: {_ENDING}", "not sent")
+        if any(
+            r.lock_options.key == lock_options.key and not r.stopped
+            for r in self._runners
+        ):
+            raise ConfigError(
+                f"this node has {lock_options} already; cancel that one first"
+            )
+        options = JobOptions(lock_options, schedule, attempts, limit, self._stuck_after)
+        runner = JobRunner(self._store, self._locks, task, options, self._is_online)
         self._runners[runner] = None
         database.spawn_awaited(self._run, runner)
         return Job(runner)
 
     def among(self, names: Container[str], *, wake: bool) -> list[str]:
-        """Return the names whose job this node takes part in; let those read anew."""
-        found = [r for r in self._runners if r.terms.name in names and not r.stopped]
+        """Return the names whose job this node takes part in; `wake` their runners."""
+        found = [
+            r for r in self._runners if r.lock_options.name in names and not r.stopped
+        ]
         for runner in found if wake else ():
             runner.wake()
-        return [runner.terms.name for runner in found]
+        return [runner.lock_options.name for runner in found]
 
     def stuck(self) -> set[str]:
         """Return the names of the jobs whose run is stuck on this node."""
-        return {runner.terms.name for runner in self._runners if runner.is_stuck}
+        return {runner.lock_options.name for runner in self._runners if runner.is_stuck}
 
     def stop(self) -> bool:
         """Begin no more runs; return whether there are jobs to `finish`."""
@@ -141,7 +149,7 @@ class Jobs:
         for runner in runners:
             runner.cancel(_ENDING)
 
-    async def _run(self, runner: Runner) -> None:
+    async def _run(self, runner: JobRunner) -> None:
         try:
             await runner.run()
         finally:

@@ -28,24 +28,22 @@ class Lease:
     """The time that is left of a granted claim.
 
     Args:
-        terms: What was granted.
-        token: The fencing token.
         asked: When the request that was granted was sent.
     """
 
-    def __init__(self, terms: Terms, token: int, asked: float) -> None:
-        self.terms = terms
+    def __init__(self, options: Terms, token: int, asked: float) -> None:
+        self.options = options
         self.token = token
         self._now = trio.lowlevel.current_clock().current_time  # works in any thread
-        self._deadline = asked + TRUSTED * terms.ttl
+        self._deadline = asked + TRUSTED * options.ttl
         self._watchers: list[Callable[[], object]] = []
         self._reason = (
-            f"its lease of {terms.ttl:g} s was not renewed in time; check the store, and "
+            f"its lease of {options.ttl:g} s was not renewed in time; check the store, and "
             "choose a ttl well above the longest pause of this process"
         )
 
     def __repr__(self) -> str:
-        return f"<Lease of {self.terms} remaining={self.remaining:.3f}>"
+        return f"<Lease of {self.options} remaining={self.remaining:.3f}>"
 
     @property
     def remaining(self) -> float:
@@ -55,7 +53,7 @@ class Lease:
     def extend(self, asked: float) -> None:
         """Count the lease from when a successful renewal was sent."""
         if self.remaining:
-            self._move(asked + TRUSTED * self.terms.ttl)
+            self._move(asked + TRUSTED * self.options.ttl)
 
     def end(self, reason: str) -> None:
         """End the lease now."""
@@ -65,7 +63,7 @@ class Lease:
 
     def error(self) -> LockLost:
         """Return the error for a lease that is over."""
-        return LockLost(f"{self.terms} is no longer held: {self._reason}")
+        return LockLost(f"{self.options} is no longer held: {self._reason}")
 
     def check(self) -> None:
         """Raise `LockLost` if the lease is over."""

@@ -72,7 +72,7 @@ class StoredJob(NamedTuple):
 def lock_page(
     prefix: str, last: str, limit: int, most: int, transaction: Transaction
 ) -> list[Queue]:
-    """Return up to `limit` locks after the `Terms.key` `last`, each with `most` claims."""
+    """Return up to `limit` locks whose key follows `last`, each with `most` claims."""
     found: list[Queue] = []
     for kind in _TYPES:
         wanted = f"{kind}/{prefix}"

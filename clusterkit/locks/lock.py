@@ -24,13 +24,13 @@ class Lock:
     `ClusterNode.lock` and `ClusterNode.semaphore` return it. Tasks may share one.
     """
 
-    def __init__(self, locks: Locks, terms: Terms) -> None:
+    def __init__(self, locks: Locks, options: Terms) -> None:
         self._locks = locks
-        self._terms = terms
+        self._options = options
         self._open: OpenBlocks[AbstractAsyncContextManager[Grant]] = OpenBlocks()
 
     def __repr__(self) -> str:
-        return f"<Lock {self._terms.key!r}>"
+        return f"<Lock {self._options.key!r}>"
 
     async def __aenter__(self) -> Grant:
         task = trio.lowlevel.current_task()
@@ -51,11 +51,11 @@ class Lock:
         Cancellation:
             Ends the wait.
         """
-        return await self._locks.status(self._terms)
+        return await self._locks.status(self._options)
 
     @asynccontextmanager
     async def _block(self, task: object) -> AsyncIterator[Grant]:
-        claim = await self._locks.acquire(self._terms, task)
+        claim = await self._locks.acquire(self._options, task)
         waits = True
         try:
             with claim.lease.guard():

@@ -1,7 +1,7 @@
 """`Owner`: the text in the column `owner` of a claim.
 
-It is a word, a space, and the node's name. Marks after the word hold the facts that the
-table has no column for. Nodes that do not know the marks only compare the text.
+It is a random id, a space, and the node's name. Suffixes of the id hold the facts that
+the table has no column for. Nodes that do not know the suffixes only compare the text.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ class Owner(NamedTuple):
     """The parts of a claim's owner.
 
     Attributes:
-        word: Random; it identifies the claim.
+        claim_id: The random id of the claim.
         node: The name of its node.
         size: The claim's own size while a semaphore changes its size; otherwise 0.
         is_waiting: Whether its node has yet to take the grant.
     """
 
-    word: str
+    claim_id: str
     node: str
     size: int = 0
     is_waiting: bool = False
@@ -27,11 +27,11 @@ class Owner(NamedTuple):
     def text(self, *, is_waiting: bool) -> str:
         """Return the column's value for a waiter or a holder."""
         size = f"/{self.size}" if self.size else ""
-        return f"{self.word}{size}{'?' if is_waiting else ''} {self.node}"
+        return f"{self.claim_id}{size}{'?' if is_waiting else ''} {self.node}"
 
 
 def parse_owner(text: str) -> Owner:
     """Return the parts of a column's value."""
-    marked, _, node = text.partition(" ")
-    word, _, size = marked.removesuffix("?").partition("/")
-    return Owner(word, node, int(size or 0), marked.endswith("?"))
+    with_suffixes, _, node = text.partition(" ")
+    claim_id, _, size = with_suffixes.removesuffix("?").partition("/")
+    return Owner(claim_id, node, int(size or 0), with_suffixes.endswith("?"))

@@ -56,8 +56,8 @@ where name = :name and not {dead} order by ticket"""
 """The living claims of a lock, in order."""
 
 
-class Place(NamedTuple):
-    """A claim's place in the queue.
+class QueuePosition(NamedTuple):
+    """A claim's position in the queue.
 
     Attributes:
         ticket: Its number in line, and its fencing token.
@@ -73,87 +73,92 @@ class Place(NamedTuple):
 
 
 def join(
-    terms: Terms, owner: Owner, released: Sequence[Owner], transaction: Transaction
-) -> Place:
+    options: Terms, owner: Owner, released: Sequence[Owner], transaction: Transaction
+) -> QueuePosition:
     """Add a claim to the queue; with a timeout of 0, only if it is granted.
 
-    Args:
-        terms: What is asked for.
-        owner: Identifies the claim.
-        released: Owners whose releases may still be on their way.
-        transaction: Runs the statements.
+    It first deletes the claims of the `released` owners, whose own releases may still
+    be on their way.
     """
-    execute, name = transaction.execute, terms.key
+    execute, name = transaction.execute, options.key
     adopt_clock(transaction)
     # Nodes that know only the previous size refuse any other in the lock's row.
-    shown = terms.previous_size or terms.size
+    shown = options.previous_size or options.size
     ticket, size = next_token(name, shown, transaction)
     execute(_DELETE_DEAD, name=name)
     # Also its own: after a lost answer the claim would wait for itself.
     for each in (owner, *released):
         execute(_DELETE, name=name, **_texts(each))
-    if size not in (accepted := {terms.size, shown}):
+    if size not in (accepted := {options.size, shown}):
         sizes = {parse_owner(o).size or size for (o,) in execute(_OWNERS, name=name)}
         if others := sizes - accepted:
-            return _behind(terms, ticket, transaction)._replace(other_size=max(others))
+            return _behind(options, ticket, transaction)._replace(
+                other_size=max(others)
+            )
         execute(_RESIZE, name=name, size=shown)
-    place = _place(terms, ticket, transaction)
-    if place.is_granted or terms.timeout:
-        execute(_INSERT, weight=terms.weight, **_row(terms, owner, place))
-    return place
+    position = _position(options, ticket, transaction)
+    if position.is_granted or options.timeout:
+        execute(_INSERT, weight=options.weight, **_row(options, owner, position))
+    return position
 
 
 def advance(
-    terms: Terms, owner: Owner, ticket: int, transaction: Transaction
-) -> Place | None:
+    options: Terms, owner: Owner, ticket: int, transaction: Transaction
+) -> QueuePosition | None:
     """Remove expired claims, and renew or grant a waiting one; None if it has expired."""
     # In this order, or two expired waiters would each hold the row that the other needs.
-    transaction.execute(_DELETE_DEAD, name=terms.key)
-    place = _place(terms, ticket, transaction)
-    return place if renew(terms, owner, place, transaction) else None
+    transaction.execute(_DELETE_DEAD, name=options.key)
+    position = _position(options, ticket, transaction)
+    return position if renew(options, owner, position, transaction) else None
 
 
-def renew(terms: Terms, owner: Owner, place: Place, transaction: Transaction) -> bool:
+def renew(
+    options: Terms, owner: Owner, position: QueuePosition, transaction: Transaction
+) -> bool:
     """Give a claim its whole lease again; return whether it is still there."""
-    row = _row(terms, owner, place)
+    row = _row(options, owner, position)
     return bool(transaction.execute(_RENEW, **row, **_texts(owner)))
 
 
-def release(terms: Terms, owner: Owner, ticket: int, transaction: Transaction) -> None:
+def release(
+    options: Terms, owner: Owner, ticket: int, transaction: Transaction
+) -> None:
     """Remove a claim, if it is there. `ticket` is 0 if its join was not answered."""
     if not ticket:
-        transaction.execute(_AWAIT_JOINS, name=terms.key)
-    transaction.execute(_DELETE, name=terms.key, **_texts(owner))
-    transaction.notify(FREED, terms.key)
+        transaction.execute(_AWAIT_JOINS, name=options.key)
+    transaction.execute(_DELETE, name=options.key, **_texts(owner))
+    transaction.notify(FREED, options.key)
 
 
-def size_differs(terms: Terms, size: int) -> SizeDiffers:
+def size_differs(options: Terms, size: int) -> SizeDiffers:
     """Return the error for a semaphore that is in use with another size."""
     return SizeDiffers(
-        f"{terms} is in use with size {size}, not {terms.size}; give it the same size "
+        f"{options} is in use with size {size}, not {options.size}; give it the same size "
         f"everywhere, or pass previous_size={size} to change the size"
     )
 
 
-def _place(terms: Terms, ticket: int, transaction: Transaction) -> Place:
-    [(ahead,)] = transaction.execute(_AHEAD, name=terms.key, ticket=ticket)
-    if ahead + terms.weight <= terms.size:
-        return Place(ticket, is_granted=True)
-    return _behind(terms, ticket, transaction)
+def _position(options: Terms, ticket: int, transaction: Transaction) -> QueuePosition:
+    [(ahead,)] = transaction.execute(_AHEAD, name=options.key, ticket=ticket)
+    if ahead + options.weight <= options.size:
+        return QueuePosition(ticket, is_granted=True)
+    return _behind(options, ticket, transaction)
 
 
-def _behind(terms: Terms, ticket: int, transaction: Transaction) -> Place:
-    """Return a place that is not granted, and see that the claims before it can expire."""
-    shortened = transaction.execute(_SHORTEN, name=terms.key)
-    return Place(ticket, is_granted=False, clock_went_back=bool(shortened))
+def _behind(options: Terms, ticket: int, transaction: Transaction) -> QueuePosition:
+    """Return a position that is not granted, and make sure earlier claims can expire."""
+    shortened = transaction.execute(_SHORTEN, name=options.key)
+    return QueuePosition(ticket, is_granted=False, clock_went_back=bool(shortened))
 
 
-def _row(terms: Terms, owner: Owner, place: Place) -> dict[str, object]:
+def _row(options: Terms, owner: Owner, position: QueuePosition) -> dict[str, object]:
     return {
-        "name": terms.key,
-        "ticket": place.ticket,
-        "owner": owner.text(is_waiting=not place.is_granted),
-        "ttl": round((terms.ttl if place.is_granted else terms.waiter_ttl) * 1e6),
+        "name": options.key,
+        "ticket": position.ticket,
+        "owner": owner.text(is_waiting=not position.is_granted),
+        "ttl": round(
+            (options.ttl if position.is_granted else options.waiter_ttl) * 1e6
+        ),
     }
 
 

@@ -46,13 +46,13 @@ class LockStatus:
 
 
 def status_of(kind: str, rows: Iterable[Row], released: Container[str]) -> LockStatus:
-    """Return the status for the rows of `queue_sql.QUEUE`, without released words."""
+    """Return the status for the rows of `queue_sql.QUEUE`, without released claims."""
     holders: list[Claimant] = []
     waiters: list[Claimant] = []
     total, in_use = 0, None
     for lock_size, ticket, text, weight, remaining_us in rows:
         owner = parse_owner(text)
-        if owner.word not in released:
+        if owner.claim_id not in released:
             total, size = total + weight, owner.size or lock_size
             in_use = size if kind == "semaphore" else None
             remaining = max(0.0, remaining_us / 1e6)

@@ -82,7 +82,7 @@ def semaphore_terms(
     return Terms("semaphore", name, size, 1, ttl, timeout, reentrant, previous_size)
 
 
-def job_terms(name: str, ttl: Duration, timeout: float) -> Terms:
+def job_lock_options(name: str, ttl: Duration, timeout: float) -> Terms:
     """Check the arguments for the lock of a job."""
     name, ttl, timeout = _check("job", name, ttl, timeout)
     return Terms("job", name, 1, 1, ttl, timeout, reentrant=False)

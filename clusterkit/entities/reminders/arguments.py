@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from clusterkit.locks.schedule import Calendar
 
 MIN_PERIOD: Final = 0.1
-"""Seconds. Each delivery takes three transactions."""
+"""The shortest period in seconds. Each delivery takes three transactions."""
 
 MAX_YEARS: Final = 1000
 """Bounds all times, so that their sums fit into a `datetime`."""
@@ -60,7 +60,7 @@ def _cron(every: Any, zone: Any) -> str:
             f"the cron line of a reminder and its zone may have {MAX_CRON} characters, "
             f"not {len(text)}; use ranges and steps, such as 0-30/2"
         )
-    calendar_of(text)  # raises for a zone whose name leads nowhere
+    calendar_of(text)  # raises for a zone that cannot be found by its name
     return text
 
 

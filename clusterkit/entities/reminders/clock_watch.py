@@ -1,10 +1,10 @@
-"""`ClockWatch`: brings back the reminders that a clock which was ahead has sent far away.
+"""`ClockWatch`: corrects reminders that were set while the store's clock was ahead.
 
-Finding them reads all reminders of a kind, a page at a time. So a host looks only after its
-start, and after it has seen the time jump.
+Such reminders are due far too late. Finding them reads all reminders of a kind, a page
+at a time. So a host searches only after its start, and after it has seen the time jump.
 
-The store's clock alone cannot tell whether it was ahead or is behind now, and in the
-second case a correction would make reminders early. So the host's clock has to agree.
+When the store's clock goes back, either it was ahead or it is behind now. In the second
+case a correction would make reminders early. So the host's own clock has to confirm it.
 """
 
 from __future__ import annotations
@@ -32,10 +32,10 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.entities")
 
 TOLERANCE: Final = 5 * SECOND
-"""A smaller step back only delays reminders by as much."""
+"""A smaller jump back is ignored, since it only delays reminders by that much."""
 
 GAP: Final = 60 * SECOND
-"""After so long without a reading, the clock may have been ahead and back unseen."""
+"""After this long without a reading, the clock may have jumped ahead and back unnoticed."""
 
 PAUSE: Final = 5.0
 """Seconds before the first search, and between two."""
@@ -45,8 +45,6 @@ class ClockWatch:
     """Watches the store's clock for the reminders of one kind.
 
     Args:
-        database: The node's.
-        kind: The kind of the entities.
         change_all: Applies changes in one transaction.
     """
 
@@ -69,7 +67,7 @@ class ClockWatch:
         """Note the store's time, and schedules that the store has at that time."""
         before, self._seen = self._seen, self._later_of(now)
         # A hook that began while the clock was ahead may write after the search.
-        latest = max([before, *(-kept.stamp for kept in written)])
+        latest = max([before, *(-stored.stamp for stored in written)])
         if latest > self._seen + TOLERANCE or self._seen > before + GAP:
             self._has_jumped = True
 
@@ -100,7 +98,9 @@ class ClockWatch:
             if not ids:
                 continue
             change = partial(corrected, latest)
-            await self._change_all([sql.Request(which, change) for which in ids])
+            await self._change_all(
+                [sql.Request(reminder_id, change) for reminder_id in ids]
+            )
             log(
                 logger,
                 logging.WARNING,

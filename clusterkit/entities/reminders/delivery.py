@@ -1,8 +1,9 @@
-"""`Delivery`: one try of a reminder at its entity, from the read to the record.
+"""`ReminderDelivery`: one try of a reminder at its entity.
 
-The time that is due stays in the store until the hook has returned, its changes are saved,
-and the entity's version is the store's. So no failure in between loses it, and neither does
-a stale entity that sees nothing to do.
+It reads the reminder, runs the hook, and records the reminder as handled. The due time
+stays in the store until the hook has returned, its changes are saved, and the entity's
+version matches the store's. So no failure in between loses the reminder, and neither
+does a stale entity that sees nothing to do.
 """
 
 from __future__ import annotations
@@ -20,18 +21,15 @@ if TYPE_CHECKING:
     from clusterkit.actors.entity import Entity
     from clusterkit.entities.activation import Activation
     from clusterkit.entities.reminders.schedule import Schedule, Timing
-    from clusterkit.entities.reminders.sql import Change, Result
+    from clusterkit.entities.reminders.sql import Change, ChangeResult
     from clusterkit.entities.reminders.table import ReminderTable
 
 
-class Delivery:
+class ReminderDelivery:
     """A reminder that is due, in its turn at the entity.
 
     Args:
-        activation: Runs the entity.
-        table: The reminders of its kind.
-        name: The reminder's name.
-        due: Its schedule.
+        due: The reminder's schedule.
         now: The store's time at which that was read.
 
     Attributes:
@@ -55,12 +53,14 @@ class Delivery:
         self._is_cancelled = False
 
     def __repr__(self) -> str:
-        return f"<Delivery of {self.reminder.name!r} to {self._activation.name}>"
+        return (
+            f"<ReminderDelivery of {self.reminder.name!r} to {self._activation.name}>"
+        )
 
     @classmethod
     async def begin(
         cls, activation: Activation, table: ReminderTable, name: str
-    ) -> Delivery | None:
+    ) -> ReminderDelivery | None:
         """Return the delivery of a reminder; None if it is not due.
 
         Raises:
@@ -68,15 +68,15 @@ class Delivery:
             ConfigError: This host does not know the reminder's zone.
             StoreError: The store has failed.
         """
-        (kept, now, _), is_stale = await _change(
+        (schedule, now, _), is_stale = await _change(
             activation, table, name, lambda k, _: k
         )
-        if kept is None or kept.due > now:
+        if schedule is None or schedule.due > now:
             return None
         if is_stale:
             activation.close("stale")
             raise Rejected(describe(Stale("another node has saved this entity")))
-        return cls(activation, table, name, kept, now)
+        return cls(activation, table, name, schedule, now)
 
     async def run(self) -> None:
         """Run the hook, save the entity's changes, and record the reminder as handled."""
@@ -85,8 +85,8 @@ class Delivery:
         try:
             await run_method(entity, entity.handle_reminder, self.reminder)
         except Exception:
-            if self._is_cancelled:  # the hook has given up
-                with suppress(NotSaved, StoreError):  # then it comes again
+            if self._is_cancelled:  # the hook has cancelled its own reminder
+                with suppress(NotSaved, StoreError):  # then it is delivered again
                     expect_running(activation, entity)
                     await self._change(self._handled)
             raise
@@ -112,22 +112,22 @@ class Delivery:
         await self._change_in_hook(partial(ended, self._due))
         self._is_cancelled = True
 
-    def as_set(self, kept: Schedule) -> Schedule | None:
+    def as_set(self, schedule: Schedule) -> Schedule | None:
         """Return the reminder as the hook has left it so far."""
-        if not kept.is_same_time(self._due):
-            return kept
-        return None if self._is_cancelled else kept.then or kept
+        if not schedule.is_same_time(self._due):
+            return schedule
+        return None if self._is_cancelled else schedule.then or schedule
 
     async def _change_in_hook(self, change: Change) -> None:
         result, is_stale = await self._change(change)
         if is_stale:  # the store refuses this save, which ends the entity
             await self._activation.save(self._entity)
-        if not result.is_done:  # a save of its own was under way, and tells if it fails
+        if not result.is_done:  # its own save was under way, and reports any failure
             await self._change(change, checks=False)
 
 
 def expect_running(activation: Activation, entity: Entity) -> None:
-    """Raise `NotSaved` if the entity no longer stands for its key."""
+    """Raise `NotSaved` if the entity has ended, or a save of it has failed."""
     if entity is not activation.server:
         raise NotSaved("this entity has ended", outcome="stale")
     if activation.stored is not None and activation.stored.is_fenced:
@@ -141,16 +141,16 @@ async def _change(
     change: Change,
     *,
     checks: bool = True,
-) -> tuple[Result, bool]:
+) -> tuple[ChangeResult, bool]:
     """Apply a change if the entity's version is the store's.
 
     Returns:
         The result, and whether the entity is stale for certain. The other version may
         also be that of its own save, if one was under way.
     """
-    stored, which = activation.stored, (activation.key, name)
+    stored, reminder_id = activation.stored, (activation.key, name)
     if stored is None or not checks:
-        return await table.change(which, change), False
+        return await table.change(reminder_id, change), False
     saves = stored.saves
-    result = await table.change(which, change, stored.version)
+    result = await table.change(reminder_id, change, stored.version)
     return result, not (result.is_done or stored.is_saving or stored.saves != saves)

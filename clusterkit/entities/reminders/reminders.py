@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import logging
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+import trio
 
 from clusterkit.actors.entity import Entity
 from clusterkit.entities.reminders.arguments import checked_name, checked_timing
-from clusterkit.entities.reminders.delivery import Delivery, expect_running
+from clusterkit.entities.reminders.delivery import ReminderDelivery, expect_running
 from clusterkit.entities.reminders.schedule import (
+    SECOND,
     STAMP_BITS,
     ensured,
     replaced,
@@ -17,7 +20,6 @@ from clusterkit.entities.reminders.schedule import (
 )
 from clusterkit.entities.reminders.scheduler import Scheduler
 from clusterkit.entities.reminders.sql import next_claims
-from clusterkit.entities.reminders.unsaved import Unsaved
 from clusterkit.errors import (
     BadArguments,
     ConfigError,
@@ -38,23 +40,77 @@ if TYPE_CHECKING:
     from clusterkit.entities.host import EntityHost
     from clusterkit.entities.reminders.schedule import Schedule
     from clusterkit.entities.reminders.table import ReminderTable
+    from clusterkit.entities.stored_value import StoredValue
 
 logger = logging.getLogger("clusterkit.entities")
 
 
-class Reminders:
-    """The reminders of the entities on one host.
+UNSAVED_TTL: Final = 60.0
+"""Seconds for which `UnsavedReminders` remembers one. Many are never followed by a save."""
 
-    Args:
-        host: The host.
+_MARGIN: Final = 0.5
+"""Seconds that the store's answer to `remind` may have taken."""
+
+
+class _UnsavedReminder(NamedTuple):
+    schedule: Schedule
+    due_at: float
+
+
+class UnsavedReminders:
+    """The reminders that entities have set, and that no save has followed yet.
+
+    In a partition, such a reminder may fall due before the save. The activation on the
+    other side then has the store's version, sees nothing to do, and removes the
+    reminder. So the save sets it again. The argument `run` is the `StoredValue` of an
+    activation, and identifies it.
     """
+
+    def __init__(self) -> None:
+        # With the time of the last addition, the oldest first.
+        self._runs: dict[StoredValue, tuple[float, dict[str, _UnsavedReminder]]] = {}
+
+    def __repr__(self) -> str:
+        return f"<UnsavedReminders of {len(self._runs)} entities>"
+
+    def add(self, run: StoredValue, name: str, schedule: Schedule, now: int) -> None:
+        """Note a reminder that was set at the store's time `now`."""
+        self.discard(run, name)
+        wait, time = (schedule.due - now) / SECOND, trio.current_time()
+        if (
+            wait > UNSAVED_TTL or schedule.repeats
+        ):  # one that repeats comes again by itself
+            return
+        _, entries = self._runs.pop(run, (time, {}))
+        entries[name] = _UnsavedReminder(schedule, time + wait - _MARGIN)
+        self._runs[run] = time, entries
+        while self._runs[oldest := next(iter(self._runs))][0] < time - UNSAVED_TTL:
+            del self._runs[oldest]
+
+    def discard(self, run: StoredValue | None, name: str) -> None:
+        """Forget a reminder that this run has handled or cancelled."""
+        if run is not None and run in self._runs:
+            self._runs[run][1].pop(name, None)
+
+    def take_due(self, run: StoredValue | None) -> dict[str, Schedule]:
+        """Forget the reminders of a run that has saved; return those that were due."""
+        if run is None or run not in self._runs:
+            return {}
+        time, entries = trio.current_time(), self._runs.pop(run)[1]
+        return {name: e.schedule for name, e in entries.items() if e.due_at <= time}
+
+
+class Reminders:
+    """The reminders of the entities on one host."""
 
     def __init__(self, host: EntityHost) -> None:
         self._host = host
         self._tables: dict[str, ReminderTable] = {}
         self._schedulers: list[Scheduler] = []
-        self._deliveries: dict[str, Delivery] = {}  # by entity, while its hook runs
-        self._unsaved = Unsaved()
+        self._deliveries: dict[
+            str, ReminderDelivery
+        ] = {}  # by entity, while its hook runs
+        self._unsaved = UnsavedReminders()
         self._warned = set[str]()
 
     def __repr__(self) -> str:
@@ -68,18 +124,18 @@ class Reminders:
         """Start a scheduler for each kind that can have reminders."""
         host = self._host
         if kinds := [*filter(self.are_kept_for, host.kinds)]:
-            looks = BatchQueue(host.store.database(), self._look)
-            self._schedulers = [Scheduler(host, kind, looks) for kind in kinds]
+            polls = BatchQueue(host.store.database(), self._poll)
+            self._schedulers = [Scheduler(host, kind, polls) for kind in kinds]
         for kind, scheduler in zip(kinds, self._schedulers, strict=True):
             self._tables[kind] = scheduler.table
             host.runtime.spawn(scheduler.run)
 
-    async def _look(self, kinds: list[str]) -> list[tuple[int | None, int]]:
+    async def _poll(self, kinds: list[str]) -> list[tuple[int | None, int]]:
         database = self._host.store.database()
         return await database.read_in_background(partial(next_claims, kinds))
 
     def refund_tries(self) -> None:
-        """Begin to take back the counts of the tries that run, since the host shuts down."""
+        """Start to release the running tries, so that the shutdown counts no failure."""
         for scheduler in self._schedulers:
             self._host.runtime.spawn(scheduler.refund_tries)
 
@@ -100,16 +156,16 @@ class Reminders:
             return
         stored, is_in_init = activation.stored, activation.is_in_init
         change = partial(ensured if is_in_init else replaced, timing, stamp)
-        kept, now, _ = await table.change((activation.key, name), change)
-        if kept is None:  # a later change of the batch has cancelled it
+        schedule, now, _ = await table.change((activation.key, name), change)
+        if schedule is None:  # a later change of the batch has cancelled it
             return
         if stored is not None:
-            self._unsaved.add(stored, name, kept, now)
-        if is_in_init and kept.stamp == stamp:
-            self.warn_if_past(activation, name, kept, now)
+            self._unsaved.add(stored, name, schedule, now)
+        if is_in_init and schedule.stamp == stamp:
+            self.warn_if_past(activation, name, schedule, now)
 
     async def after_save(self, activation: Activation) -> None:
-        """Set again the due reminders of this save that another entity has removed."""
+        """Restore the due reminders that an activation on another host has removed."""
         for name, lost in self._unsaved.take_due(activation.stored).items():
             table = self._tables[activation.kind.name]
             await table.change((activation.key, name), partial(restored, lost))
@@ -128,9 +184,9 @@ class Reminders:
         """Return the reminders of an entity; see `Entity.list_reminders`."""
         found, now = await self.table_of(activation).of_key(key)
         seen: dict[str, Schedule | None] = {}
-        for name, kept in found.items():
+        for name, schedule in found.items():
             delivery = self._delivery_of(activation, name)
-            seen[name] = kept if delivery is None else delivery.as_set(kept)
+            seen[name] = schedule if delivery is None else delivery.as_set(schedule)
         return listed(seen, now)
 
     async def handle(self, activation: Activation, args: list[Any]) -> bool:
@@ -144,7 +200,9 @@ class Reminders:
         """
         name = name_in(args)
         try:
-            delivery = await Delivery.begin(activation, self.table_of(activation), name)
+            delivery = await ReminderDelivery.begin(
+                activation, self.table_of(activation), name
+            )
         except ConfigError as error:
             raise NoSuchHandler(str(error)) from error
         except StoreError as error:
@@ -158,7 +216,9 @@ class Reminders:
                 del self._deliveries[activation.name]
         return True
 
-    def _delivery_of(self, activation: Activation, name: str) -> Delivery | None:
+    def _delivery_of(
+        self, activation: Activation, name: str
+    ) -> ReminderDelivery | None:
         delivery = self._deliveries.get(activation.name)
         return delivery if delivery and delivery.reminder.name == name else None
 
@@ -201,7 +261,9 @@ def name_in(args: list[Any]) -> str:
 
 def listed(found: Mapping[str, Schedule | None], now: int) -> tuple[Reminder, ...]:
     """Return schedules by name as `Entity.list_reminders` does."""
-    reminders = [kept.reminder(name, now) for name, kept in found.items() if kept]
+    reminders = [
+        schedule.reminder(name, now) for name, schedule in found.items() if schedule
+    ]
     return tuple(sorted(reminders, key=lambda r: (r.due, r.name)))
 
 

@@ -30,7 +30,7 @@ and (key, name) >= (:first_key, :first_name) and (key, name) <= (:key, :name)"""
 
 
 class Selection(NamedTuple):
-    """Which reminders are meant.
+    """A filter for reminders.
 
     Attributes:
         kind: The kind of their entities; None for any.
@@ -44,15 +44,15 @@ class Selection(NamedTuple):
 
 
 class Place(NamedTuple):
-    """The name of a reminder in the whole store. Pages are in this order."""
+    """The full name of a reminder, by which pages are ordered."""
 
     kind: str
     key: str
     name: str
 
 
-class Page(NamedTuple):
-    """Some reminders.
+class ReminderPage(NamedTuple):
+    """One page of a list of reminders.
 
     Attributes:
         reminders: Their schedules, in order.
@@ -65,29 +65,31 @@ class Page(NamedTuple):
     now: int
 
 
-def select(which: Selection, last: Place, limit: int, transaction: Transaction) -> Page:
+def select(
+    selection: Selection, last: Place, limit: int, transaction: Transaction
+) -> ReminderPage:
     """Return up to `limit` reminders that follow `last`."""
-    places: list[Place] = []
-    for kind in _kinds(which, last.kind, transaction):
+    positions: list[Place] = []
+    for kind in _kinds(selection, last.kind, transaction):
         start = last if kind == last.kind else Place(kind, "", "")
-        ids = ids_after(which, start, limit + 1 - len(places), transaction)
-        places += (Place(kind, *each) for each in ids)
-        if places[limit:]:
+        ids = ids_after(selection, start, limit + 1 - len(positions), transaction)
+        positions += (Place(kind, *each) for each in ids)
+        if positions[limit:]:
             break
     found = {}
-    for kind in dict.fromkeys(place.kind for place in places[:limit]):
-        ids = [place[1:] for place in places[:limit] if place.kind == kind]
-        for each, kept in of_ids(kind, ids, transaction).items():
-            if kept is not None and (kept.failures or not which.only_failed):
-                found[Place(kind, *each)] = kept
+    for kind in dict.fromkeys(position.kind for position in positions[:limit]):
+        ids = [position[1:] for position in positions[:limit] if position.kind == kind]
+        for each, stored in of_ids(kind, ids, transaction).items():
+            if stored is not None and (stored.failures or not selection.only_failed):
+                found[Place(kind, *each)] = stored
     now = int(transaction.execute("select {wall}")[0][0])
-    return Page(found, places[limit - 1] if places[limit:] else None, now)
+    return ReminderPage(found, positions[limit - 1] if positions[limit:] else None, now)
 
 
 def row_kinds(kind: str) -> tuple[str, ...]:
     """Return the kinds of the rows of a kind's reminders, in the order for `drop`.
 
-    The main rows go first. Without them the others are void, so no reminder is left half.
+    The main rows go first. The others are ignored without them, so no half reminder is left.
     """
     return kind, kind + CRON, kind + NEXT
 
@@ -99,11 +101,11 @@ def drop(first: Id, last: Place, transaction: Transaction) -> None:
     )
 
 
-def _kinds(which: Selection, first: str, transaction: Transaction) -> Iterator[str]:
-    """Yield the selected kinds from `first` on. Each takes one look into the index."""
-    if which.kind is not None:
-        if which.kind >= first:
-            yield which.kind
+def _kinds(selection: Selection, first: str, transaction: Transaction) -> Iterator[str]:
+    """Yield the selected kinds from `first` on. Each takes one index lookup."""
+    if selection.kind is not None:
+        if selection.kind >= first:
+            yield selection.kind
         return
     kind: str | None = first
     while kind is not None:
@@ -113,18 +115,20 @@ def _kinds(which: Selection, first: str, transaction: Transaction) -> Iterator[s
 
 
 def ids_after(
-    which: Selection, last: Place, limit: int, transaction: Transaction
+    selection: Selection, last: Place, limit: int, transaction: Transaction
 ) -> list[Id]:
     """Return key and name of up to `limit` selected rows that follow `last` in its kind."""
-    kind, (key, name) = last.kind, max(last[1:], (which.key or "", ""))
-    condition = f"{_BEFORE_END * (which.key is not None)} {_FAILED * which.only_failed}"
-    _, end = extra_range(which.key or "")  # also above its main rows
+    kind, (key, name) = last.kind, max(last[1:], (selection.key or "", ""))
+    condition = (
+        f"{_BEFORE_END * (selection.key is not None)} {_FAILED * selection.only_failed}"
+    )
+    _, end = extra_range(selection.key or "")  # also above its main rows
     values = {"end": end, "limit": limit}
     rows = transaction.execute_by_index(
         _MAIN_ROWS.format(condition), kind=kind, key=key, name=name, **values
     )
     ids = {(row[0], row[1]) for row in rows}
-    if which.only_failed:  # a cron reminder counts its failures in its extra row
+    if selection.only_failed:  # a cron reminder counts its failures in its extra row
         start = key + SEPARATOR + name
         query = _CRON_ROWS.format(condition)
         rows = transaction.execute_by_index(

@@ -1,9 +1,9 @@
 """How a `Schedule` is stored in the rows of `ck_reminder`.
 
 Each reminder has a main row under the kind of its entity. Release 0.1.0 knows only that
-row. A cron line, and what follows the present time, are extra rows under kinds that those
-releases never read. An extra row counts only while it matches the main row, so a host of
-any release cancels or replaces the whole reminder.
+row. A cron line and `Schedule.then` are stored in extra rows, under kinds that this
+release never reads. An extra row is valid only while it matches the main row, and is
+orphaned otherwise. So a host of any release cancels or replaces the whole reminder.
 """
 
 from __future__ import annotations
@@ -53,42 +53,42 @@ class Row(NamedTuple):
         return Schedule(self.due, self.every, stamp, failures, self.retry, cron)
 
 
-def rows_of(kind: str, which: Id, kept: Schedule | None) -> list[Row]:
+def rows_of(kind: str, reminder_id: Id, stored: Schedule | None) -> list[Row]:
     """Return the rows of a reminder."""
-    if kept is None:
+    if stored is None:
         return []
-    key = SEPARATOR.join(which)
-    rows = [_row(kind, *which, kept)]
-    if kept.cron:
+    key = SEPARATOR.join(reminder_id)
+    rows = [_row(kind, *reminder_id, stored)]
+    if stored.cron:
         rows = [
-            Row(kind, *which, NEVER, _NO_PERIOD, kept.stamp * COUNTS, NEVER),
-            _row(kind + CRON, key, kept.cron, kept),
+            Row(kind, *reminder_id, NEVER, _NO_PERIOD, stored.stamp * COUNTS, NEVER),
+            _row(kind + CRON, key, stored.cron, stored),
         ]
-    if kept.then is not None:
-        following = _row(kind + NEXT, key, kept.then.cron, kept.then)
-        rows.append(following._replace(retry=_mark(kept)))
+    if stored.then is not None:
+        following = _row(kind + NEXT, key, stored.then.cron, stored.then)
+        rows.append(following._replace(retry=_fingerprint(stored)))
     return rows
 
 
 def schedule_of(kind: str, rows: Sequence[Row]) -> Schedule | None:
-    """Return the schedule in the rows of one reminder, without those that are void."""
-    kept = next((row.schedule() for row in rows if row.kind == kind), None)
-    if kept is None:
+    """Return the schedule in the rows of one reminder, ignoring orphaned rows."""
+    stored = next((row.schedule() for row in rows if row.kind == kind), None)
+    if stored is None:
         return None
     for row in rows:
-        if row.kind == kind + CRON and kept.due == NEVER:
-            kept = row.schedule() if row.stamp // COUNTS == kept.stamp else kept
+        if row.kind == kind + CRON and stored.due == NEVER:
+            stored = row.schedule() if row.stamp // COUNTS == stored.stamp else stored
     for row in rows:
-        if row.kind == kind + NEXT and row.retry == _mark(kept):
-            kept = kept._replace(then=row.schedule()._replace(retry=row.due))
-    return kept
+        if row.kind == kind + NEXT and row.retry == _fingerprint(stored):
+            stored = stored._replace(then=row.schedule()._replace(retry=row.due))
+    return stored
 
 
-def _row(kind: str, key: str, name: str, kept: Schedule) -> Row:
-    stamp = kept.stamp * COUNTS + kept.failures
-    return Row(kind, key, name, kept.due, kept.every, stamp, kept.retry)
+def _row(kind: str, key: str, name: str, stored: Schedule) -> Row:
+    stamp = stored.stamp * COUNTS + stored.failures
+    return Row(kind, key, name, stored.due, stored.every, stamp, stored.retry)
 
 
-def _mark(kept: Schedule) -> int:
+def _fingerprint(stored: Schedule) -> int:
     """Return a number that changes when any release handles or replaces a reminder."""
-    return kept.stamp + kept.due
+    return stored.stamp + stored.due

@@ -72,18 +72,18 @@ class Schedule(NamedTuple):
         return self.moved(self.next_after(now), now) if self.repeats else None
 
     def moved(self, due: int, now: int) -> Schedule:
-        """Return it with another time, which was counted from now."""
+        """Return the schedule with a new due time, which was counted from `now`."""
         return self._replace(due=due, stamp=-now, failures=0, retry=due)
 
     def reminder(self, name: str, now: int) -> Reminder:
-        """Return it as the entity sees it."""
+        """Return the reminder as the entity sees it."""
         due, every = as_datetime(self.due, UTC), timedelta(microseconds=self.every)
         zone, _, cron = self.cron.partition(" ")
         missed = self.missed(now)
         return Reminder(name, due, missed, every or None, cron or None, zone or None)
 
     def leased(self, now: int) -> Schedule:
-        """Return it with a claim that begins now. A longer pause stays."""
+        """Return the schedule with a claim that begins now. A longer pause stays."""
         return self._replace(retry=max(self.retry, now + int(LEASE * SECOND)))
 
     @property
@@ -92,7 +92,7 @@ class Schedule(NamedTuple):
         return self.failures > 0 or self.retry > self.due
 
     def counted(self) -> Schedule:
-        """Return it with one more failure."""
+        """Return the schedule with one more failure."""
         return self._replace(failures=min(self.failures + 1, MAX_FAILURES))
 
     def is_same_time(self, other: Schedule) -> bool:
@@ -129,101 +129,104 @@ class Timing(NamedTuple):
 # Changes that an entity asks for.
 
 
-def replaced(timing: Timing, stamp: int, kept: Schedule | None, now: int) -> Schedule:
-    """Set a reminder. A period or cron line alone does not restart one that has it."""
-    if kept is not None:
-        last = kept.then or kept
+def replaced(timing: Timing, stamp: int, stored: Schedule | None, now: int) -> Schedule:
+    """Set a reminder. Giving only the period or cron line that it has changes nothing."""
+    if stored is not None:
+        last = stored.then or stored
         if last.stamp == stamp or timing == (None, None, last.every, last.cron):
-            return kept
+            return stored
     return timing.schedule(stamp, now)
 
 
-def ensured(timing: Timing, stamp: int, kept: Schedule | None, now: int) -> Schedule:
+def ensured(timing: Timing, stamp: int, stored: Schedule | None, now: int) -> Schedule:
     """Set a reminder in `init`, which also runs when that very reminder is due."""
     new = timing.schedule(stamp, now)
-    if kept is None:
+    if stored is None:
         return new
-    if kept.then is not None:
-        return kept._replace(then=ensured(timing, stamp, kept.then, now))
-    if (kept.every, kept.cron) == (new.every, new.cron):
-        return kept
+    if stored.then is not None:
+        return stored._replace(then=ensured(timing, stamp, stored.then, now))
+    if (stored.every, stored.cron) == (new.every, new.cron):
+        return stored
     if new.repeats:  # a changed schedule counts from now: its past times were never due
         new = new if new.due >= now else new.moved(new.next_after(now), now)
-        if kept.due <= now:
-            return kept._replace(then=new)
-    if kept.due > max(now, new.due) or (new.cron and kept.repeats):
+        if stored.due <= now:
+            return stored._replace(then=new)
+    if stored.due > max(now, new.due) or (new.cron and stored.repeats):
         return new
-    return kept._replace(every=new.every, cron=new.cron)
+    return stored._replace(every=new.every, cron=new.cron)
 
 
-def restored(lost: Schedule, kept: Schedule | None, _now: int) -> Schedule:
+def restored(lost: Schedule, stored: Schedule | None, _now: int) -> Schedule:
     """Set a reminder again, if it is gone."""
-    return kept or lost
+    return stored or lost
 
 
 def followed(
-    delivered: Schedule, timing: Timing, stamp: int, kept: Schedule | None, now: int
+    delivered: Schedule, timing: Timing, stamp: int, stored: Schedule | None, now: int
 ) -> Schedule:
-    """Set a reminder while its hook runs. That may fail, so the present time stays."""
-    new = replaced(timing, stamp, kept, now)
-    if kept is None or new is kept or not kept.is_same_time(delivered):
+    """Set a reminder from its own hook. The hook may fail, so the due time stays."""
+    new = replaced(timing, stamp, stored, now)
+    if stored is None or new is stored or not stored.is_same_time(delivered):
         return new
-    return kept._replace(then=new)
+    return stored._replace(then=new)
 
 
-def ended(delivered: Schedule, kept: Schedule | None, _now: int) -> Schedule | None:
-    """Cancel a reminder while its hook runs: the present time is its last."""
-    if kept is None or not kept.is_same_time(delivered):
+def ended(delivered: Schedule, stored: Schedule | None, _now: int) -> Schedule | None:
+    """Cancel a reminder from its own hook: this due time becomes its last."""
+    if stored is None or not stored.is_same_time(delivered):
         return None
-    return kept._replace(every=0, cron="", then=None)
+    return stored._replace(every=0, cron="", then=None)
 
 
 # Changes of a delivery.
 
 
 def handled(
-    delivered: Schedule, advanced: Schedule | None, kept: Schedule | None, _now: int
+    delivered: Schedule, advanced: Schedule | None, stored: Schedule | None, _now: int
 ) -> Schedule | None:
     """Go on to the next time, unless the reminder was set anew meanwhile."""
-    if kept is None or not kept.is_same_time(delivered):
-        return kept
-    return kept.then or (advanced if kept.repeats else None)
+    if stored is None or not stored.is_same_time(delivered):
+        return stored
+    return stored.then or (advanced if stored.repeats else None)
 
 
-def renewed(claimed: Schedule, kept: Schedule | None, now: int) -> Schedule | None:
+def renewed(claimed: Schedule, stored: Schedule | None, now: int) -> Schedule | None:
     """Extend the lease of a delivery that is still under way."""
-    return kept.leased(now) if kept and kept.is_same_try(claimed) else kept
+    return stored.leased(now) if stored and stored.is_same_try(claimed) else stored
 
 
 def postponed(
-    claimed: Schedule, failures: int, pause: float, kept: Schedule | None, now: int
+    claimed: Schedule, failures: int, pause: float, stored: Schedule | None, now: int
 ) -> Schedule | None:
     """Set the failures, and let any host claim it after a pause; at once for 0."""
-    if kept is None or not kept.is_same_try(claimed):
-        return kept
-    retry = now + int(pause * SECOND) if pause else kept.due
-    return kept._replace(failures=failures, retry=retry)
+    if stored is None or not stored.is_same_try(claimed):
+        return stored
+    retry = now + int(pause * SECOND) if pause else stored.due
+    return stored._replace(failures=failures, retry=retry)
 
 
-def corrected(latest: int, kept: Schedule | None, now: int) -> Schedule | None:
-    """Count from now what was counted from a time after `latest`, which has not come."""
-    if kept is None:
+def corrected(latest: int, stored: Schedule | None, now: int) -> Schedule | None:
+    """Reschedule from `now` a reminder that was set at a time after `latest`.
+
+    That time has not come yet, so the store's clock was ahead.
+    """
+    if stored is None:
         return None
-    kept = kept._replace(then=corrected(latest, kept.then, now))
-    if -kept.stamp > latest:
+    stored = stored._replace(then=corrected(latest, stored.then, now))
+    if -stored.stamp > latest:
         try:
-            return kept.moved(_recounted(kept, now), now)
+            return stored.moved(_recounted(stored, now), now)
         except ConfigError:  # this host lacks the zone; a delivery here reports that
-            return kept
-    if kept.retry > max(kept.due, latest + LONGEST_PAUSE * SECOND):
-        return kept._replace(retry=kept.due)
-    return kept
+            return stored
+    if stored.retry > max(stored.due, latest + LONGEST_PAUSE * SECOND):
+        return stored._replace(retry=stored.due)
+    return stored
 
 
-def _recounted(kept: Schedule, now: int) -> int:
-    delay = kept.due + kept.stamp
-    if not kept.cron and delay >= kept.every:
+def _recounted(stored: Schedule, now: int) -> int:
+    delay = stored.due + stored.stamp
+    if not stored.cron and delay >= stored.every:
         return now + delay
-    first = kept.next_after(now)
+    first = stored.next_after(now)
     # If it was at most one time ahead, that time has had its delivery, if early.
-    return kept.due if kept.due <= kept.next_after(first) else first
+    return stored.due if stored.due <= stored.next_after(first) else first

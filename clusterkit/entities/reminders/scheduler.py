@@ -5,19 +5,21 @@ finds the owner. A claim only saves work: the entity reads the reminder again in
 so a second call for the same time does nothing.
 
 Reminders that are due together often need one service, and fail together if it is
-overloaded. So their pauses are random, and retries pass a narrower gate than first tries.
+overloaded. So their pauses are random, and fewer retries than first tries run at a time.
 
-A hook may end its process. So each try but the first is counted before it runs, with the
-pause that follows it. A lost race, an outage or a shutdown takes that count back.
+A hook may kill its process. So each try but the first is counted as failed before it runs,
+with the pause that follows it. After a conflict with another host, an outage or a
+shutdown, the host releases the try: it restores the earlier count.
 
-A look at the store reads two index entries, however many reminders wait. The looks of all
+A poll of the store reads two index entries, however many reminders wait. The polls of all
 kinds on a host share one statement.
 """
 
 from __future__ import annotations
 
 import logging
-from contextlib import nullcontext, suppress
+from collections import deque
+from contextlib import asynccontextmanager, nullcontext, suppress
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
@@ -26,7 +28,6 @@ import trio
 
 from clusterkit.actors.entity import REMIND
 from clusterkit.entities.contention import LOSSES, Contention
-from clusterkit.entities.reminders.gate import Gate
 from clusterkit.entities.reminders.schedule import (
     LEASE,
     SECOND,
@@ -51,34 +52,36 @@ from clusterkit.net.link import Link
 from clusterkit.runtime.faults import describe
 
 if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
+
     from clusterkit.entities.host import EntityHost
     from clusterkit.entities.reminders.rows import Id
     from clusterkit.entities.reminders.schedule import Schedule
     from clusterkit.entities.reminders.sql import Change
-    from clusterkit.entities.reminders.table import Looks
+    from clusterkit.entities.reminders.table import PollQueue
     from clusterkit.store.engine import Transaction
 
 logger = logging.getLogger("clusterkit.entities")
 
 Lane: TypeAlias = "tuple[str, bool]"
-"""A key, and whether these of its reminders have failed before."""
+"""A queue of claimed reminders: their entity's key, and whether they have failed before."""
 
 POLL: Final = 1.0
-"""Most seconds between two looks at the store."""
+"""Maximum seconds between two polls of the store."""
 
 SPREAD: Final = 0.05
-"""Seconds for each host over which the hosts spread their looks after a due time. The
-first one claims, so more hosts do not make more claims."""
+"""After a due time, the hosts spread their polls over this many seconds for each host.
+The first one claims the reminders, so more hosts do not make more claims."""
 
 BATCH: Final = 500
-"""Reminders in one claim, and claimed reminders of one key. Further ones of that key are
-claimed again after their lease."""
+"""Maximum number of reminders in one claim, and of claimed reminders of one key.
+Further ones of that key are claimed again after their lease."""
 
 MAX_CLAIMED: Final = 4000
-"""Claims from which on a host takes no more; well below `Config.inbound_calls`."""
+"""Number of claims at which a host takes no more; well below `Config.inbound_calls`."""
 
 MIN_RETRIES: Final = 2
-"""Retries at a time, at first and while they fail."""
+"""Number of retries that run at a time, at first and while they fail."""
 
 GROWTH: Final = 0.25
 """What a round of retries that succeed adds to that number. Each overshoot wastes a
@@ -90,30 +93,111 @@ LONGEST_TIMEOUT: Final = 600.0
 a long mailbox. A hook that has begun runs to its end."""
 
 
+STALL: Final = 3.0
+"""Seconds without a free slot after which one more delivery may begin."""
+
+
+class _Waiter:
+    __slots__ = ("begun", "ended")
+
+    def __init__(self) -> None:
+        self.begun = trio.Event()
+        self.ended = trio.Event()
+
+
+class ConcurrencyLimiter:
+    """Limits the deliveries that run at a time, without letting those that hang stop all.
+
+    Waiting tasks are admitted by rank, and within a rank in their order of arrival.
+
+    Args:
+        limit: How many may run. It may be changed, and may have a fraction.
+    """
+
+    def __init__(self, limit: float) -> None:
+        self.limit = limit
+        self._running = 0
+        self._waiting: dict[int, deque[_Waiter]] = {}
+        self._admitted_at = 0.0
+        self._idle = trio.lowlevel.ParkingLot()
+
+    def __repr__(self) -> str:
+        return f"<ConcurrencyLimiter {self._running} of {self.limit:g}>"
+
+    @asynccontextmanager
+    async def slot(self, rank: int = 0) -> AsyncIterator[None]:
+        """Wait for a slot, and hold it in the block. The lowest rank goes first.
+
+        Cancellation:
+            Leaves the limiter unusable; its tasks end only with the node.
+        """
+        waiter = _Waiter()
+        self._waiting.setdefault(rank, deque()).append(waiter)
+        self._admit()
+        if self._waiting:
+            self._idle.unpark()
+        await waiter.begun.wait()
+        try:
+            yield
+        finally:
+            self._running -= 1
+            waiter.ended.set()
+            self._admit()
+
+    async def run(self) -> None:
+        """While no slot becomes free, admit further tasks one by one; until cancelled.
+
+        The newest goes first, since tasks that arrived with the hanging ones may hang,
+        too.
+        """
+        while True:
+            if not self._waiting:
+                await self._idle.park()
+            elif trio.current_time() < self._admitted_at + STALL:
+                await trio.sleep_until(self._admitted_at + STALL)
+            else:
+                with trio.move_on_after(STALL):
+                    await self._admit_one(is_newest=True).ended.wait()
+
+    def _admit(self) -> None:
+        while self._waiting and self._running + 1 <= self.limit:
+            self._admit_one(is_newest=False)
+            self._admitted_at = trio.current_time()
+
+    def _admit_one(self, *, is_newest: bool) -> _Waiter:
+        rank = min(self._waiting)
+        waiters = self._waiting[rank]
+        waiter = waiters.pop() if is_newest else waiters.popleft()
+        if not waiters:
+            del self._waiting[rank]
+        self._running += 1
+        waiter.begun.set()
+        return waiter
+
+
 class Scheduler:
     """Delivers reminders for one host.
 
     Args:
-        host: The host; its node has a store.
         kind: A kind whose class handles reminders.
-        looks: The queue that the looks of all kinds share.
+        polls: The queue that the polls of all kinds share.
 
     Attributes:
         table: The reminders of the kind.
     """
 
-    def __init__(self, host: EntityHost, kind: str, looks: Looks) -> None:
+    def __init__(self, host: EntityHost, kind: str, polls: PollQueue) -> None:
         database = host.store.database()
-        self.table = ReminderTable(database, kind, looks, self._expect)
+        self.table = ReminderTable(database, kind, polls, self._expect)
         self._host = host
         self._kind = kind
         self._runtime = host.runtime
         self._rng = database.rng
         self._claimed: dict[Lane, dict[str, Schedule]] = {}  # each by name
-        self._all = Gate(host.runtime.config.max_reminders)
-        self._retries = Gate(MIN_RETRIES)
+        self._deliveries = ConcurrencyLimiter(host.runtime.config.max_reminders)
+        self._retries = ConcurrencyLimiter(MIN_RETRIES)
         self._contention = Contention(host.runtime)
-        self._refunds: dict[Change, Id] = {}  # of the counted tries that run
+        self._releases: dict[Change, Id] = {}  # of the counted tries that run
         self._count = 0
         self._progress = trio.lowlevel.ParkingLot()
         self._sleep = trio.CancelScope()
@@ -129,9 +213,9 @@ class Scheduler:
         """Claim and deliver reminders, until cancelled."""
         for run in (
             self._renew_claims,
-            self._all.run,
+            self._deliveries.run,
             self._retries.run,
-            self.table.clock.run,
+            self.table.clock_watch.run,
         ):
             self._runtime.spawn(run)
         while True:
@@ -139,7 +223,7 @@ class Scheduler:
             self._sleep = trio.CancelScope(deadline=self._host.poll.next_time(POLL))
             self._share = self._rng.random()
             try:
-                await self._look()
+                await self._poll()
             except StoreError as error:
                 self._report("reminders_not_claimed", error)
             with self._sleep:
@@ -153,12 +237,12 @@ class Scheduler:
         return inf if first is None or not self._is_host() else (first - now) / SECOND
 
     def clock_skipped(self, seconds: float) -> None:
-        """Look at the store at once; see `ClockUser`."""
-        self.table.clock_skipped(seconds)
+        """Poll the store at once; see `ClockUser`."""
+        self.table.clock.clock_skipped(seconds)
         self._sleep.cancel()
 
     def _expect(self, seconds: float) -> None:
-        """Look at the store soon after this time, or earlier."""
+        """Poll the store soon after this time, or earlier."""
         delay = max(0.0, seconds) + self._share * SPREAD * len(self._hosts())
         self._sleep.deadline = min(self._sleep.deadline, self._runtime.now() + delay)
 
@@ -173,7 +257,7 @@ class Scheduler:
     def _may_claim(self) -> bool:
         return self._is_host() and self._count < MAX_CLAIMED
 
-    async def _look(self) -> None:
+    async def _poll(self) -> None:
         if not self._may_claim():
             return
         wait = await self.table.next_claim()
@@ -211,8 +295,8 @@ class Scheduler:
         while names:
             name, claimed = next(iter(names.items()))
             async with (
-                self._retries.place(claimed.failures) if is_retry else nullcontext(),
-                self._all.place(),
+                self._retries.slot(claimed.failures) if is_retry else nullcontext(),
+                self._deliveries.slot(),
             ):
                 claimed = names[name]
                 tried, change = await self._try(key, name, names)
@@ -236,22 +320,22 @@ class Scheduler:
         tried = names[name] = claimed.counted()
         pause = max(LEASE, retry_pause(tried.failures, self._rng))
         count = partial(postponed, claimed, tried.failures, pause)
-        refund = partial(postponed, tried, claimed.failures, LEASE)
-        self._refunds[refund] = key, name
+        release = partial(postponed, tried, claimed.failures, LEASE)
+        self._releases[release] = key, name
         try:
-            kept, _, _ = await self.table.change((key, name), count)
-            if kept is None or not kept.is_same_try(tried):
+            stored, _, _ = await self.table.change((key, name), count)
+            if stored is None or not stored.is_same_try(tried):
                 return tried, None
             return tried, await self._deliver(entity, name, claimed, tried)
         except StoreError as error:
             self._report("reminders_not_claimed", error)
-            return tried, refund
+            return tried, release
         finally:
-            del self._refunds[refund]
+            del self._releases[release]
 
     async def refund_tries(self) -> None:
-        """Let the shutdown of this host count no failure of the reminders that run now."""
-        if changes := [Request(at, refund) for refund, at in self._refunds.items()]:
+        """Release the running tries, so that the shutdown of this host counts no failure."""
+        if changes := [Request(at, release) for release, at in self._releases.items()]:
             with suppress(StoreError):  # then each has one longer pause
                 await self.table.change_all(changes)
 
@@ -293,19 +377,25 @@ class Scheduler:
         return has_shut_down or error.outcome == "not sent" or not self._is_host()
 
     def _released(self, entity: str, claimed: Schedule, tried: Schedule) -> Change:
-        """Give up a claim without a failure. Other hosts may take it while this one rests."""
+        """Return the change that gives up a claim without counting a failure.
+
+        Other hosts may claim the reminder while this one backs off.
+        """
         pause = min(self._contention.left(entity), LEASE / 3)
         return partial(postponed, tried, claimed.failures, pause)
 
     def _adapt(self, claimed: Schedule, *, has_failed: bool) -> None:
-        """Fit the retries at a time to what succeeds, as TCP does with its window."""
+        """Adapt the limit on concurrent retries, as TCP does with its congestion window."""
         if claimed.failures:
             limit = self._retries.limit
             limit = limit / 2 if has_failed else limit + GROWTH / limit
-            self._retries.limit = min(max(limit, MIN_RETRIES), self._all.limit)
+            self._retries.limit = min(max(limit, MIN_RETRIES), self._deliveries.limit)
 
     async def _record(self, id: Id, change: Change, *, insists: bool = False) -> None:
-        """Store a change. If that fails, the reminder is claimed again after the lease."""
+        """Store a change. If that fails, the reminder is claimed again after the lease.
+
+        If it `insists`, it repeats the change until an outage of the store is over.
+        """
         while True:
             try:
                 await self.table.change(id, change)
@@ -340,7 +430,7 @@ class Scheduler:
 
 
 def is_loss(error: ClusterError) -> bool:
-    """Return whether a call has failed for a lost race, an outage or a deploy.
+    """Return whether a call has failed for a stale save, an outage or a deploy.
 
     The error of a load or a save reaches the caller only as its class and text.
     """

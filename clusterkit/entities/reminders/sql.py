@@ -71,16 +71,16 @@ class Request(NamedTuple):
     version: int | None = None
 
 
-class Result(NamedTuple):
+class ChangeResult(NamedTuple):
     """The answer to a `Request`.
 
     Attributes:
-        kept: The schedule after all changes of the transaction.
+        stored: The schedule after all changes of the transaction.
         now: The store's time.
         is_done: False if the entity's value has another version.
     """
 
-    kept: Schedule | None
+    stored: Schedule | None
     now: int
     is_done: bool
 
@@ -128,8 +128,8 @@ def of_key(
     """Return the reminders of an entity by name, and the time."""
     query = f"{_SELECT} where kind = :kind and key = :key"
     ids = [row.id for row in _select(transaction, query, kind=kind, key=key)]
-    kept = of_ids(kind, ids, transaction).items()
-    return {name: one for (_, name), one in kept if one}, _now(transaction)
+    stored = of_ids(kind, ids, transaction).items()
+    return {name: one for (_, name), one in stored if one}, _now(transaction)
 
 
 def of_ids_now(
@@ -144,7 +144,7 @@ def of_ids(
 ) -> dict[Id, Schedule | None]:
     """Return these reminders, in their order."""
     found = _read(transaction, kind, ids)
-    return {which: schedule_of(kind, rows) for which, rows in found.items()}
+    return {reminder_id: schedule_of(kind, rows) for reminder_id, rows in found.items()}
 
 
 def ahead(
@@ -166,8 +166,8 @@ def ahead(
 
 def change_all(
     kind: str, requests: Sequence[Request], transaction: Transaction
-) -> list[Result]:
-    """Apply changes in order, and remove the void rows of these reminders."""
+) -> list[ChangeResult]:
+    """Apply changes in order, and remove the orphaned rows of these reminders."""
     ids = sorted({request.id for request in requests})
     _lock(transaction, kind, ids)
     before = _read(transaction, kind, ids)
@@ -175,16 +175,22 @@ def change_all(
     versions = read_versions(kind, keys, transaction) if keys else {}
     done = [v in (None, versions.get(key, 0)) for (key, _), _, v in requests]
     now = _now(transaction)
-    after = {which: schedule_of(kind, rows) for which, rows in before.items()}
-    for (which, change, _), is_done in zip(requests, done, strict=True):
+    after = {
+        reminder_id: schedule_of(kind, rows) for reminder_id, rows in before.items()
+    }
+    for (reminder_id, change, _), is_done in zip(requests, done, strict=True):
         if is_done:
-            after[which] = change(after[which], now)
+            after[reminder_id] = change(after[reminder_id], now)
     old = {row[:3]: row for rows in before.values() for row in rows}
-    new = {row[:3]: row for which in ids for row in rows_of(kind, which, after[which])}
+    new = {
+        row[:3]: row
+        for reminder_id in ids
+        for row in rows_of(kind, reminder_id, after[reminder_id])
+    }
     _write(transaction, [row for at, row in new.items() if row != old.get(at)])
     _delete(transaction, [row for at, row in old.items() if at not in new])
     return [
-        Result(after[request.id], now, is_done)
+        ChangeResult(after[request.id], now, is_done)
         for request, is_done in zip(requests, done, strict=True)
     ]
 
@@ -204,7 +210,9 @@ def _kinds(kind: str) -> dict[str, Any]:
 def _lock(transaction: Transaction, kind: str, ids: Sequence[Id]) -> None:
     """Lock the main rows. A read that waited for them would have old extra rows."""
     if not _is_sqlite(transaction):
-        given, values = _given(transaction, _TEXTS, [(kind, *which) for which in ids])
+        given, values = _given(
+            transaction, _TEXTS, [(kind, *reminder_id) for reminder_id in ids]
+        )
         transaction.execute(
             f"select 1 from ck_reminder where (kind, key, name) in ({given}) "
             "order by key, name for update",  # in one order, against deadlocks
@@ -215,7 +223,7 @@ def _lock(transaction: Transaction, kind: str, ids: Sequence[Id]) -> None:
 def _read(
     transaction: Transaction, kind: str, ids: Sequence[Id]
 ) -> dict[Id, list[Row]]:
-    found: dict[Id, list[Row]] = {which: [] for which in ids}
+    found: dict[Id, list[Row]] = {reminder_id: [] for reminder_id in ids}
     if ids:
         given, values = _given(transaction, ("key", "name"), ids)
         # One statement, so that the rows of a reminder are of one moment.
@@ -250,7 +258,7 @@ def _write(transaction: Transaction, rows: Sequence[Row]) -> None:
 
 def _delete(transaction: Transaction, rows: Sequence[Row]) -> None:
     if rows:
-        # With the stamp: a void row has no main row to lock, so it may be in use again.
+        # Compare the stamp: an orphaned row has no main row to lock, and may be reused.
         wanted = [(*row[:3], row.stamp) for row in rows]
         given, values = _given(transaction, (*_TEXTS, "stamp"), wanted)
         transaction.execute(

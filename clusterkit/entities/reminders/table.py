@@ -12,6 +12,7 @@ from clusterkit.entities.reminders import sql
 from clusterkit.entities.reminders.clock_watch import ClockWatch
 from clusterkit.entities.reminders.schedule import SECOND
 from clusterkit.store.batch import BatchQueue
+from clusterkit.store.store_clock import StoreClock
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -20,77 +21,73 @@ if TYPE_CHECKING:
     from clusterkit.entities.reminders.schedule import Schedule
     from clusterkit.store.database import Database
 
-Looks: TypeAlias = "BatchQueue[str, tuple[int | None, int]]"
+PollQueue: TypeAlias = "BatchQueue[str, tuple[int | None, int]]"
 
 FRESH: Final = 2.0
-"""Seconds for which a reading of the store's clock serves. The scheduler makes one each
-second."""
+"""Seconds for which a reading of the store's clock is used. Each poll makes a new one."""
 
 
 class ReminderTable:
     """Reads and changes reminders. Each method may raise `StoreError`.
 
     Args:
-        database: The node's.
-        kind: The kind of the entities.
-        looks: The host's queue for `sql.next_claims`.
+        polls: The host's queue for `sql.next_claims`.
         expect: Called after changes, with the seconds until the first of these
             reminders can be claimed.
 
     Attributes:
-        clock: Sees the store's time in each answer.
+        clock: Estimates the store's time, counting from the request of each reading.
+        clock_watch: Watches the store's time in each answer for jumps.
     """
 
     def __init__(
         self,
         database: Database,
         kind: str,
-        looks: Looks,
+        polls: PollQueue,
         expect: Callable[[float], None],
     ) -> None:
-        self.clock = ClockWatch(database, kind, self.change_all)
+        self.clock = StoreClock()
+        self.clock_watch = ClockWatch(database, kind, self.change_all)
         self._database = database
         self._kind = kind
         self._expect = expect
         self._changes = BatchQueue(database, self.change_all)
         self._reads = BatchQueue(database, self._read_all)
-        self._looks = looks
-        self._asked_at, self._told = -inf, 0
+        self._polls = polls
 
     def __repr__(self) -> str:
         return f"<ReminderTable {self._kind} waiting={self._changes.waiting}>"
 
     async def change(
         self, id: Id, change: sql.Change, version: int | None = None
-    ) -> sql.Result:
+    ) -> sql.ChangeResult:
         """Apply a change in the next batch; see `sql.Request`."""
         return await self._changes.submit(sql.Request(id, change, version))
 
-    async def change_all(self, requests: list[sql.Request]) -> list[sql.Result]:
+    async def change_all(self, requests: list[sql.Request]) -> list[sql.ChangeResult]:
         """Apply changes in one transaction."""
         work = partial(sql.change_all, self._kind, requests)
         results = await self._database.transact(work)
-        self.note([r.kept for r in results if r.kept is not None], results[0].now)
+        self.note([r.stored for r in results if r.stored is not None], results[0].now)
         return results
 
     def note(self, changed: list[Schedule], now: int) -> None:
         """Tell the scheduler of schedules that the store has at its time `now`."""
-        self.clock.see(now, changed)
-        self._expect(min((kept.retry - now for kept in changed), default=inf) / SECOND)
+        self.clock_watch.see(now, changed)
+        self._expect(
+            min((stored.retry - now for stored in changed), default=inf) / SECOND
+        )
 
     async def now(self) -> int:
         """Return the store's time, or one that is a little later; mostly without a read."""
-        if trio.current_time() > self._asked_at + FRESH:
+        if trio.current_time() > self.clock.read_at + FRESH:
             await self._reads.submit(None)
         return self.estimate()
 
     def estimate(self) -> int:
-        """Return the store's time, counted on from before the last look at it."""
-        return self._told + round((trio.current_time() - self._asked_at) * SECOND)
-
-    def clock_skipped(self, seconds: float) -> None:
-        """Move the estimate along with the clock of a simulated store."""
-        self._told += round(seconds * SECOND)
+        """Return the store's time without a read, however old the last reading is."""
+        return self.clock.now()
 
     async def of_id(self, id: Id) -> tuple[Schedule | None, int]:
         """Return one reminder, and the store's time. It locks nothing."""
@@ -107,9 +104,8 @@ class ReminderTable:
         return [(None if at is None else found[at], now) for at in ids]
 
     def _set_clock(self, asked_at: float, now: int) -> None:
-        if asked_at >= self._asked_at:  # a look may have waited for its connection
-            self._asked_at, self._told = asked_at, now
-            self.clock.see(now)
+        if self.clock.update(now, asked_at):
+            self.clock_watch.see(now)
 
     async def of_key(self, key: str) -> tuple[dict[str, Schedule], int]:
         """Return the reminders of an entity by name, and the store's time."""
@@ -120,7 +116,7 @@ class ReminderTable:
     async def next_claim(self) -> float:
         """Return the seconds until a reminder can be claimed."""
         asked_at = trio.current_time()
-        first, now = await self._looks.submit(self._kind)
+        first, now = await self._polls.submit(self._kind)
         self._set_clock(asked_at, now)
         return inf if first is None else (first - now) / SECOND
 

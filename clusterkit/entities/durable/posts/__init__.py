@@ -1,10 +1,13 @@
 """Posts: messages that one commit writes into the store, and another one deletes.
 
-The sender's commit writes a post into the rows of its receiver (`sending`, `parts`), so
-there is no outbox and no relay. The store numbers the posts. An entity has only one
-commit under way, so the numbers of one sender rise.
+The sender's commit writes a post into the rows of its receiver (`sending`,
+`statements`), so there is no outbox and no relay. The store numbers the posts. An
+entity has only one commit under way, so the posts of one sender have rising numbers.
 
-`office` wakes the receivers that `scan` finds, `inbox` reads their posts, and `delivery`
-runs each as a turn. If a post has failed before or may have ended a host, its try is
-committed as failed first.
+`post_poller` finds the receivers that have due posts, with the queries of `scan`, and
+wakes them. `inbox` reads the posts of one receiver, and `delivery` runs each as a turn.
+
+A handler may kill its process, and then nothing could count the failure. So if a post
+has failed before, or may have killed a host, its try is committed as failed before it
+runs.
 """

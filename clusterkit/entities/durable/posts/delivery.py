@@ -1,9 +1,12 @@
-"""`Delivery`: one try of a post, as a turn of its receiver.
+"""`PostDelivery`: one try of a post, as a turn of its receiver.
 
-The turn deletes the post. If it is undone, it records the failure instead.
+The turn deletes the post. If the handler raises, the turn is undone and records the
+failure instead.
 
-A try that may end the process is counted before it runs. A shutdown takes that count back
-at once. A host that has lost a race or the store cannot write, so its next try does that.
+A try that may kill the process is counted as failed before it runs. If the try is
+interrupted for another reason, the host releases it: it restores the earlier count. A
+host that shuts down does that at once. A host that has lost a commit to another host,
+or cannot reach the store, cannot write. It restores the count with its next try.
 """
 
 from __future__ import annotations
@@ -46,9 +49,9 @@ MAX_ERROR: Final = 1000
 """Characters of an error that are stored."""
 
 DEPLOY_FAILURES: Final = 4
-"""A failure that counts as no try pauses as long as the fourth try does."""
+"""After a failure that a deploy has caused, a post waits as long as after this many tries."""
 
-_AS_IT_IS: Final = nullcontext()
+_NO_CONTEXT: Final = nullcontext()
 
 NO_END: Final = (
     "Unfinished: the last try has begun and was not committed; its handler still runs, or "
@@ -57,15 +60,14 @@ NO_END: Final = (
 
 
 class Delivery:
-    """Gives a post its turn.
+    """Runs one try of a post in a turn of its receiver.
 
     Args:
         activation: The receiver.
-        post: The post.
         now: Returns the store's time.
 
     Attributes:
-        comes_again: Whether the post has failed, and waits for its next try.
+        will_retry: Whether the post has failed, and will be tried again.
     """
 
     __slots__ = (
@@ -74,20 +76,20 @@ class Delivery:
         "_due",
         "_now",
         "_post",
-        "_refund",
-        "comes_again",
+        "_release_turn",
+        "will_retry",
     )
 
     def __init__(
         self, activation: DurableActivation, post: Post, now: Callable[[], int]
     ) -> None:
-        self.comes_again = False
+        self.will_retry = False
         self._activation = activation
         self._post = post
         self._due = post.due  # as it is in the row
         self._now = now
         self._began = activation.runtime.now(), activation.runtime.router.placement
-        self._refund: Turn | None = None
+        self._release_turn: Turn | None = None
 
     def __repr__(self) -> str:
         return f"<Delivery of post {self._post.id} to {self._activation.name}>"
@@ -95,7 +97,10 @@ class Delivery:
     async def run(
         self, *, counts_first: bool, with_count: Callable[[Turn], None]
     ) -> Turn | None:
-        """Return the turn, which the caller ends; None if the entity's run has failed.
+        """Run the handler, and return its turn for the caller to end.
+
+        Returns None if the commit that counts the try has failed, which ends the
+        activation.
 
         Args:
             counts_first: Whether the try is committed as failed before it runs.
@@ -123,10 +128,14 @@ class Delivery:
         turn = activation.begin(record, origin)
         turn.message_id = post.message_id
         turn.observe(self._note_end)
-        with activation.durables.posts.refunding(self) if counts_first else _AS_IT_IS:
+        with (
+            activation.durables.posts.releasing_at_shutdown(self)
+            if counts_first
+            else _NO_CONTEXT
+        ):
             await run_turn(turn)
-        if self._refund is not None:  # one commit cannot change a row twice
-            self._refund.drop_effects()
+        if self._release_turn is not None:  # one commit cannot change a row twice
+            self._release_turn.drop_effects()
         if turn.error is None:
             turn.add(TAKEN, (self._due, post.id))
         else:
@@ -134,9 +143,9 @@ class Delivery:
         return turn
 
     def refund(self) -> None:
-        """Take back the count of this try while its handler runs on."""
-        if self._refund is None:
-            turn = self._refund = Turn(self._activation)
+        """Release this try: commit the earlier count, while the handler still runs."""
+        if self._release_turn is None:
+            turn = self._release_turn = Turn(self._activation)
             self._postpone(turn, self._due, self._post.tries, NO_END)
             self._activation.gate.add(turn)
 
@@ -147,15 +156,16 @@ class Delivery:
             self._note_loss()
 
     def _note_loss(self) -> None:
+        """Tell the poller of a failed commit, so that it does not count against the post."""
         activation, runtime = self._activation, self._activation.runtime
-        office, name = activation.durables.posts, activation.name
+        poller, name = activation.durables.posts, activation.name
         (began, hosts), failure = self._began, activation.gate.failure
         if isinstance(failure, LOSSES):
-            office.note_loss(name, self._post)
+            poller.note_loss(name, self._post)
         if isinstance(failure, Stale):
-            # A rival may have begun this post just now, unless the partition has ended.
+            # Another host may have just begun this post, unless the partition has ended.
             has_rival = hosts is runtime.router.placement
-            office.contention.lose(name, runtime.now() - began if has_rival else 0.0)
+            poller.contention.lose(name, runtime.now() - began if has_rival else 0.0)
 
     def _record(self, content: Content) -> Record:
         """Return the post as the kind of message that its handler takes."""
@@ -167,7 +177,7 @@ class Delivery:
         return [m.CALL, *fields, 0, None, content.metadata]
 
     async def _count_try(self, with_count: Callable[[Turn], None]) -> bool:
-        """Commit the try as failed, before it runs; return whether the store has that."""
+        """Commit the try as failed before it runs; return whether that has succeeded."""
         activation, tries = self._activation, self._post.tries + 1
         turn = activation.begin()
         self._postpone(turn, self._next_try(tries), tries, NO_END)
@@ -185,7 +195,7 @@ class Delivery:
         if tries >= MAX_TRIES or isinstance(error, Rejected):
             self._set_aside(turn, tries, text)
             return
-        self.comes_again = True
+        self.will_retry = True
         due = self._next_try(tries if is_try else DEPLOY_FAILURES)
         self._postpone(turn, due, tries, text)
         turn.after_commit(partial(self._report_failure, tries, text))
@@ -195,8 +205,8 @@ class Delivery:
         turn.after_commit(partial(self._report_set_aside, tries, error))
 
     def _postpone(self, turn: Turn, due: int, tries: int, error: str) -> None:
-        part = POSTPONED_NEW if self._due == AT_ONCE else POSTPONED
-        turn.add(part, (self._due, self._post.id, due, tries, error))
+        statement = POSTPONED_NEW if self._due == AT_ONCE else POSTPONED
+        turn.add(statement, (self._due, self._post.id, due, tries, error))
         self._due = due
 
     def _next_try(self, failures: int) -> int:
@@ -205,7 +215,7 @@ class Delivery:
 
     def _text_of(self, error: BaseException) -> str:
         hides = is_secret(self._activation.kind.cls, event_of(self._post.data))
-        if hides and not isinstance(error, RenamedField):  # which has only names
+        if hides and not isinstance(error, RenamedField):  # its text has no values
             return type(error).__name__
         return text_of(describe(error), MAX_ERROR).replace("\0", "\\x00")
 
@@ -221,17 +231,17 @@ class Delivery:
         }
 
     def _report_failure(self, tries: int, error: str) -> None:
-        office, kind = self._activation.durables.posts, self._activation.kind.name
-        office.failures[kind] += 1
-        office.report(
+        poller, kind = self._activation.durables.posts, self._activation.kind.name
+        poller.failures[kind] += 1
+        poller.report(
             "post_failed", logging.WARNING, kind, **self._fields(tries, error)
         )
 
     def _report_set_aside(self, tries: int, error: str) -> None:
         activation, post = self._activation, self._post
-        office, kind = activation.durables.posts, activation.kind.name
-        office.failures[kind] += 1
-        office.report(
+        poller, kind = activation.durables.posts, activation.kind.name
+        poller.failures[kind] += 1
+        poller.report(
             "post_set_aside", logging.ERROR, kind, **self._fields(tries, error)
         )
         handler = event_of(post.data)
@@ -241,5 +251,5 @@ class Delivery:
 
 
 def counts_as_try(error: BaseException) -> bool:
-    """Return whether a post is at fault, and not a deploy that is under way."""
+    """Return whether an error counts against the post; those of a deploy do not."""
     return not isinstance(error, (NewerState, RenamedField))

@@ -1,13 +1,16 @@
-"""`Inbox`: reads the posts of one entity, and gives each a turn.
+"""`Inbox`: reads the posts of one entity, and delivers each in a turn.
 
-    wake ──► read ──► a step for each post ──► their commit ──► read again, or end
+    wake-up ──► read ──► a turn for each post ──► their commit ──► read again, or end
 
-An inbox exists only while there is work. It reads only when its earlier turns are
-committed, so no read returns a post that it has taken.
+An inbox exists only while its entity has posts to deliver. It reads again only after
+its earlier turns are committed, so no read returns a post that it has already
+delivered.
 
-An overdue post may have ended the last host. Counting each try first would take a commit for
-each post. So only the first is counted, and that commit marks the others as begun. If the
-host dies then, the next one finds the marks, and counts each of these tries.
+If the first read finds overdue posts, one of them may have killed the previous host.
+Counting every try in advance would cost one commit for each post. So the inbox counts
+only the first try in advance, and the same commit flags the other posts as `BEGUN`. If
+this host dies too, the next one sees the flags, and counts each of those tries in
+advance.
 """
 
 from __future__ import annotations
@@ -18,34 +21,31 @@ from typing import TYPE_CHECKING, Final
 from clusterkit.entities.durable.posts.delivery import Delivery
 from clusterkit.entities.durable.posts.parts import POSTPONED_NEW
 from clusterkit.entities.durable.posts.post import AT_ONCE, BEGUN, SECOND
+from clusterkit.store.store_clock import StoreClock
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.entities.durable.posts.post import Post
-    from clusterkit.entities.durable.posts.reads import Page
+    from clusterkit.entities.durable.posts.reads import PostPage
     from clusterkit.entities.durable.turn import Turn
 
 OVERDUE: Final = 1.5 * SECOND
-"""A post that is so old in the first read may have ended the last host of its entity."""
+"""The age from which a post in the first read may have killed the previous host."""
 
 
 class Inbox:
-    """Delivers posts to one run of an entity. It begins to read at once.
-
-    Args:
-        activation: The entity, which runs.
-    """
+    """Delivers posts to one activation. It requests its first read when it is created."""
 
     def __init__(self, activation: DurableActivation) -> None:
         self._activation = activation
-        self._office = activation.durables.posts
+        self._poller = activation.durables.posts
         self._posts: deque[Post] = deque()
-        self._steps = 0
+        self._queued_turns = 0
         self._has_read = False
-        self._is_overdue = False  # and the posts are not marked yet
-        self._ahead = 0.0  # of the node's clock
+        self._is_overdue = False  # until the posts are flagged as `BEGUN`
+        self._clock = StoreClock()
         self._may_have_more = False
-        self._office.read_for(self)
+        self._poller.read_for(self)
 
     def __repr__(self) -> str:
         return f"<Inbox of {self._activation.name} posts={len(self._posts)}>"
@@ -54,79 +54,77 @@ class Inbox:
         """Note that the store may have posts that the last read has missed."""
         self._may_have_more = True
 
-    def now(self) -> int:
-        """Return the store's time, counted on from the last read."""
-        return round(self._activation.runtime.now() * SECOND + self._ahead)
-
     def begin_read(self) -> tuple[str, str]:
         """Return the kind and the key for a query that begins now."""
         self._may_have_more = False
         return self._activation.kind.name, self._activation.key
 
     def end(self) -> None:
-        """Deliver nothing more. A later wake-up or look makes a new inbox."""
+        """Stop delivering. The activation creates a new inbox when it is woken again."""
         self._posts.clear()
         if self._activation.inbox is self:
             self._activation.inbox = None
 
-    def take(self, page: Page) -> None:
-        """Queue the posts that a query has returned, unless they have to wait."""
+    def take(self, page: PostPage) -> None:
+        """Queue the posts of a read, unless this host backs off from the entity."""
         if self._activation.inbox is not self:
             return
-        if self._office.contention.left(self._activation.name):
+        if self._poller.contention.left(self._activation.name):
             self.end()
             return
         self._is_overdue = not self._has_read and any(
             page.now - post.posted > OVERDUE for post in page.posts
         )
         self._has_read = True
-        self._ahead = page.now - self._activation.runtime.now() * SECOND
+        self._clock.update(page.now)
         self._posts.extend(page.posts)
         # A post that has failed comes first, and others may wait behind it.
         if page.is_full or (page.posts and page.posts[0].due != AT_ONCE):
             self.wake()
         if not page.posts:
-            self._go_on()
-        elif not self._steps:  # `hold_back` may have left some
-            self._queue_steps()
+            self._read_again_or_end()
+        elif not self._queued_turns:  # turns for posts that were held back may remain
+            self._queue_turns()
 
-    def _queue_steps(self) -> None:
-        """Queue as many posts as messages wait, so that neither starves the other."""
-        self._steps = min(len(self._posts), self.share())
-        for _ in range(self._steps):
-            self._activation.queue_step(self._step)
+    def _queue_turns(self) -> None:
+        """Queue one post for each waiting message, so that neither starves the other."""
+        self._queued_turns = min(len(self._posts), self.share())
+        for _ in range(self._queued_turns):
+            self._activation.queue_step(self._deliver_next)
 
     def share(self) -> int:
-        """Return how many posts may follow the messages that wait now."""
+        """Return how many posts may be queued behind the messages in the mailbox."""
         return max(1, len(self._activation.mailbox.queue))
 
-    async def _step(self) -> None:
+    async def _deliver_next(self) -> None:
         activation = self._activation
-        self._steps -= 1
+        self._queued_turns -= 1
         if not self._posts:
             return
         post = self._posts.popleft()
         delivery = Delivery(
-            activation, self._office.refunded(activation.name, post), self.now
+            activation,
+            self._poller.with_released_tries(activation.name, post),
+            self._clock.now,
         )
         turn = await delivery.run(
-            counts_first=self.is_suspect(post), with_count=self._mark
+            counts_first=self.is_suspect(post), with_count=self._flag_as_begun
         )
         if turn is None:
             return
-        if delivery.comes_again:
+        if delivery.will_retry:
             self.hold_back(post.sender)
         if not self._posts:
-            turn.after_commit(self._go_on)
-        elif not self._steps:
-            self._queue_steps()
+            turn.after_commit(self._read_again_or_end)
+        elif not self._queued_turns:
+            self._queue_turns()
         activation.end(turn)
 
     def is_suspect(self, post: Post) -> bool:
-        """Return whether a post may end the process, so that its try must count first."""
+        """Return whether a post may kill the process, so that its try is counted first."""
         return self._is_overdue or post.has_begun or post.due != AT_ONCE
 
-    def _mark(self, turn: Turn) -> None:
+    def _flag_as_begun(self, turn: Turn) -> None:
         for post in self._posts if self._is_overdue else ():
             if post.due == AT_ONCE and not post.has_begun:
                 turn.add(POSTPONED_NEW, (AT_ONCE, post.id, AT_ONCE, post.tries, BEGUN))
@@ -136,8 +134,8 @@ class Inbox:
         """Leave the later posts of a sender in the store, behind one that has failed."""
         self._posts = deque(post for post in self._posts if post.sender != sender)
 
-    def _go_on(self) -> None:
+    def _read_again_or_end(self) -> None:
         if self._may_have_more:
-            self._office.read_for(self)
+            self._poller.read_for(self)
         else:
             self.end()

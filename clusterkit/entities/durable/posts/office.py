@@ -1,11 +1,15 @@
-"""`PostOffice`: tells the receivers on one host that the store has posts for them.
+"""`PostPoller`: wakes the entities of one host for which the store has posts.
 
-A sender's host wakes the receiver after the commit. That may fail, so each host also looks
-at the store each second, and wakes the keys that it owns. It claims nothing: waking an
-entity twice only costs a read.
+The sender's host wakes the receiver after the commit. That wake-up may be lost, so each
+host also polls the store every second, and wakes the receivers that it owns. It takes
+no lease on them, since waking an entity twice only costs a read.
 
-A look reads a bounded number of posts. It asks which are due, and takes one step of a scan
-that counts them all. If more may be due, a faster scan runs beside the looks.
+A poll reads a bounded number of posts. It asks which posts are due, and reads one page
+of a slow scan that counts all posts for the metrics. If more posts may be due than a
+poll can read, a faster scan runs beside the polls.
+
+The poller also batches the reads of the inboxes, limits the backlog of each receiver,
+and remembers the tries that must not count against their posts.
 """
 
 from __future__ import annotations
@@ -46,55 +50,54 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("clusterkit.entities")
 
-LOOK: Final = 1.0
-"""Seconds between two looks at the store."""
+POLL_INTERVAL: Final = 1.0
+"""Seconds between two polls of the store."""
 
 SCAN_PAUSE: Final = 0.05
-"""Least seconds between two steps of the scan for due posts."""
+"""Minimum seconds between two pages of the scan for due posts."""
 
 MAX_COUNTED: Final = 100
-"""Most backlogs that one look counts anew."""
+"""Maximum number of backlogs that one poll recounts."""
 
 MAX_BACKLOG: Final = 10_000
-"""Posts for one receiver from which on calls cannot add more."""
+"""Number of waiting posts at which a receiver refuses further posts from calls."""
 
 MAX_READERS: Final = 256
-"""Receivers that share one query for their posts."""
+"""Maximum number of inboxes that share one query for their posts."""
 
 READ_BYTES: Final = 2 * MIB
 """Bytes after which that query takes no further post."""
 
 
 class PostOffice:
-    """Finds posts for the durable entities of a host.
-
-    Args:
-        host: The host; its node has a store.
-        tables: Creates the table of posts.
+    """Polls the store for posts to the durable entities of a host, and wakes them.
 
     Attributes:
         failures: Tries that have failed on this host, by the receiver's kind.
-        contention: The receivers that take no post on this host for now.
+        contention: The receivers from which this host backs off after a failed commit.
     """
 
     def __init__(self, host: EntityHost, tables: Tables) -> None:
         self.failures: Counter[str] = Counter()
         self.contention = Contention(host.runtime)
-        self._lost: dict[str, dict[int, int]] = {}  # true tries, by receiver and post
-        self._counted: dict[Delivery, None] = {}
+        # By receiver and post: the tries that it had before its commit failed.
+        self._tries_before_loss: dict[str, dict[int, int]] = {}
+        self._running_tries: dict[Delivery, None] = {}
         self._host = host
         self._tables = tables
         self._runtime = host.runtime
         self._database = host.store.database()
         self._readers: list[Inbox] = []
         self._has_readers = trio.lowlevel.ParkingLot()
-        self._census = scan.Scan(skips=False)
+        self._counting_scan = scan.Scan(skips=False)
         self._is_scanning = False
         self._totals: dict[tuple[str, str], float] = {}  # by kind and metric
         self._next_totals: dict[tuple[str, str], float] = {}
         self._counts: Counter[str] = Counter()
-        self._to_count: dict[str, None] = {}
-        self._depths: dict[str, scan.Depth] = {}  # of the receivers in `_lost`
+        self._to_recount: dict[str, None] = {}
+        self._depths: dict[
+            str, scan.Depth
+        ] = {}  # of the receivers in `_tries_before_loss`
         self._to_wake: deque[str] = deque()
         self._overdue: set[str] = set()
         self._unsent: dict[str, dict[str, None]] = {}  # receivers, by their owner
@@ -112,7 +115,7 @@ class PostOffice:
         self._readers.append(inbox)
 
     async def _serve_reads(self) -> None:
-        """The inboxes that ask during one query share the next."""
+        """Read posts in batches: the inboxes that ask during one query share the next."""
         most, size = MAX_READERS, READ_BYTES
         while True:
             if not self._readers:
@@ -149,14 +152,14 @@ class PostOffice:
             )
 
     def count(self, name: str) -> None:
-        """Add a post that a turn has sent to the backlog, until that is counted anew."""
+        """Add a post to the estimate of its receiver's backlog, until the next recount."""
         self._counts[name] += 1
         if _is_long(self._counts[name]):
-            self._to_count[name] = None
+            self._to_recount[name] = None
 
     def uncount(self, name: str) -> None:
         """Take back `count` for a turn that is undone."""
-        if self._counts[name]:  # a look may have come in between
+        if self._counts[name]:  # a poll may have reset it meanwhile
             self._counts[name] -= 1
 
     def samples(self, kind: str) -> Iterator[tuple[str, float]]:
@@ -170,38 +173,42 @@ class PostOffice:
         if (more := self._throttle.due(event, kind)) is not None:
             log(logger, level, event, **fields, **more)
 
-    # Tries that do not count.
+    # Tries that do not count against their post.
 
     def note_loss(self, name: str, post: Post) -> None:
-        """Remember the tries of a post before a lost race or an outage."""
-        self._lost.setdefault(name, {})[post.id] = post.tries
-        self._to_count[name] = None
+        """Remember the tries of a post whose commit has met a conflict or an outage."""
+        self._tries_before_loss.setdefault(name, {})[post.id] = post.tries
+        self._to_recount[name] = None
 
     def note_win(self, name: str, post: Post) -> None:
-        """Forget the losses of a post whose try is committed."""
+        """Forget the failed commits of a post, now that a try is committed."""
         self.contention.win(name)
-        if name in self._lost:
-            self._lost[name].pop(post.id, None)
+        if name in self._tries_before_loss:
+            self._tries_before_loss[name].pop(post.id, None)
 
-    def refunded(self, name: str, post: Post) -> Post:
-        """Return a post with the tries that it had before this host lost a race or the store."""
-        tries = self._lost[name].get(post.id) if name in self._lost else None
+    def with_released_tries(self, name: str, post: Post) -> Post:
+        """Return a post with the tries that it had before its commit failed here."""
+        tries = (
+            self._tries_before_loss[name].get(post.id)
+            if name in self._tries_before_loss
+            else None
+        )
         return post if tries is None else post._replace(tries=min(tries, post.tries))
 
     @contextmanager
-    def refunding(self, delivery: Delivery) -> Iterator[None]:
-        """Let a shutdown take back the counted try whose handler runs in the block."""
+    def releasing_at_shutdown(self, delivery: Delivery) -> Iterator[None]:
+        """Let a shutdown release a try that was counted first, while the block runs."""
         if self._runtime.ending is not None:
             delivery.refund()
-        self._counted[delivery] = None
+        self._running_tries[delivery] = None
         try:
             yield
         finally:
-            del self._counted[delivery]
+            del self._running_tries[delivery]
 
     def refund_tries(self) -> None:
-        """Let the shutdown of this host use up no try of the posts that run now."""
-        for delivery in self._counted:
+        """Release the tries that are running, so that the shutdown does not use them up."""
+        for delivery in self._running_tries:
             delivery.refund()
 
     # Wake-ups.
@@ -254,27 +261,28 @@ class PostOffice:
         kind = name.partition("/")[0]
         self.report("posts_wait", logging.WARNING, kind, entity=name, error=error)
 
-    # The look.
+    # Polling.
 
     def until_due(self, transaction: Transaction) -> float:
         """Return the seconds until a receiver here can take a post; see `ClockUser`."""
         tries = reads.next_tries(transaction)
-        serves, rests = self._starter.serves, self.contention.left
+        serves, backoff_left = self._starter.serves, self.contention.left
         return min(
-            (wait for n, wait in tries if serves(n) and not rests(n)), default=inf
+            (wait for n, wait in tries if serves(n) and not backoff_left(n)),
+            default=inf,
         )
 
     def clock_skipped(self, seconds: float) -> None:
-        """Look at the store at once; see `ClockUser`."""
+        """Poll the store at once; see `ClockUser`."""
         self._sleep.cancel()
 
     async def run(self) -> None:
-        """Look for due posts, until cancelled."""
+        """Poll for due posts until cancelled."""
         self._database.add_clock_user(self)
         self._runtime.spawn(self._serve_reads)
         await self._host.discovery.complete.wait()
         while True:
-            self._sleep = trio.move_on_after(LOOK)
+            self._sleep = trio.move_on_after(POLL_INTERVAL)
             try:
                 await self.look()
             except StoreError as error:
@@ -283,13 +291,13 @@ class PostOffice:
                 await trio.sleep_forever()
 
     async def look(self) -> None:
-        """Wake the receivers of due posts that this host owns, and go on counting."""
+        """Wake this host's receivers of due posts, and update the counts of backlogs."""
         await self._tables.prepare()
-        census = self._census
+        counting_scan = self._counting_scan
         (due, is_all), rows = await self._database.read_in_background(
-            lambda transaction: (scan.due(transaction), census.read(transaction))
+            lambda transaction: (scan.due(transaction), counting_scan.read(transaction))
         )
-        self._add_up(backlogs := census.advance(rows))
+        self._update_metrics(backlogs := counting_scan.advance(rows))
         names = dict.fromkeys([*due, *(b.name for b in backlogs if b.is_due)])
         if is_all:
             self._starter.keep_rests(names)
@@ -297,16 +305,16 @@ class PostOffice:
             self._is_scanning = True
             self._runtime.spawn(self._scan_for_due)
         self._wake_owned(names)
-        self._wake_overdue([name for name, age in due.items() if age >= LOOK])
-        await self._count_anew()
+        self._wake_overdue([name for name, age in due.items() if age >= POLL_INTERVAL])
+        await self._recount()
 
     async def _scan_for_due(self) -> None:
         """Wake all receivers of due posts, as fast as this host starts them."""
-        steps = scan.Scan(skips=True, kinds=self._host.kinds)
+        due_scan = scan.Scan(skips=True, kinds=self._host.kinds)
         try:
-            while not steps.is_done:
-                rows = await self._database.read_in_background(steps.read)
-                self._wake_owned(b.name for b in steps.advance(rows) if b.is_due)
+            while not due_scan.is_done:
+                rows = await self._database.read_in_background(due_scan.read)
+                self._wake_owned(b.name for b in due_scan.advance(rows) if b.is_due)
                 await trio.sleep(SCAN_PAUSE)
                 while self._starter.queued > scan.STEP:  # noqa: ASYNC110
                     await trio.sleep(SCAN_PAUSE)
@@ -318,12 +326,12 @@ class PostOffice:
         for name in filter(self._owns, names):
             self.wake_here(name)
 
-    def _add_up(self, backlogs: list[scan.Backlog]) -> None:
-        """Add a step of the census to the metrics, which change at its end."""
+    def _update_metrics(self, backlogs: list[scan.Backlog]) -> None:
+        """Add a page of the counting scan to the metrics; publish them after the last."""
         totals = self._next_totals
         for backlog in backlogs:
             if _is_long(backlog.waiting):
-                self._to_count[backlog.name] = None
+                self._to_recount[backlog.name] = None
             if self._owns(backlog.name):
                 kind = backlog.name.partition("/")[0]
                 for metric, value, join in (
@@ -332,39 +340,42 @@ class PostOffice:
                     ("post_oldest_seconds", backlog.age, max),
                 ):
                     totals[kind, metric] = join(totals.get((kind, metric), 0), value)
-        if self._census.is_done:
-            self._census = scan.Scan(skips=False)
+        if self._counting_scan.is_done:
+            self._counting_scan = scan.Scan(skips=False)
             self._totals, self._next_totals = totals, {}
             long = {name: n for name, n in self._counts.items() if _is_long(n)}
             self._counts = Counter(long)
-            self._to_count |= dict.fromkeys(long)
+            self._to_recount |= dict.fromkeys(long)
 
-    async def _count_anew(self) -> None:
-        """Count the backlogs that are long, and those that a rival may be taking."""
-        if not (names := list(islice(self._to_count, MAX_COUNTED))):
+    async def _recount(self) -> None:
+        """Recount the long backlogs, and those that another host may be delivering."""
+        if not (names := list(islice(self._to_recount, MAX_COUNTED))):
             return
         query = partial(scan.depths, names, MAX_BACKLOG)
         depths = await self._database.read_in_background(query)
         for name, depth in zip(names, depths, strict=True):
-            del self._to_count[name]
+            del self._to_recount[name]
             self._counts[name] = depth.waiting
-            if name in self._lost:
-                self._follow_rival(name, depth)
-            if name in self._lost or depth.waiting >= MAX_BACKLOG:
-                self._to_count[name] = None
+            if name in self._tries_before_loss:
+                self._extend_backoff(name, depth)
+            if name in self._tries_before_loss or depth.waiting >= MAX_BACKLOG:
+                self._to_recount[name] = None
 
-    def _follow_rival(self, name: str, depth: scan.Depth) -> None:
-        """Go on backing off while another host takes the posts, until none is left."""
+    def _extend_backoff(self, name: str, depth: scan.Depth) -> None:
+        """Keep backing off while another host delivers the posts, until none is left."""
         if depth.has_moved_since(self._depths.pop(name, depth)):
             self.contention.extend(name)
         if depth.waiting:
             self._depths[name] = depth
         else:
-            del self._lost[name]
+            del self._tries_before_loss[name]
             self.contention.win(name)
 
     def _wake_overdue(self, overdue: list[str]) -> None:
-        """Wake once the receivers of other hosts that lag; an older release looks seldom."""
+        """Wake the receivers on other hosts whose posts are overdue, one time each.
+
+        A host of an older release polls less often.
+        """
         known, self._overdue = self._overdue, set(overdue)
         for name in overdue:
             if name in known or self._owns(name):
@@ -379,8 +390,8 @@ def _is_long(waiting: int) -> bool:
 
 
 async def send_wake_ups(runtime: Runtime, owner: str, names: list[str]) -> None:
-    """Wake receivers on a host. If that fails, its next look finds their posts."""
+    """Wake receivers on a host. If that fails, its next poll finds their posts."""
     with suppress(ClusterError):
         for start in range(0, len(names), MAX_KEYS):
             batch = names[start : start + MAX_KEYS]
-            await runtime.call(owner, ENTITIES, "wake", (batch,), {}, LOOK)
+            await runtime.call(owner, ENTITIES, "wake", (batch,), {}, POLL_INTERVAL)

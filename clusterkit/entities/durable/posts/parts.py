@@ -1,7 +1,8 @@
-"""The statements by which posts join a commit.
+"""The SQL statements that write, delete and postpone posts as part of a commit.
 
-The sender's commit writes a post into the rows of its receiver, and the receiver's commit
-deletes it with the handler's changes. Each takes effect once, and so does the post.
+The sender's commit writes a post into the rows of its receiver. The receiver's commit
+deletes it, together with the handler's changes. Each commit takes effect exactly once,
+and so does the post.
 """
 
 from __future__ import annotations
@@ -43,20 +44,22 @@ _POSTPONED_COLUMNS: Final = {
 POSTPONED_NEW: Final = Part(
     "postponed_new", _POSTPONED_COLUMNS, f"{_POSTPONE} and kept.due = given.due"
 )
-"""Gives a post that has not failed before the time of its next try, or sets it aside.
-With anything but one value for `due`, PostgreSQL may read the whole backlog."""
+"""Sets the time of the next try of a post that has not failed before, or sets it aside.
+It compares `due` with a single value; otherwise PostgreSQL may read the whole
+backlog."""
 
 POSTPONED: Final = Part(
     "postponed",
     _POSTPONED_COLUMNS,
     f"{_POSTPONE} and kept.due between {HURRIED} and given.due",
 )
-"""The same for a post that has failed. An operator may have hurried it since it was read."""
+"""The same for a post that has failed before. An operator may have changed its `due` to
+`HURRIED` since it was read."""
 
 _IS_CLEARED: Final = f"(found.sender = given.name or found.due = {SET_ASIDE})"
 
 CLEARED: Final = Part(
-    "cleared",  # SQLite runs parts in the order of their names, so `POSTED` comes later
+    "cleared",  # SQLite runs the statements in the order of their names: `POSTED` later
     {"name": str},
     f"delete from ck_post where {given_ctids('ck_post', also=_IS_CLEARED)}",  # noqa: S608
     sqlite=f"""delete from ck_post where id in (select found.id from given

@@ -27,8 +27,8 @@ SET_ASIDE: Final = 1 << 62
 """Values of `due`. Any other is the time of the next try of a post that has failed."""
 
 HURRIED: Final = 1
-"""The time that an operator gives a next try. It has always come, and unlike `AT_ONCE`
-it holds back the later posts of the sender."""
+"""The `due` of a post that an operator wants retried now. This time is always in the
+past. Unlike `AT_ONCE`, it holds back the later posts of the same sender."""
 
 BEGUN: Final = ""
 """The `error` of an overdue post that a host may have begun without counting its try."""
@@ -41,10 +41,10 @@ class Post(NamedTuple):
     """A post, as its receiver has read it.
 
     Attributes:
-        id: Rises with each post that the store takes, so it orders those of a sender.
+        id: Rises with each post that is written, so it orders those of a sender.
         due: `AT_ONCE`, or the time of its next try.
         sender: The entity that has posted it, or else the node or client.
-        posted: When the store has taken it.
+        posted: When it was written.
         tries: Tries that have failed, or whose end the store has not seen.
         data: Its message.
         has_begun: Whether its `error` is `BEGUN`.

@@ -1,7 +1,8 @@
-"""The queries that read the posts of some receivers.
+"""The queries that read the next posts of given receivers.
 
-A post that has failed holds back the other posts of its sender to that receiver. So each
-sender has at most one such post for a receiver, beside those that are set aside.
+A post that has failed holds back the later posts of its sender to that receiver. So
+each sender has at most one failed post for a receiver, apart from those that are set
+aside.
 """
 
 from __future__ import annotations
@@ -22,30 +23,30 @@ if TYPE_CHECKING:
     from clusterkit.store.engine import Row, Transaction
 
 PAGE: Final = 200
-"""Most new posts in one read for a receiver. As many that have failed may join them."""
+"""Maximum number of new posts, and of failed ones, in one read for a receiver."""
 
 PAGE_BYTES: Final = 256 * 1024
 """Bytes after which a read takes no further post for a receiver."""
 
 POST_OVERHEAD_BYTES: Final = 512
-"""What a post adds to the size of a query beside its data, so that small ones count."""
+"""Bytes that each post counts beside its data, so that tiny posts fill a query, too."""
 
 FARTHEST: Final = 2 * LONGEST_PAUSE * SECOND
-"""A try that is further ahead was planned before the store's clock was set back."""
+"""A try that is further in the future was scheduled before the store's clock was set back."""
 
-_HAS_COME: Final = f"not between {{wall}} + 1 and {{wall}} + {FARTHEST}"
+_IS_DUE: Final = f"not between {{wall}} + 1 and {{wall}} + {FARTHEST}"
 _OF_KEY: Final = "from ck_post where kind = <kind> and key = <key>"
 HAS_FAILED: Final = f"due between 1 and {SET_ASIDE - 1}"
 _COLUMNS: Final = "id, due, sender, posted, tries, data, error"
 
-# Always from the head: commits land out of the order of ids, so a cursor would skip some.
+# Each read starts at the oldest post. Ids are not committed in order, so a cursor would skip.
 # Posts that have failed come first and have a limit of their own, so no backlog starves them.
 _HEAD: Final = f"""
 select id, due, sender, posted, tries, data,
   coalesce(error = '{BEGUN}', false) as has_begun, before from (
   select *, sum(length(data)) over (order by due = 0, due, id) - length(data) as before
   from (
-    select * from (select {_COLUMNS} {_OF_KEY} and {HAS_FAILED} and due {_HAS_COME}
+    select * from (select {_COLUMNS} {_OF_KEY} and {HAS_FAILED} and due {_IS_DUE}
       order by due, id limit {PAGE}) as failed
     union all
     select * from (select {_COLUMNS} {_OF_KEY} and due = 0
@@ -77,7 +78,7 @@ select kind, key, max(due) - {{wall}} from ck_post where due < {SET_ASIDE}
 group by kind, key, sender"""  # noqa: S608
 
 
-class Page(NamedTuple):
+class PostPage(NamedTuple):
     """The posts that a receiver can take, in their order.
 
     Attributes:
@@ -93,10 +94,10 @@ class Page(NamedTuple):
 
 def pages(
     receivers: Sequence[tuple[str, str]], size: int, transaction: Transaction
-) -> list[Page]:
-    """Return the next posts of each kind and key, until they have `size` bytes together.
+) -> list[PostPage]:
+    """Return a page of posts for each receiver, until the pages total `size` bytes.
 
-    So the result may end before the last receiver. It has at least the first.
+    The result may therefore end before the last receiver. It always has the first.
     """
     found: Iterable[list[Row]]
     if transaction.dialect.engine == "sqlite":
@@ -118,13 +119,13 @@ def pages(
         data = sum(len(post.data) for post in posts)
         size -= data + POST_OVERHEAD_BYTES * len(posts)
         is_full = len(posts) >= PAGE or data >= PAGE_BYTES or size <= 0
-        result.append(Page(posts, rows[0][0] if rows else 0, is_full))
+        result.append(PostPage(posts, rows[0][0] if rows else 0, is_full))
         if size <= 0:
             break
     return result
 
 
 def next_tries(transaction: Transaction) -> list[tuple[str, float]]:
-    """Return receivers, each with the seconds until it can take the post of one sender."""
+    """Return for each sender and receiver: the receiver, and the seconds until a try."""
     rows = transaction.execute(_NEXT_TRIES)
     return [(f"{kind}/{key}", wait / SECOND) for kind, key, wait in rows]

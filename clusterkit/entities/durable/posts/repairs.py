@@ -1,8 +1,8 @@
 """What an operator does with posts: list them, retry them, and drop those set aside.
 
-These changes need no turn. No entity reads a post that is set aside. One that is retrying
-has the error `NO_END` from before its handler runs until the try is committed. It is left
-alone for that time, because the commit finds its row by `due`.
+These changes need no turn, because no entity reads a post that is set aside. While a
+failed post is being tried again, its row has the error `NO_END`. Such a row is not
+changed, because the commit of the try finds it by its `due`.
 
 A post that is retried keeps its id, its sender's role and its metadata.
 """
@@ -40,8 +40,8 @@ _CHANGES: Final = {
     "drop": f"delete from ck_post {_ONE_SET_ASIDE}",  # noqa: S608
 }
 
-# A time that comes within two seconds stays. Its receiver may have read the post, and a
-# host of the previous release would not find the row again.
+# A try that is due within two seconds keeps its time. Its receiver may have read the post
+# already, and a host of the previous release would not find a row whose `due` has changed.
 _HURRY: Final = f"""
 update ck_post set tries = 0, due = case
   when due between {{wall}} + {2 * SECOND} and {{wall}} + {2 * LONGEST_PAUSE * SECOND}
@@ -51,7 +51,7 @@ where kind = :kind and key = :key and due between {HURRIED} and {SET_ASIDE - 1}
 
 
 class Selection(NamedTuple):
-    """Which posts are meant. None stands for any.
+    """A filter for posts. A field that is None matches every post.
 
     Attributes:
         kind: The receiver's kind.
@@ -78,12 +78,12 @@ _CONDITIONS: Final = {
 
 
 def select(
-    which: Selection, limit: int, transaction: Transaction
+    selection: Selection, limit: int, transaction: Transaction
 ) -> list[dict[str, Any]]:
     """Return the oldest posts of a selection, without their arguments."""
     if not exists(transaction, "post"):
         return []
-    condition, given = _condition(which)
+    condition, given = _condition(selection)
     rows = transaction.execute_by_index(_PAGE.format(condition), limit=limit, **given)
     return [
         {
@@ -109,14 +109,14 @@ def is_under_way(post: dict[str, Any]) -> bool:
     return (post["state"], post["error"]) == ("retrying", NO_END)
 
 
-def count_left(action: str, which: Selection, transaction: Transaction) -> int:
-    """Return how many posts of a selection are retrying, and beyond an action's reach."""
+def count_left(action: str, selection: Selection, transaction: Transaction) -> int:
+    """Return how many selected posts are retrying, and cannot take the action now."""
     if not exists(transaction, "post"):
         return 0
-    condition, given = _condition(which._replace(least_due=AT_ONCE + 1))
+    condition, given = _condition(selection._replace(least_due=AT_ONCE + 1))
     if action == "retry":
         condition, given["no_end"] = f"{condition} and error = :no_end", NO_END
-    statement = _RETRYING.format(f"{condition} and {_due(which)} < :set_aside")
+    statement = _RETRYING.format(f"{condition} and {_due(selection)} < :set_aside")
     return int(
         transaction.execute_by_index(statement, set_aside=SET_ASIDE, **given)[0][0]
     )
@@ -136,12 +136,14 @@ def change(
     return changed
 
 
-def _condition(which: Selection) -> tuple[str, dict[str, Any]]:
+def _condition(selection: Selection) -> tuple[str, dict[str, Any]]:
     """Return the SQL for a selection, and its parameters."""
-    given = {n: value for n, value in which._asdict().items() if value is not None}
-    return " and ".join(_CONDITIONS[name] for name in given).format(_due(which)), given
+    given = {n: value for n, value in selection._asdict().items() if value is not None}
+    return " and ".join(_CONDITIONS[name] for name in given).format(
+        _due(selection)
+    ), given
 
 
-def _due(which: Selection) -> str:
-    """Return the column as the primary key has it, or else as the other index does."""
-    return "due + 0" if which.key is None else "due"
+def _due(selection: Selection) -> str:
+    """Return the expression for `due` that lets the query use the right index."""
+    return "due + 0" if selection.key is None else "due"

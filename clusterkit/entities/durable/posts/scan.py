@@ -1,7 +1,9 @@
-"""The queries that find receivers. Each reads a bounded number of posts.
+"""The queries that find the receivers of posts. Each reads a bounded number of rows.
 
-No index tells a blocked post from one that can be taken: both have `due = 0`. So `due` is
-complete only while there are few of either, and a `Scan` takes over from there.
+A post is blocked while an earlier post of its sender waits for a retry. No index tells
+it from a post that can be delivered, since both have `due = 0`. So the query `due`
+finds all receivers only while there are few such posts. Otherwise a `Scan` pages
+through the table.
 """
 
 from __future__ import annotations
@@ -18,10 +20,10 @@ if TYPE_CHECKING:
     from clusterkit.store.engine import Row, Transaction
 
 STEP: Final = 1000
-"""Most posts that one query reads."""
+"""Maximum number of posts that one query reads."""
 
 NEWEST: Final = 200
-"""Least posts of a long backlog that a scan reads before it may skip the others."""
+"""Minimum number of posts of a long backlog that a scan reads before it skips the rest."""
 
 _DUE: Final = f"""
 select kind, key, posts, {{wall}} - oldest, latest > 0 or not exists (
@@ -43,7 +45,7 @@ _FIRST_ROWS: Final = _ROWS.replace("<where>", "")
 _NEXT_ROWS: Final = _ROWS.replace(
     "<where>", "where (kind, key, due, id) < (:kind, :key, :due, :id)"
 )
-# SQLite does not seek by a rowid within a row value, and steps over equal ones for `<`.
+# SQLite does not seek by a rowid within a row value, and reads all equal rows for `<`.
 _NEXT_ROWS_IN_SQLITE: Final = f"""
 select * from ({_ROWS.replace("<where>", "where kind = :kind and key = :key and due = :due and id < :id")})
 union all
@@ -63,7 +65,7 @@ class Depth(NamedTuple):
     first: int
 
     def has_moved_since(self, earlier: Depth) -> bool:
-        """Return whether a host has taken some of its posts."""
+        """Return whether a host has delivered some of the posts since an earlier count."""
         return self.waiting < earlier.waiting or self.first > earlier.first
 
 
@@ -89,11 +91,11 @@ class Backlog:
 
 
 class Scan:
-    """One pass over the posts of all receivers, a step at a time.
+    """One pass over the posts of all receivers, a page at a time.
 
     Args:
         skips: Whether it reads only the newest posts of a long backlog.
-        kinds: If given, it leaves any other kind after one step.
+        kinds: If given, it skips the rest of any other kind after one page.
 
     Attributes:
         is_done: Whether it has reached the end.
@@ -104,13 +106,13 @@ class Scan:
         self._skips = skips
         self._kinds = kinds
         self._after: Row | None = None
-        self._open: list[Backlog] = []  # the one that the next step may continue
+        self._open: list[Backlog] = []  # the one that the next page may continue
 
     def __repr__(self) -> str:
         return f"<Scan after {self._after}>"
 
     def read(self, transaction: Transaction) -> list[Row]:
-        """Return the rows of the next step, for `advance`."""
+        """Return the rows of the next page, for `advance`."""
         if self._after is None:
             return transaction.execute_by_index(_FIRST_ROWS)
         is_sqlite = transaction.dialect.engine == "sqlite"
@@ -120,7 +122,7 @@ class Scan:
         )
 
     def advance(self, rows: list[Row]) -> list[Backlog]:
-        """Take the rows of a step, and return the backlogs that are complete now."""
+        """Take the rows of a page, and return the backlogs that are complete now."""
         found = self._open
         for kind, key, due, _, sender, posted, now in rows:
             name = f"{kind}/{key}"
@@ -149,7 +151,7 @@ class Scan:
 
 
 def due(transaction: Transaction) -> tuple[dict[str, float], bool]:
-    """Return receivers that can take a post, with its age; and whether these are all."""
+    """Return the receivers of due posts with the oldest's age, and whether that is all."""
     rows = transaction.execute_by_index(_DUE)
     ages: dict[str, float] = {}
     for kind, key, _, age, is_due in rows:

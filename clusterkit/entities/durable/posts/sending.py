@@ -1,7 +1,8 @@
-"""Adds a post to a turn: to that of its sender, or to one of its receiver.
+"""Sends a post by adding its row to a turn.
 
-A post from outside is a call to the receiver, whose turn only writes the row. Middleware
-sees neither turn as the post; it sees the delivery.
+The post of a durable entity joins that entity's turn. Any other sender calls the
+receiver, and a turn of the receiver only writes the row. Middleware sees a post when it
+is delivered, and not in either of these turns.
 """
 
 from __future__ import annotations
@@ -69,22 +70,23 @@ def accept_post(turn: Turn, record: Record, origin: Any) -> None:
 
 def _add(turn: Turn, receiver: str, sender: str, content: Content) -> None:
     activation = turn.activation
-    office = activation.durables.posts
+    poller = activation.durables.posts
     if is_bounded(turn):
-        office.expect_room(receiver, content.event)
+        poller.expect_room(receiver, content.event)
     kind, _, key = receiver.partition("/")
     turn.add(POSTED, (kind, key, sender, content.encode(activation.host.store)))
-    office.count(receiver)
-    turn.after_undo(partial(office.uncount, receiver))
+    poller.count(receiver)
+    turn.after_undo(partial(poller.uncount, receiver))
     turn.after_commit(
-        partial(office.wake if len(turn.rows) <= SLICE else office.wake_soon, receiver)
+        partial(poller.wake if len(turn.rows) <= SLICE else poller.wake_soon, receiver)
     )
 
 
 def is_bounded(turn: Turn) -> bool:
     """Return whether a full backlog refuses the posts of a turn.
 
-    Only a caller can wait and try again. Two full entities must still drain each other.
+    Only the turn of a call is refused, because only a caller can wait and try again.
+    Two entities with full backlogs must still be able to handle each other's posts.
     """
     record = turn.record
     return turn.is_call and record is not None and record[m.EVENT] != REMIND

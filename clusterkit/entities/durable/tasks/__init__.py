@@ -1,6 +1,10 @@
-"""The tasks of durable entities: they follow the turns, and may have marks in the store.
+"""The tasks of durable entities. They start and end with the commits of their entity.
 
-A turn changes only the `marks` of tasks, and `keeper` begins and ends the tasks after
-the commit. A load resumes the marks with the turn of `init`. `finder` starts the
-entities that have marks. An attempt may wait in `pauses`, or for another host in `takeover`.
+A turn only changes the `task_record` of a task, and `durable_tasks` starts or stops the
+task after the commit. The record of a durable task is a row in the store. An entity
+that is loaded resumes its recorded tasks with the turn of `init`, and `task_recovery`
+starts the entities that have such rows.
+
+`takeover` holds an attempt back while another host runs the task. `attempt_release`
+keeps a shutdown from using up attempts.
 """

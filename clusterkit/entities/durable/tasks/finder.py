@@ -1,29 +1,34 @@
-"""`Finder`: keeps the entities of one kind running on their owner while they have marks.
+"""`TaskRecovery`: keeps an entity running on its owner while it has task records.
 
-A mark has no lease, so a task that runs costs the store nothing. A host remembers the
-entities that have ended with marks. For all else it sweeps through the table: at once when
-it starts or the hosts change, and otherwise one page at a time, however many marks there are.
+A task record has no lease, so a running task costs the store nothing. A host remembers
+the entities that have ended on it with unfinished tasks, and starts them again. It
+finds all other records by sweeping the table. A sweep reads the whole table at once
+when the host starts or the set of hosts changes. Otherwise it pauses between pages, so
+its load on the store does not depend on the number of records.
 """
 
 from __future__ import annotations
 
 import logging
 from functools import partial
+from math import inf
 from typing import TYPE_CHECKING, Final, cast as typed
 
 import trio
 
 from clusterkit.entities.durable.starter import Starter
-from clusterkit.entities.durable.tasks.pauses import Pauses
 from clusterkit.entities.durable.tasks.takeover import Takeover
 from clusterkit.errors import StoreError
 from clusterkit.logs import LogThrottle, log
 from clusterkit.runtime.faults import describe
 
 if TYPE_CHECKING:
+    from collections.abc import Callable, Hashable
+
     from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.entities.durable.host import DurableHost
     from clusterkit.entities.durable.tasks.marks import Mark
+    from clusterkit.entities.host import EntityHost
     from clusterkit.entities.kind import Kind
     from clusterkit.errors import NotSaved
     from clusterkit.store.engine import Row, Transaction
@@ -31,11 +36,11 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.entities")
 
 PAGE: Final = 1000
-"""Marks in one query."""
+"""Number of task records that one query reads."""
 
 PAUSE: Final = 5.0
 IDLE_PAUSE: Final = 30.0
-"""Seconds between two pages; the second number while the kind has no marks."""
+"""Seconds between two pages; `IDLE_PAUSE` applies while the kind has no records."""
 
 RETRY: Final = 1.0
 """Seconds between two tries to start an entity, or to read a page."""
@@ -47,17 +52,55 @@ select key, id, name from ck_task where kind = :kind and (key, id) > (:key, :id)
 order by key, id limit :page"""
 
 
-class Finder:
-    """Finds the marks of one kind that no entity on this host holds, but one should.
+class RetryTimers:
+    """Timers for the durable tasks that wait for their next attempt.
 
-    Args:
-        durables: What the durable entities of the host share.
-        kind: A kind with durable tasks.
+    They belong to the host, so a pause continues while its entity restarts. They follow
+    a simulation that skips time.
+    """
+
+    def __init__(self, host: EntityHost) -> None:
+        self._runtime = host.runtime
+        self._scopes: set[trio.CancelScope] = set()
+        self._callbacks: dict[Hashable, Callable[[], None]] = {}
+        host.store.database().add_clock_user(self)
+
+    def __repr__(self) -> str:
+        return f"<RetryTimers of {len(self._scopes)} tasks>"
+
+    def start(self, key: Hashable, pause: float, callback: Callable[[], None]) -> None:
+        """Call a function after a pause. A running pause with this key keeps its end."""
+        if key not in self._callbacks:
+            scope = trio.CancelScope(deadline=trio.current_time() + pause)
+            self._scopes.add(scope)
+            self._runtime.spawn(self._wait, key, scope)
+        self._callbacks[key] = callback
+
+    async def _wait(self, key: Hashable, scope: trio.CancelScope) -> None:
+        with scope:
+            await trio.sleep_forever()
+        self._scopes.remove(scope)
+        self._callbacks.pop(key)()
+
+    def until_due(self, transaction: Transaction) -> float:
+        """Return the seconds until the next pause ends; see `ClockUser`."""
+        first = min((scope.deadline for scope in self._scopes), default=inf)
+        return first - trio.current_time()
+
+    def clock_skipped(self, seconds: float) -> None:
+        """Shorten the pauses."""
+        for scope in self._scopes:
+            scope.deadline -= seconds
+
+
+class Finder:
+    """Starts the entities of one kind that have task records, and should run on this host.
 
     Attributes:
-        pauses: Those of its tasks.
-        takeover: Holds them back after a lost race.
-        unrecorded: By entity, the marks whose attempts have ended here, unrecorded.
+        retry_timers: The timers of the tasks that wait for their next attempt.
+        takeover: Holds tasks back after another host has won a conflict of commits.
+        unrecorded: By entity, the ids of the records whose attempts have ended on this
+            host, although it could not commit that.
     """
 
     def __init__(self, durables: DurableHost, kind: Kind) -> None:
@@ -65,12 +108,12 @@ class Finder:
         self._kind = kind
         self._runtime = runtime = durables.host.runtime
         self._starter = Starter(durables.host, self._report_wait)
-        self._held: dict[tuple[str, int], int] = {}  # with the last sweep that saw each
+        self._held: dict[tuple[str, int], int] = {}  # the last sweep that saw each
         self._sweeps = 0
         self._rows = PAGE  # expected in the next page
         self._wanted: dict[str, None] = {}
         self.unrecorded: dict[str, set[int]] = {}
-        self.pauses = Pauses(durables.host)
+        self.retry_timers = RetryTimers(durables.host)
         self.takeover = Takeover(durables, kind, self._wanted.__contains__)
         self._is_trying = False
         self._hosts_changed = trio.Event()
@@ -81,37 +124,37 @@ class Finder:
 
     # What entities report.
 
-    def note(self, name: str, mark: int, *, held: bool) -> None:
-        """Note that a running entity has a mark, or has it no longer."""
+    def note(self, name: str, record: int, *, held: bool) -> None:
+        """Note whether a running entity holds the task record with this id."""
         if held:
-            self._held[name, mark] = self._sweeps
+            self._held[name, record] = self._sweeps
         else:
-            self._held.pop((name, mark), None)
+            self._held.pop((name, record), None)
 
     def restart(self, name: str) -> None:
-        """Start an entity again that has ended with marks, wherever it belongs."""
+        """Restart an entity that has ended with task records, on whichever host owns it."""
         self._want_later(name)
         if self._runtime.router.owner(name) != self._runtime.name:
             self._try(name)
 
     def started(self, name: str) -> None:
-        """Note that an entity runs, and has taken in its marks."""
+        """Note that an entity runs, and has loaded its task records."""
         self._wanted.pop(name, None)
 
     def resumed(self, name: str) -> None:
-        """Note that an entity has no marks, or that they are another host's."""
+        """Forget an entity, since it has no task records or belongs to another host."""
         self.unrecorded.pop(name, None)
         self.started(name)
 
     def report_unknown(self, name: str, task: str) -> None:
-        """Log that an entity has a mark for which its class has no durable task."""
+        """Log that an entity has a record for which its class has no durable task."""
         remedy = "it waits for a host whose class has it; self.delete() removes it"
         self._report("task_unknown", entity=name, task=task, remedy=remedy)
 
-    def report_refused(self, name: str, mark: Mark, error: Exception) -> None:
+    def report_refused(self, name: str, record: Mark, error: Exception) -> None:
         """Log that a task waits for a class that can read its arguments."""
-        fields = {"entity": name, "task": mark.label, "error": describe(error)}
-        self._report("tasks_wait", mark.spec.name, **fields)
+        fields = {"entity": name, "task": record.label, "error": describe(error)}
+        self._report("tasks_wait", record.spec.name, **fields)
 
     def report_random_id(self, name: str, task: str) -> None:
         """Log that a durable task has used the `message_id` of a `run.turn()`."""
@@ -143,7 +186,7 @@ class Finder:
             self._runtime.spawn(self._try_regularly)
 
     async def _try_regularly(self) -> None:
-        """The pause keeps a task that crashes its entity from spinning."""
+        """Retry the starts. The pause keeps a task that crashes its entity from spinning."""
         while self._wanted:
             await trio.sleep(RETRY)
             for name in list(self._wanted):
@@ -159,14 +202,14 @@ class Finder:
             activation.queue_step(partial(self._check, durable))
             self.started(name)
         elif owner not in {None, self._runtime.name}:
-            # If the wake-up is lost, the owner's sweep finds the marks.
+            # If the wake-up is lost, the owner's sweep finds the records.
             self._durables.posts.wake(name)
             self.resumed(name)
         elif not self.takeover.is_waiting(name):
             self._starter.start(name)
 
     async def _check(self, activation: DurableActivation) -> None:
-        """Run an empty turn, which ends the entity if another node has changed its marks."""
+        """Commit an empty turn. That ends the entity if another node has changed it."""
 
         def restart_after(error: NotSaved | None) -> None:
             if error is not None:
@@ -181,18 +224,18 @@ class Finder:
     async def run(self) -> None:
         """Sweep until cancelled."""
         self._runtime.spawn(self._follow_hosts)
-        # A lone host owns all keys, and would start every task of the others again.
+        # Until it has joined, a host owns all keys, and would start the others' tasks.
         await self._durables.host.discovery.wait_until_joined()
         self._hosts_changed.set()
         poll = self._durables.host.poll
         while True:
-            if hurries := self._hosts_changed.is_set():
+            if is_urgent := self._hosts_changed.is_set():
                 self._hosts_changed = trio.Event()
-            has_marks = await self._sweep(hurries=hurries)
-            if hurries:  # a host that is gone may have had a commit under way
+            has_records = await self._sweep(is_urgent=is_urgent)
+            if is_urgent:  # a host that is gone may have had a commit under way
                 until = trio.current_time() + PAUSE
             else:
-                until = poll.next_time(PAUSE if has_marks else IDLE_PAUSE)
+                until = poll.next_time(PAUSE if has_records else IDLE_PAUSE)
             with trio.move_on_at(until):
                 await self._hosts_changed.wait()
 
@@ -205,24 +248,25 @@ class Finder:
                 self.takeover.end_all()
             self._hosts_changed.set()
 
-    async def _sweep(self, *, hurries: bool) -> bool:
-        """Compare the table with the marks that are held; return whether there are any.
+    async def _sweep(self, *, is_urgent: bool) -> bool:
+        """Compare the table with the records that are held; return whether it has any.
 
-        A sweep that does not hurry gives way to one that does.
+        Unless it is urgent, a sweep pauses between pages. It then ends early if the
+        hosts change, so that an urgent one can begin.
         """
         self._sweeps += 1
         page = await self._read(_FIRST)
-        has_marks = bool(page)
+        has_records = bool(page)
         self._compare(page)
         while len(page) == PAGE:
-            if not hurries:
+            if not is_urgent:
                 with trio.move_on_at(self._durables.host.poll.next_time(PAUSE)):
                     await self._hosts_changed.wait()
                     return True
             page = await self._read(page[-1][:2])
             self._compare(page)
         self._want([name for (name, _), n in self._held.items() if n < self._sweeps])
-        return has_marks
+        return has_records
 
     async def _read(self, after: Row) -> list[Row]:
         query = partial(_page, self._kind.name, after)

@@ -1,10 +1,13 @@
-"""`DurableTasks`: ties the tasks of one run of a durable entity to its commits.
+"""`DurableTasks`: ties the tasks of one activation to its commits.
 
-    start ──commit──► the method runs ──► the hook, as a turn ──commit──► no mark
+    start ──commit──► the method runs ──► the hook, as a turn ──commit──► no record
 
-A turn only changes marks, and an undo takes that back. The runs follow what is committed.
-The marks of one name and key form a line: a task begins when the one before it is over.
-An attempt is opened, and so counted, only when nothing but its commit holds it back.
+A turn only changes task records, and undoing the turn restores them. Tasks start and
+stop when such a change is committed.
+
+The records with the same task name and key form a queue: a task begins when the one
+before it is over. An attempt is *open* from the turn that counts it until a turn notes
+its end. It is opened only when it has nothing left to wait for but that turn's commit.
 """
 
 from __future__ import annotations
@@ -26,7 +29,7 @@ from clusterkit.entities.durable.tasks.marks import (
     progress_of,
     rows_for,
 )
-from clusterkit.entities.durable.tasks.parts import UNMARKED
+from clusterkit.entities.durable.tasks.parts import DELETE_RECORD
 from clusterkit.entities.durable.tasks.task_turn import DurableTaskTurn
 from clusterkit.entities.durable.turn import Turn
 from clusterkit.entities.retry_pause import LONGEST_PAUSE
@@ -52,64 +55,67 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.entities")
 
 MAX_LINE: Final = 1000
-"""Most marks of one name and key. Each hook takes a commit, but many starts share one."""
+"""Maximum number of records with the same task name and key. The queue can grow,
+because each hook takes a commit of its own, while many starts share one."""
 
 
 class DurableTasks(Tasks):
-    """The tasks of one instance of a durable entity, and the `Source` of their rows.
+    """The tasks of one activation. It also supplies their rows to each commit.
 
     Attributes:
         activation: The entity.
-        marks_of_runs: The mark of each run that is not finished.
+        records_of_runs: The record of each run that is not finished.
     """
 
     def __init__(self, activation: DurableActivation, server: GenServer) -> None:
         super().__init__(activation, server)
         self.activation = activation
-        self._lines: dict[str, dict[str, list[Mark]]] = {}  # by name and key
-        self.marks_of_runs: dict[Run, Mark] = {}
+        self._queues: dict[str, dict[str, list[Mark]]] = {}  # by name and key
+        self.records_of_runs: dict[Run, Mark] = {}
         self._changes: dict[Turn, dict[Mark, Progress | None]] = {}
-        self._strays: list[int] = []  # the ids of rows that this class has no task for
+        self._unknown_ids: list[int] = []  # of rows for which the class has no task
         self._last_id = 0
         self._is_closing = False
-        self._waiting_version: int | None = None  # of the load, while it stands by
+        # The version that was loaded, while the tasks are left to another host.
+        self._standby_version: int | None = None
 
     @property
-    def _finder(self) -> Finder:
+    def _recovery(self) -> Finder:
         return self.activation.durables.finders[self.activation.kind.name]
 
     def has_marks(self) -> bool:
         """Return whether a task was started, and its end is not committed."""
-        return any(self._lines.values())
+        return any(self._queues.values())
 
     def is_working(self) -> bool:
         """Return whether a task that has not crashed runs, or awaits its commit or hook."""
         return any(not run.is_cut and not run.is_reported for run in self.runs) or any(
-            not m.spec.durable and m.run is None and m.is_running for m in self._marks()
+            not m.spec.durable and m.run is None and m.is_running
+            for m in self._records()
         )
 
-    def _marks(self) -> Iterator[Mark]:
-        for lines in self._lines.values():
-            for line in lines.values():
-                yield from line
+    def _records(self) -> Iterator[Mark]:
+        for queues in self._queues.values():
+            for queue in queues.values():
+                yield from queue
 
-    def _line(self, spec: TaskSpec, key: str) -> list[Mark]:
-        return self._lines.get(spec.name, {}).get(key, [])
+    def _queue_of(self, spec: TaskSpec, key: str) -> list[Mark]:
+        return self._queues.get(spec.name, {}).get(key, [])
 
-    def _latest_mark(self, spec: TaskSpec, key: str) -> Mark | None:
-        line = self._line(spec, key)
-        return line[-1] if line and line[-1].is_running else None
+    def _latest_record(self, spec: TaskSpec, key: str) -> Mark | None:
+        queue = self._queue_of(spec, key)
+        return queue[-1] if queue and queue[-1].is_running else None
 
     # What the code of the entity uses.
 
     def is_running(self, spec: TaskSpec, key: str) -> bool:
         """Return whether the turns so far have started a task, and not ended it."""
-        return self._latest_mark(spec, key) is not None
+        return self._latest_record(spec, key) is not None
 
     def keys(self, spec: TaskSpec) -> tuple[str, ...]:
         """Return the keys for which `is_running` holds."""
-        lines = self._lines.get(spec.name, {})
-        return tuple(key for key, line in lines.items() if line[-1].is_running)
+        queues = self._queues.get(spec.name, {})
+        return tuple(key for key, queue in queues.items() if queue[-1].is_running)
 
     async def start(
         self, spec: TaskSpec, key: str, args: Sequence[Any], kwargs: Mapping[str, Any]
@@ -118,9 +124,9 @@ class DurableTasks(Tasks):
         activation = self.activation
         turn = activation.open_turn(self.server, f"self.{spec.name}.start()")
         self.require_startable(spec, key)
-        if len(line := self._line(spec, key)) >= MAX_LINE:
+        if len(queue := self._queue_of(spec, key)) >= MAX_LINE:
             raise TaskRunning(
-                f"{len(line)} cancelled runs of the task {line[0].label} wait for their "
+                f"{len(queue)} cancelled runs of the task {queue[0].label} wait for their "
                 "hooks; start and cancel it less often"
             )
         arguments: bytes | Arguments = args, kwargs
@@ -131,19 +137,19 @@ class DurableTasks(Tasks):
         elif args or kwargs:
             turn.shares_state = True
         self._last_id = max(self._last_id + 1, activation.durables.tables.now())
-        mark = Mark(spec, key, self._last_id, arguments)
-        self._add(mark)
-        turn.after_undo(partial(self._drop, mark))
-        self._change(turn, mark, Progress(is_new=spec.attempts < ATTEMPTS))
-        self._open_next(turn, line or [mark])
+        record = Mark(spec, key, self._last_id, arguments)
+        self._add(record)
+        turn.after_undo(partial(self._drop, record))
+        self._change(turn, record, Progress(is_new=spec.attempts < ATTEMPTS))
+        self._open_next(turn, queue or [record])
 
     async def cancel(self, spec: TaskSpec, key: str) -> None:
         """Let the cancellation of a task join the turn; see `KeyedTask.cancel`."""
         turn = self.activation.open_turn(self.server, f"self.{spec.name}.cancel()")
-        mark = self._latest_mark(spec, key)
-        if mark is not None and mark.progress is not None:
-            self._change(turn, mark, mark.progress.cancelled())
-            self._open_next(turn, self._line(spec, key))
+        record = self._latest_record(spec, key)
+        if record is not None and record.progress is not None:
+            self._change(turn, record, record.progress.cancelled())
+            self._open_next(turn, self._queue_of(spec, key))
 
     def turn(self, run: Run) -> DurableTaskTurn:
         """Return the block of `run.turn()`."""
@@ -151,43 +157,45 @@ class DurableTasks(Tasks):
 
     def clear(self, turn: Turn) -> None:
         """Remove all tasks with the commit of a turn. Their hooks do not run."""
-        for mark in self._marks():
-            if mark.progress is not None:
-                self._change(turn, mark, None)
-        for stray in self._strays:
-            turn.add(UNMARKED, (stray,))
+        for record in self._records():
+            if record.progress is not None:
+                self._change(turn, record, None)
+        for unknown_id in self._unknown_ids:
+            turn.add(DELETE_RECORD, (unknown_id,))
 
     def move_volatile(self, old: Turn, new: Turn) -> None:
-        """Let the tasks that are not durable begin with another turn than their own."""
+        """Move the starts of the tasks that are not durable from one turn to another."""
         changes = self._changes.get(old, {})
-        for mark in [mark for mark in changes if not mark.spec.durable]:
-            self._change(new, mark, changes.pop(mark))
+        for record in [record for record in changes if not record.spec.durable]:
+            self._change(new, record, changes.pop(record))
 
     def forget(self, turn: Turn) -> None:
         """Forget the tasks that a turn has started, since it will never be committed."""
-        for mark in self._changes.pop(turn, ()):
-            self._drop(mark)
+        for record in self._changes.pop(turn, ()):
+            self._drop(record)
 
-    # Marks in turns and commits.
+    # Task records in turns and commits.
 
-    def _add(self, mark: Mark) -> None:
-        self._lines.setdefault(mark.spec.name, {}).setdefault(mark.key, []).append(mark)
+    def _add(self, record: Mark) -> None:
+        self._queues.setdefault(record.spec.name, {}).setdefault(record.key, []).append(
+            record
+        )
 
-    def _drop(self, mark: Mark) -> None:
-        line = self._line(mark.spec, mark.key)
-        line.remove(mark)
-        if not line:
-            del self._lines[mark.spec.name][mark.key]
+    def _drop(self, record: Mark) -> None:
+        queue = self._queue_of(record.spec, record.key)
+        queue.remove(record)
+        if not queue:
+            del self._queues[record.spec.name][record.key]
 
-    def _change(self, turn: Turn, mark: Mark, progress: Progress | None) -> None:
+    def _change(self, turn: Turn, record: Mark, progress: Progress | None) -> None:
         if turn not in self._changes:
             self._changes[turn] = {}
             turn.after_undo(partial(self._changes.pop, turn))
             turn.after_commit(partial(self._confirm, turn))
-        self._changes[turn][mark] = progress
-        turn.after_undo(partial(setattr, mark, "progress", mark.progress))
-        mark.progress = progress
-        if mark.spec.durable:
+        self._changes[turn][record] = progress
+        turn.after_undo(partial(setattr, record, "progress", record.progress))
+        record.progress = progress
+        if record.spec.durable:
             turn.add_source(self)
 
     def take_rows(self, turns: Sequence[Turn]) -> Mapping[Part, Sequence[Row]]:
@@ -198,86 +206,101 @@ class DurableTasks(Tasks):
         return rows_for(changes)
 
     def _confirm(self, turn: Turn) -> None:
+        """Start and cancel tasks, now that the changes of a turn are committed."""
         changes = self._changes.pop(turn)
-        for mark, progress in changes.items():
-            mark.confirmed, mark.is_removed = progress, progress is None
-            if mark.spec.durable:
-                self._finder.note(self.activation.name, mark.id, held=bool(progress))
-                self._finder.unrecorded.pop(self.activation.name, None)
-            if mark.run is not None and progress is None:
-                mark.run.cut()
-            elif mark.run is not None and progress and progress.state == CANCELLED:
-                mark.run.cancel()
-        for mark in changes:
-            self._advance(mark)
+        for record, progress in changes.items():
+            record.confirmed, record.is_removed = progress, progress is None
+            if record.spec.durable:
+                self._recovery.note(
+                    self.activation.name, record.id, held=bool(progress)
+                )
+                self._recovery.unrecorded.pop(self.activation.name, None)
+            if record.run is not None and progress is None:
+                record.run.cut()
+            elif record.run is not None and progress and progress.state == CANCELLED:
+                record.run.cancel()
+        for record in changes:
+            self._advance(record)
 
     # Attempts.
 
-    def _open_next(self, turn: Turn, line: Sequence[Mark]) -> None:
-        """Let the next attempt in a line join a turn, unless it has to wait."""
-        for mark in line:
-            if (progress := mark.progress) is None:
+    def _open_next(self, turn: Turn, queue: Sequence[Mark]) -> None:
+        """Open the next attempt of a queue in a turn, unless it has to wait."""
+        for record in queue:
+            if (progress := record.progress) is None:
                 continue
-            stands_by = mark.spec.durable and self._waiting_version is not None
-            if progress.is_open or stands_by or (mark.is_refused and mark.is_running):
+            is_on_standby = record.spec.durable and self._standby_version is not None
+            if (
+                progress.is_open
+                or is_on_standby
+                or (record.is_refused and record.is_running)
+            ):
                 return
-            opened = progress.resumed(mark.spec.attempts)
+            opened = progress.resumed(record.spec.attempts)
             if opened is None:
-                self._change(turn, mark, None)
-                turn.after_commit(partial(self._report_lost, mark, "has not ended"))
+                self._change(turn, record, None)
+                turn.after_commit(partial(self._report_lost, record, "has not ended"))
                 continue
-            mark.has_failed |= progress.is_paused
+            record.has_failed |= progress.is_paused
             pause = progress.pause(self.activation.runtime.kernel.rng)
             if pause and opened.state == progress.state:
-                turn.after_commit(partial(self._pause, mark, progress, pause))
+                turn.after_commit(partial(self._pause, record, progress, pause))
             else:
-                self._change(turn, mark, opened)
-                mark.is_attempted = True
+                self._change(turn, record, opened)
+                record.is_attempted = True
             return
 
-    def _pause(self, mark: Mark, progress: Progress, pause: float) -> None:
+    def _pause(self, record: Mark, progress: Progress, pause: float) -> None:
         if not progress.attempt:  # it has waited since its start, on any host
-            pause -= max(self.activation.durables.tables.now() - mark.id, 0) / 1e6
-        key = self.activation.name, attempt_of(mark.id, progress)
-        self._finder.pauses.start(key, pause, partial(self._queue, self._wake, mark))
+            pause -= max(self.activation.durables.tables.now() - record.id, 0) / 1e6
+        key = self.activation.name, attempt_of(record.id, progress)
+        self._recovery.retry_timers.start(
+            key, pause, partial(self._queue_turn, self._wake, record)
+        )
 
-    def _wake(self, turn: Turn, mark: Mark) -> None:
-        if mark.progress is not None and not mark.progress.is_open:
-            mark.progress = mark.progress._replace(is_paused=False)
-            self._open_next(turn, self._line(mark.spec, mark.key))
+    def _wake(self, turn: Turn, record: Mark) -> None:
+        if record.progress is not None and not record.progress.is_open:
+            record.progress = record.progress._replace(is_paused=False)
+            self._open_next(turn, self._queue_of(record.spec, record.key))
 
-    def _queue(self, change: Callable[..., None], *args: object) -> None:
+    def _queue_turn(self, change: Callable[..., None], *args: object) -> None:
         """Call a function with a turn of its own, between two messages."""
 
-        async def step() -> None:
+        async def run_turn() -> None:
             turn = self.activation.begin()
             change(turn, *args)
             self.activation.end(turn)
 
         if not self._is_closing:
-            self.activation.queue_step(step)
+            self.activation.queue_step(run_turn)
 
     def _open_all(self, turn: Turn) -> None:
-        for lines in self._lines.values():
-            for line in lines.values():
-                self._open_next(turn, line)
+        for queues in self._queues.values():
+            for queue in queues.values():
+                self._open_next(turn, queue)
 
     # What `Takeover` uses.
 
     def has_fenced_rival(self) -> bool:
-        """Return whether it stands by, though its commit has made other hosts stale."""
-        return self._waiting_version not in {None, self.activation.gate.version}
+        """Return whether the entity has committed while its tasks were on standby.
 
-    def go_on(self) -> None:
-        """Take the tasks over, if it stands by."""
-        if self._waiting_version is not None:
-            self._waiting_version = None
-            self._queue(self._open_all)
+        That commit has made the activation on any other host stale.
+        """
+        return self._standby_version not in {None, self.activation.gate.version}
+
+    def take_over(self) -> None:
+        """Take the tasks over, if they were left to another host."""
+        if self._standby_version is not None:
+            self._standby_version = None
+            self._queue_turn(self._open_all)
 
     def heartbeat(self) -> None:
-        """Raise the revision if an attempt is open, also while a slow handler runs."""
+        """Commit an empty turn if a durable task runs, to show that this host is alive.
+
+        It does not wait for a slow handler.
+        """
         if not self._is_closing and any(
-            m.spec.durable for m in self.marks_of_runs.values()
+            m.spec.durable for m in self.records_of_runs.values()
         ):
             turn = Turn(self.activation)
             turn.add_source(self)
@@ -285,22 +308,22 @@ class DurableTasks(Tasks):
 
     # Runs.
 
-    def _advance(self, mark: Mark) -> None:
-        """Forget the marks at the head of a line that are over, and begin the next."""
-        line = self._line(mark.spec, mark.key)
-        while line and line[0].is_removed and line[0].run not in self.runs:
-            self._drop(line[0])
-        if not line or line[0].run is not None or self._is_closing:
+    def _advance(self, record: Mark) -> None:
+        """Forget the records at the head of a queue that are over, and begin the next."""
+        queue = self._queue_of(record.spec, record.key)
+        while queue and queue[0].is_removed and queue[0].run not in self.runs:
+            self._drop(queue[0])
+        if not queue or queue[0].run is not None or self._is_closing:
             return
-        first, progress = line[0], line[0].confirmed
+        first, progress = queue[0], queue[0].confirmed
         if progress is not None and progress.is_open:
             first.run = first.context.run(self._begin, first, progress)
-            self.marks_of_runs[first.run] = first
+            self.records_of_runs[first.run] = first
 
-    def _begin(self, mark: Mark, progress: Progress) -> Run:
-        spec, attempt = mark.spec, progress.attempt
+    def _begin(self, record: Mark, progress: Progress) -> Run:
+        spec, attempt = record.spec, progress.attempt
         if progress.state == CANCELLED:
-            run = Run(self, spec, mark.key, attempt)
+            run = Run(self, spec, record.key, attempt)
             run.outcome, self.runs[run] = "cancelled", None
             run.stopped.set()
             self.stopped(run)
@@ -308,209 +331,215 @@ class DurableTasks(Tasks):
         error: Exception
         if progress.state == RUNNING:
             try:
-                args, kwargs = mark.decode(self.activation.host.store)
+                args, kwargs = record.decode(self.activation.host.store)
             except DecodeError as undecodable:
                 error = undecodable
             else:
                 if attempt > 1:
-                    self._report_restart(mark, attempt)
+                    self._report_restart(record, attempt)
                 if progress.is_new:
-                    self.activation.runtime.spawn(self._note_begun, mark)
-                return self.launch(spec, mark.key, args, kwargs, attempt)
+                    self.activation.runtime.spawn(self._note_begun, record)
+                return self.launch(spec, record.key, args, kwargs, attempt)
         else:
-            error = _gave_up(mark, progress)
+            error = _gave_up(record, progress)
         failing = spec._replace(function=_raise)
-        return self.launch(failing, mark.key, (error,), {}, attempt)
+        return self.launch(failing, record.key, (error,), {}, attempt)
 
-    def _report_restart(self, mark: Mark, attempt: int) -> None:
+    def _report_restart(self, record: Mark, attempt: int) -> None:
         level, reason = logging.INFO, "its entity has moved or started anew"
-        if mark.has_failed:
+        if record.has_failed:
             level, reason = logging.WARNING, "it has crashed, or its host has died"
-        fields = {"entity": self.activation.name, "task": mark.label}
+        fields = {"entity": self.activation.name, "task": record.label}
         log(logger, level, "task_restarted", **fields, attempt=attempt, reason=reason)
 
     def begin_turn(self, event: str) -> Turn:
         """Begin a turn for a task or its hook; the log of a crash names the `event`."""
         return self.activation.begin([STEP, None, event])
 
-    def random_id(self, mark: Mark) -> str:
+    def random_id(self, record: Mark) -> str:
         """Return the `message_id` of a `run.turn()`, with a warning."""
-        self._finder.report_random_id(self.activation.name, mark.spec.name)
+        self._recovery.report_random_id(self.activation.name, record.spec.name)
         return Turn(self.activation).message_id
 
-    async def _note_begun(self, mark: Mark) -> None:
-        """Commit that a method has begun, also while a slow handler runs."""
-        progress = None if self._is_closing else mark.progress
-        if progress and progress.is_new and progress is not mark.refunded:
+    async def _note_begun(self, record: Mark) -> None:
+        """Commit that a task's method has begun. It does not wait for a slow handler."""
+        progress = None if self._is_closing else record.progress
+        if progress and progress.is_new and progress is not record.released_at_shutdown:
             turn = Turn(self.activation)
-            self._change(turn, mark, progress._replace(is_new=False))
+            self._change(turn, record, progress._replace(is_new=False))
             self.activation.gate.add(turn)
 
-    def note_progress(self, turn: Turn, mark: Mark) -> None:
+    def note_progress(self, turn: Turn, record: Mark) -> None:
         """Forget the deaths of earlier hosts, if a turn of the task changes something."""
-        if turn.has_changes and (before := mark.progress) is not None:
-            failures = self._failures(mark, before)
+        if turn.has_changes and (before := record.progress) is not None:
+            failures = self._failures(record, before)
             progress = before._replace(unfinished=1, deaths=0, failures=failures)
             if progress != before:
-                self._change(turn, mark, progress)
-            if mark.spec.durable:
-                note, name = self._finder.takeover.note_progress, self.activation.name
-                turn.after_commit(partial(note, name, self._age(mark)))
+                self._change(turn, record, progress)
+            if record.spec.durable:
+                note, name = self._recovery.takeover.note_progress, self.activation.name
+                turn.after_commit(partial(note, name, self._age(record)))
 
-    def _age(self, mark: Mark) -> float:
-        return self.activation.runtime.now() - mark.run.began if mark.run else 0.0
+    def _age(self, record: Mark) -> float:
+        return self.activation.runtime.now() - record.run.began if record.run else 0.0
 
-    def _failures(self, mark: Mark, progress: Progress) -> int:
+    def _failures(self, record: Mark, progress: Progress) -> int:
         """Return the consecutive failures; a run that outlasts any pause resets them."""
-        return progress.failures if self._age(mark) < LONGEST_PAUSE else 0
+        return progress.failures if self._age(record) < LONGEST_PAUSE else 0
 
-    def note_crash(self, turn: Turn, mark: Mark) -> None:
-        """Count a crash against the attempts of a task, with its turn that is undone."""
-        if mark.progress is not None:
-            progress = mark.progress.crashed()
-            self._change(turn, mark, progress)
+    def note_crash(self, turn: Turn, record: Mark) -> None:
+        """Count a crash against the attempts of a task, in the turn that was undone."""
+        if record.progress is not None:
+            progress = record.progress.crashed()
+            self._change(turn, record, progress)
             if progress is None:
-                turn.after_commit(partial(self._report_lost, mark, "has crashed"))
+                turn.after_commit(partial(self._report_lost, record, "has crashed"))
 
     def needs_turn(self, run: Run) -> bool:
         """Return True, since even a task without a hook ends in a turn."""
         return True
 
     async def report(self, run: Run) -> None:
-        """Run the hook and remove the mark, as one turn."""
-        mark = self.marks_of_runs[run]
-        if (progress := mark.progress) is None:  # the entity was deleted
+        """Run the hook and remove the record, as one turn."""
+        record = self.records_of_runs[run]
+        if (progress := record.progress) is None:  # the entity was deleted
             return
         spec = run.spec
         turn = self.begin_turn(spec.hook or run.name)
         if spec.durable:
-            turn.message_id = partial(message_id, "task", self.activation.name, mark.id)
-        self._change(turn, mark, None)
+            turn.message_id = partial(
+                message_id, "task", self.activation.name, record.id
+            )
+        self._change(turn, record, None)
         if spec.hook is not None:
             hook = getattr(self.server, spec.hook)
             await outcome.run_info(turn, partial(run_method, self.server, hook, run))
         if turn.error is not None:
-            self.note_crash(turn, mark)
+            self.note_crash(turn, record)
         elif spec.durable and run.outcome == "failed" and progress.state != CANCELLED:
-            self._note_retry(turn, mark, progress)
-        self._open_next(turn, self._line(spec, mark.key))
+            self._note_retry(turn, record, progress)
+        self._open_next(turn, self._queue_of(spec, record.key))
         self.activation.end(turn)
 
     def _note_retry(self, turn: Turn, failed: Mark, progress: Progress) -> None:
-        """Pass the failures of a task on, if its hook has started it again."""
-        mark = self._latest_mark(failed.spec, failed.key)
-        if mark is not None and mark.progress is not None:
+        """Carry the count of failures over, if the hook has started its task again."""
+        record = self._latest_record(failed.spec, failed.key)
+        if record is not None and record.progress is not None:
             failures = self._failures(failed, progress)
-            waiting = Progress(failures=failures, is_new=mark.progress.is_new)
-            self._change(turn, mark, waiting.failed())
+            waiting = Progress(failures=failures, is_new=record.progress.is_new)
+            self._change(turn, record, waiting.failed())
 
     def finish(self, run: Run) -> None:
-        """Forget a run, and let the next of its line begin."""
+        """Forget a run, and let the next task of its queue begin."""
         super().finish(run)
-        if (mark := self.marks_of_runs.pop(run, None)) is not None:
-            self._advance(mark)
-            if mark.progress is not None:
-                self._queue(self._after_crash, mark)
+        if (record := self.records_of_runs.pop(run, None)) is not None:
+            self._advance(record)
+            if record.progress is not None:
+                self._queue_turn(self._after_crash, record)
 
-    def _after_crash(self, turn: Turn, mark: Mark) -> None:
-        """End the attempt of a task that has crashed, while the entity goes on for others."""
-        if (progress := mark.progress) is not None:
-            turn.after_commit(partial(setattr, mark, "run", None))
-            ended = progress.released(has_begun=True) if mark.spec.durable else None
-            self._change(turn, mark, ended)
-            self._open_next(turn, self._line(mark.spec, mark.key))
+    def _after_crash(self, turn: Turn, record: Mark) -> None:
+        """End the attempt of a crashed task, while the entity still runs other tasks."""
+        if (progress := record.progress) is not None:
+            turn.after_commit(partial(setattr, record, "run", None))
+            ended = progress.released(has_begun=True) if record.spec.durable else None
+            self._change(turn, record, ended)
+            self._open_next(turn, self._queue_of(record.spec, record.key))
 
-    def _report_lost(self, mark: Mark, what: str) -> None:
+    def _report_lost(self, record: Mark, what: str) -> None:
         self.activation.report_lost(
-            f"its task {mark.label} is dropped: it gave up, and then its hook {what}"
+            f"its task {record.label} is dropped: it gave up, and then its hook {what}"
         )
 
     # Start and end of the entity.
 
     def resume(self, turn: Turn, rows: Sequence[Row]) -> None:
-        """Take in the marks of a load, and let their next attempts join the first turn."""
-        name, finder = self.activation.name, self._finder
-        unrecorded = finder.unrecorded.get(name, ())
-        if finder.takeover.is_waiting(name):
-            self._waiting_version = self.activation.gate.version
-        turn.after_commit(partial(finder.started, name))
+        """Take the loaded task records, and open their next attempts in the first turn."""
+        name, recovery = self.activation.name, self._recovery
+        unrecorded = recovery.unrecorded.get(name, ())
+        if recovery.takeover.is_waiting(name):
+            self._standby_version = self.activation.gate.version
+        turn.after_commit(partial(recovery.started, name))
         for row in sorted(rows):
             id_, task, key, *_, data = row
             self._last_id = id_
             spec = self.server._clusterkit_tasks.get(task)  # noqa: SLF001
             if spec is None or not spec.durable:
-                self._strays.append(id_)
-                finder.report_unknown(name, task)
+                self._unknown_ids.append(id_)
+                recovery.report_unknown(name, task)
                 continue
-            mark = Mark(spec, key, id_, data)
-            mark.is_stored = True
-            mark.progress = progress_of(row).loaded(was_unrecorded=id_ in unrecorded)
-            self._add(mark)
-            finder.note(name, id_, held=True)
-            if mark.is_running:
-                self._check_arguments(mark)
+            record = Mark(spec, key, id_, data)
+            record.is_stored = True
+            record.progress = progress_of(row).loaded(was_unrecorded=id_ in unrecorded)
+            self._add(record)
+            recovery.note(name, id_, held=True)
+            if record.is_running:
+                self._check_arguments(record)
         self._open_all(turn)
 
-    def _check_arguments(self, mark: Mark) -> None:
+    def _check_arguments(self, record: Mark) -> None:
         try:
-            mark.decode(self.activation.host.store, self.activation.kind.retired)
-        except (
-            DecodeError
-        ) as error:  # any other fails the attempt, and the hook sees it
-            mark.is_refused = isinstance(error, RenamedField)
-            if mark.is_refused:
-                self._finder.report_refused(self.activation.name, mark, error)
+            record.decode(self.activation.host.store, self.activation.kind.retired)
+        except DecodeError as error:
+            # Only a renamed field waits. Other errors fail the attempt, and reach the hook.
+            record.is_refused = isinstance(error, RenamedField)
+            if record.is_refused:
+                self._recovery.report_refused(self.activation.name, record, error)
 
     async def close(self, reason: str) -> str:
-        """Cut the tasks and wait for them; see `Tasks.close`."""
+        """Stop the tasks without their hooks, and wait for them; see `Tasks.close`."""
         self._is_closing = True
         reason = await super().close(reason)
         crash = self.activation.crash
         return reason if crash is None else type(crash).__name__
 
     def release(self) -> None:
-        """Commit that the attempts of this run have ended with their host alive."""
+        """Commit that the open attempts have ended in good order, so they do not count."""
         left = [
-            (mark, mark.progress)
-            for mark in self._marks()
-            if mark.spec.durable
-            and mark.progress
-            and mark.progress.is_open
-            and mark.progress is not mark.refunded
+            (record, record.progress)
+            for record in self._records()
+            if record.spec.durable
+            and record.progress
+            and record.progress.is_open
+            and record.progress is not record.released_at_shutdown
         ]
         if left:
             turn = self.activation.begin()
-            for mark, progress in left:
-                self._change(turn, mark, progress.released(has_begun=bool(mark.run)))
+            for record, progress in left:
+                self._change(
+                    turn, record, progress.released(has_begun=bool(record.run))
+                )
             self.activation.end(turn)
 
     def hand_back(self) -> None:
-        """Have the entity started again if it may have marks; the gate is empty."""
+        """Ask `TaskRecovery` to restart the entity if it may have task records.
+
+        The caller makes sure that no turn still waits for its commit.
+        """
         self._is_closing = True
-        for mark in self._marks():
-            mark.run = None  # it holds this object, which would wait for the collector
-        marks = [mark for mark in self._marks() if mark.spec.durable]
-        if not marks:
+        for record in self._records():
+            record.run = None  # breaks a reference cycle with this object
+        records = [record for record in self._records() if record.spec.durable]
+        if not records:
             return
-        name, finder = self.activation.name, self._finder
-        for mark in marks:
-            finder.note(name, mark.id, held=False)
+        name, recovery = self.activation.name, self._recovery
+        for record in records:
+            recovery.note(name, record.id, held=False)
         failure = self.activation.gate.failure
         if failure is not None:
-            ended = [mark.id for mark in marks if mark.is_attempted]
-            finder.unrecorded.setdefault(name, set()).update(ended)
+            ended = [record.id for record in records if record.is_attempted]
+            recovery.unrecorded.setdefault(name, set()).update(ended)
         if isinstance(failure, Stale):
-            own = {attempt_of(m.id, m.confirmed) for m in marks if m.confirmed}
-            finder.takeover.begin(name, own)
-        finder.restart(name)
+            own = {attempt_of(m.id, m.confirmed) for m in records if m.confirmed}
+            recovery.takeover.begin(name, own)
+        recovery.restart(name)
 
 
-def _gave_up(mark: Mark, progress: Progress) -> TaskGaveUp:
+def _gave_up(record: Mark, progress: Progress) -> TaskGaveUp:
     cause = "its host has died in each"
     if progress.crashes:
         cause = f"in {progress.crashes} its own turn or hook has crashed the entity"
     return TaskGaveUp(
-        f"the task {mark.label} has used up its {mark.spec.attempts} attempts: {cause}; "
+        f"the task {record.label} has used up its {record.spec.attempts} attempts: {cause}; "
         "remove the cause that the logs show, and start it again"
     )
 

@@ -1,9 +1,9 @@
-"""`Mark`: a task of a durable entity, from the turn that starts it to that of its hook.
+"""`TaskRecord`: the state of a task, from the turn that starts it to that of its hook.
 
-The mark of a durable task is also a row of `ck_task`. An attempt is committed as unfinished
-before it begins, and a host that ends it in good order takes that back. So only the death
-of a host leaves the count raised. A mark that waits has no open attempt, so a death
-costs it nothing.
+The record of a durable task is also a row of `ck_task`. An attempt is committed as
+unfinished before it begins. A host that ends the attempt in good order releases it,
+which lowers that count again. So only the death of a host uses up an attempt. A task
+that is waiting has no open attempt, so it loses none when its host dies.
 """
 
 from __future__ import annotations
@@ -13,7 +13,11 @@ from struct import Struct
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from clusterkit.actors.tasks import ATTEMPTS, label
-from clusterkit.entities.durable.tasks.parts import MARKED, UNMARKED, UPDATED
+from clusterkit.entities.durable.tasks.parts import (
+    DELETE_RECORD,
+    INSERT_RECORD,
+    UPDATE_RECORD,
+)
 from clusterkit.entities.retry_pause import retry_pause
 from clusterkit.errors import DecodeError
 from clusterkit.wire.renames import Renames, refuse_renamed_keys
@@ -34,19 +38,20 @@ if TYPE_CHECKING:
 RUNNING: Final = "running"
 CANCELLED: Final = "cancelled"
 GAVE_UP: Final = "gave up"
-"""The states of a mark. In the last two only the hook is left to run."""
+"""The states of a record. In the last two only the hook is left to run."""
 
 _COLUMNS: Final = 4
-"""The fields of `Progress` that are columns. The others are the third item of `data`."""
+"""Number of leading fields of `TaskProgress` that are columns. The others, the extras,
+are packed into the third item of the column `data`."""
 
 _EXTRAS: Final = Struct(">II??")
 _PAIR, _TRIPLE, _BYTES = b"\x92", b"\x93", bytes([0xC4, _EXTRAS.size])
-"""The heads of encoded values. The item is spliced in, since a host may be unable to decode
-the arguments before it."""
+"""The encoded headers of arrays of two and three items, and of the extras. The extras are
+spliced in as bytes, since a host may be unable to decode the arguments before them."""
 
 
 class Progress(NamedTuple):
-    """The parts of a mark that change.
+    """The fields of a task record that change.
 
     Attributes:
         state: `RUNNING`, `CANCELLED` or `GAVE_UP`.
@@ -55,7 +60,7 @@ class Progress(NamedTuple):
             changed something.
         crashes: How often its own turns or its hook have crashed the entity. Nothing resets
             this, or a task that commits a turn and then crashes would go on for ever.
-        deaths: Those of `unfinished` that are known to be over.
+        deaths: The unfinished attempts that are known to be over: their host has died.
         failures: Consecutive deaths, crashes and failed starts. Only a long run resets this.
         is_paused: Whether the next attempt follows a failure.
         is_new: Whether its method may not have begun. It then has at least `ATTEMPTS` attempts.
@@ -76,13 +81,17 @@ class Progress(NamedTuple):
         return self.unfinished > self.deaths
 
     def loaded(self, *, was_unrecorded: bool) -> Progress:
-        """Return it with no open attempt; `was_unrecorded` if this host has outlived one."""
+        """Return the progress after a load, at which no attempt is open any more.
+
+        An open attempt counts as a death, unless `was_unrecorded`: it has ended on this
+        host, which could not commit that.
+        """
         deaths = max(self.unfinished - was_unrecorded, 0)
         progress = self.failed() if self.is_open and not was_unrecorded else self
         return progress._replace(unfinished=deaths, deaths=deaths)
 
     def failed(self) -> Progress:
-        """Return it after one more failure."""
+        """Return the progress after one more failure."""
         return self._replace(failures=self.failures + 1, is_paused=True)
 
     def pause(self, rng: Random) -> float:
@@ -91,15 +100,19 @@ class Progress(NamedTuple):
             return 0.0
         pause = retry_pause(self.failures - 1, rng)
         if self.deaths > 1:
-            # Other work may be what kills the hosts, and that has more tries. So these pauses
-            # grow faster, and the one before the fifth attempt outlasts any of that work's.
+            # A post or reminder may be what kills the hosts, and those have more tries. So
+            # these pauses grow faster: the one before the fifth attempt outlasts theirs.
             pause = max(pause, 2 * retry_pause(4 * self.deaths - 6, rng))
         return pause
 
     def resumed(self, attempts: int) -> Progress | None:
-        """Return it for the next attempt; None if the hook has used up its attempts, too."""
-        # Few attempts protect only a method that has begun. One that kills its host at once
-        # stays new, so there is a limit all the same.
+        """Return the progress with the next attempt open.
+
+        Returns None if the task has given up, and its hook has used up its attempts,
+        too.
+        """
+        # A low `attempts` applies only to a method that has begun. A method that kills its
+        # host at once is never recorded as begun, so the default limit applies to it.
         if self.state != RUNNING or self.is_new:
             attempts = max(attempts, ATTEMPTS)
         if self.state == GAVE_UP:
@@ -114,16 +127,20 @@ class Progress(NamedTuple):
         )
 
     def cancelled(self) -> Progress:
-        """Return it after a `cancel`; the attempts of its hook count from here."""
+        """Return the progress after a `cancel`; the attempts of its hook count from here."""
         return Progress(CANCELLED, max(self.attempt, 1), int(self.is_open))
 
     def released(self, *, has_begun: bool) -> Progress:
-        """Return it after an attempt that has ended while its host lives."""
+        """Return the progress after an attempt that has ended while its host lives."""
         attempt = self.attempt - (self.state == RUNNING and not has_begun)
         return self._replace(attempt=attempt, unfinished=self.deaths)
 
     def crashed(self) -> Progress | None:
-        """Return it after a crash of its own; None if its hook has had the last word."""
+        """Return the progress after the task has crashed its entity.
+
+        Returns None if the task had given up already, so that it was the hook's last
+        run.
+        """
         if self.state == GAVE_UP:
             return None
         return self.failed()._replace(crashes=self.crashes + 1, is_new=False)
@@ -142,9 +159,9 @@ def open_attempts(rows: Sequence[Row]) -> set[Row]:
     return {attempt_of(id_, one) for id_, one in every.items() if one.is_open}
 
 
-def attempt_of(mark: int, progress: Progress) -> Row:
-    """Return what tells an attempt from those of other hosts."""
-    return mark, *progress[:_COLUMNS]
+def attempt_of(record: int, progress: Progress) -> Row:
+    """Return a value that tells an attempt from those of other hosts."""
+    return record, *progress[:_COLUMNS]
 
 
 def _has_extras(data: bytes) -> bool:
@@ -162,21 +179,20 @@ def _with_extras(data: bytes, progress: Progress) -> bytes:
 
 
 class Mark:
-    """One start of a task.
+    """The record of one start of a task.
 
     Args:
-        spec: The task.
-        key: Its key.
-        id: Orders the marks of an entity.
+        id: Orders the records of an entity.
         arguments: The column `data` of a durable task; otherwise the values themselves.
 
     Attributes:
-        progress: As the turns so far have left it; None if they have removed the mark.
+        progress: As the turns so far have left it; None if they have removed the record.
         confirmed: As the last commit has left it; None before the first.
-        refunded: The `confirmed` whose attempt a shutdown has taken back in the store.
+        released_at_shutdown: The value of `confirmed` whose attempt a shutdown has
+            released in the store.
         is_removed: Whether its removal is committed.
         is_stored: Whether the store has its row, or a commit with it has begun.
-        is_attempted: Whether this host has opened an attempt, even if that is in doubt.
+        is_attempted: Whether this host has opened an attempt, even if its commit is in doubt.
         has_failed: Whether its attempt on this host follows a failure.
         is_refused: Whether its arguments have a renamed field, so its method must wait.
         context: The context variables for its run.
@@ -196,7 +212,7 @@ class Mark:
         self.arguments = arguments
         self.progress: Progress | None = None
         self.confirmed: Progress | None = None
-        self.refunded: Progress | None = None
+        self.released_at_shutdown: Progress | None = None
         self.is_removed = self.is_stored = self.is_attempted = self.has_failed = False
         self.is_refused = False
         self.context = copy_context()
@@ -218,12 +234,10 @@ class Mark:
     def decode(self, store: Store, retired: Retired | None = None) -> Arguments:
         """Return the arguments of the task.
 
-        Args:
-            store: Decodes them.
-            retired: The kind's retired fields, if another release may have written them.
+        Pass the kind's `retired` fields if another release may have written the record.
 
         Raises:
-            RenamedField: They are loaded, and a value would be lost.
+            RenamedField: A field was renamed, so a value would be lost.
             DecodeError: This node lacks the class of one, or the row is damaged.
         """
         if not isinstance(self.arguments, bytes):
@@ -238,21 +252,27 @@ class Mark:
 
 
 def rows_for(changes: Mapping[Mark, Progress | None]) -> dict[Part, list[Row]]:
-    """Return the rows for all that one commit does to marks; call it once."""
-    rows: dict[Part, list[Row]] = {MARKED: [], UPDATED: [], UNMARKED: []}
-    for mark, progress in changes.items():
-        if not isinstance(before := mark.arguments, bytes):  # it is not durable
+    """Return the rows that write these changes. Call it only one time for a commit."""
+    rows: dict[Part, list[Row]] = {
+        INSERT_RECORD: [],
+        UPDATE_RECORD: [],
+        DELETE_RECORD: [],
+    }
+    for record, progress in changes.items():
+        if not isinstance(before := record.arguments, bytes):  # it is not durable
             continue
         if progress is None:
-            rows[UNMARKED].append((mark.id,))
+            rows[DELETE_RECORD].append((record.id,))
         else:
             columns = progress[:_COLUMNS]
-            data = mark.arguments = _with_extras(before, progress)
-            if mark.is_stored:
-                rows[UPDATED].append(
-                    (mark.id, *columns, b"" if data is before else data)
+            data = record.arguments = _with_extras(before, progress)
+            if record.is_stored:
+                rows[UPDATE_RECORD].append(
+                    (record.id, *columns, b"" if data is before else data)
                 )
             else:
-                rows[MARKED].append((mark.id, mark.spec.name, mark.key, *columns, data))
-        mark.is_stored = progress is not None
+                rows[INSERT_RECORD].append(
+                    (record.id, record.spec.name, record.key, *columns, data)
+                )
+        record.is_stored = progress is not None
     return rows

@@ -1,6 +1,6 @@
-"""The statements by which the marks of durable tasks join a commit or a load.
+"""The SQL statements that load and change the records of durable tasks.
 
-A commit has at most one row for each mark, in one of the three parts.
+A commit has at most one row for each record: an insert, an update or a delete.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ MARKS: Final = Branch(
     _COLUMNS,
     f"select {_NAMES} from ck_task where kind = wanted.kind and key = wanted.key",  # noqa: S608
 )
-"""All marks of an entity."""
+"""All records of an entity."""
 
-MARKED: Final = Part(
+INSERT_RECORD: Final = Part(
     "marked",
     _COLUMNS,
     f"insert into ck_task (kind, key, {_NAMES}) select kind, key, {_NAMES} from given",  # noqa: S608
 )
-"""Writes a new mark."""
+"""Writes a new record."""
 
 _GIVEN_ROWS: Final = given_ctids("ck_task", "id")
 
@@ -33,18 +33,18 @@ _UPDATE: Final = """update ck_task as kept set state = given.state, attempt = gi
   data = case when length(given.data) > 0 then given.data else kept.data end from given
   where kept.kind = given.kind and kept.key = given.key and kept.id = given.id"""
 
-UPDATED: Final = Part(
+UPDATE_RECORD: Final = Part(
     "updated",
     {"id": int, **_PROGRESS, "data": bytes},
     f"{_UPDATE} and kept.{_GIVEN_ROWS}",
     sqlite=_UPDATE,
 )
-"""Changes the state and the counts of a mark; and its `data`, unless that is empty."""
+"""Changes the state and the counts of a record; and its `data`, unless that is empty."""
 
-UNMARKED: Final = Part(
+DELETE_RECORD: Final = Part(
     "unmarked",
     {"id": int},
     f"delete from ck_task where {_GIVEN_ROWS}",  # noqa: S608
     sqlite="delete from ck_task where (kind, key, id) in (select kind, key, id from given)",
 )
-"""Removes a mark."""
+"""Removes a record."""

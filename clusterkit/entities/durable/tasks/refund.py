@@ -1,7 +1,9 @@
-"""A host that shuts down takes back the attempts of all its tasks, in a few statements.
+"""Releases the attempts of all durable tasks of a host that shuts down.
 
-Each entity would do that with its last commit. But there may be no time to stop them all,
-or the process manager may kill the host during the grace.
+An attempt that is released does not count against the task's limit. Each entity would
+release its own with its last commit. But there may be no time to stop all entities, or
+the process manager may kill the host during the grace period. So the host does it for
+all of them, in a few statements.
 """
 
 from __future__ import annotations
@@ -23,11 +25,11 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.entities")
 
 BATCH: Final = 5000
-"""Marks in one statement."""
+"""Task records in one statement."""
 
-# A row changes only while it is as this host has committed it, so a repeat does no harm.
-# A locked row is left to its commit; waiting for that could deadlock.
-_REFUND: Final = {
+# A row changes only if it is as this host has committed it, so a repeat does no harm.
+# A row that a commit has locked is skipped, since waiting for it could deadlock.
+_RELEASE: Final = {
     "postgresql": """
 update ck_task set unfinished = unfinished - 1 where ctid = any (array(select (
     select ctid from ck_task found where found.kind = given.kind and found.key = given.key
@@ -47,33 +49,37 @@ returning kind, key, id""",
 
 
 async def refund_attempts(host: EntityHost) -> None:
-    """Record that the end of this host is no death of the durable tasks that run on it."""
-    owed = [
-        ((tasks.activation.kind.name, tasks.activation.key, mark.id), mark, progress)
+    """Record that the running attempts end with a shutdown, and not with a death."""
+    running = [
+        (
+            (tasks.activation.kind.name, tasks.activation.key, record.id),
+            record,
+            progress,
+        )
         for tasks in host.runtime.registry.tasks.values()
         if isinstance(tasks, DurableTasks)
-        for mark in tasks.marks_of_runs.values()
-        if mark.spec.durable
-        and (progress := mark.confirmed) is not None
+        for record in tasks.records_of_runs.values()
+        if record.spec.durable
+        and (progress := record.confirmed) is not None
         and progress.is_open
-        and progress is not mark.refunded
+        and progress is not record.released_at_shutdown
     ]
-    for start in range(0, len(owed), BATCH):
-        batch = owed[start : start + BATCH]
+    for start in range(0, len(running), BATCH):
+        batch = running[start : start + BATCH]
         given = [(*row, p.attempt, p.unfinished) for row, _, p in batch]
         try:
-            done = await host.store.database().transact(partial(_refund, given))
+            done = await host.store.database().transact(partial(_release, given))
         except StoreError as error:
-            fields = {"n": len(owed) - start, "error": describe(error)}
+            fields = {"n": len(running) - start, "error": describe(error)}
             log(logger, logging.WARNING, "attempts_not_refunded", **fields)
             return
-        for row, mark, progress in batch:
+        for row, record, progress in batch:
             if row in done:
-                mark.refunded = progress
+                record.released_at_shutdown = progress
 
 
-def _refund(given: list[Row], transaction: Transaction) -> set[Row]:
-    template = _REFUND[transaction.dialect.engine]
+def _release(given: list[Row], transaction: Transaction) -> set[Row]:
+    template = _RELEASE[transaction.dialect.engine]
     if transaction.dialect.engine == "sqlite":
         return set(transaction.execute(template, given=to_json(given)))
     names = "kinds", "keys", "ids", "attempts", "counts"

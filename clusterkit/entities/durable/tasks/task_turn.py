@@ -27,13 +27,17 @@ if TYPE_CHECKING:
 
 
 class DurableTaskTurn(TaskTurn):
-    """One turn of a task. `Rejected` undoes it and goes to the task; other errors crash."""
+    """One turn of a task.
+
+    `Rejected` undoes the turn, and is raised in the task. Other errors crash the
+    entity.
+    """
 
     def __init__(self, tasks: DurableTasks, run: Run) -> None:
         super().__init__(run)
         self._tasks = tasks
         self._turn: Turn | None = None
-        self._counts = False
+        self._has_succeeded = False
         self._settled = trio.Event()
 
     async def __aenter__(self) -> None:
@@ -51,34 +55,36 @@ class DurableTaskTurn(TaskTurn):
         await super().__aexit__(kind, error, traceback)
         if error is None or isinstance(error, Rejected):
             await self._tasks.wait(self._settled)
-            if not self._counts:  # the entity starts anew
+            if not self._has_succeeded:  # the entity restarts
                 self.run.cut()
                 raise NoTurn
         if error is not None and error is not raised:
             raise error from error.__cause__  # so that `except Rejected` catches it
 
     def failed(self, error: BaseException) -> None:
-        """Cut the task, unless the error only undoes the turn."""
+        """Stop the task without its hook, unless the error only undoes the turn."""
         if not isinstance(error, Rejected):
             super().failed(error)
 
     async def lend(self) -> None:
-        """Let the block run as a turn, and pass that to the gate."""
+        """Let the block run as a turn of the entity, and queue that turn for its commit."""
         tasks, run = self._tasks, self.run
-        mark = tasks.marks_of_runs.get(run)
-        if mark is None or not mark.is_running:  # its cancellation waits for a commit
+        record = tasks.records_of_runs.get(run)
+        if (
+            record is None or not record.is_running
+        ):  # its cancellation waits for a commit
             self.refuse()
             return
         turn = self._turn = tasks.begin_turn(run.name)
         turn.observe(self._settle)
-        if mark.spec.durable:
-            turn.message_id = partial(tasks.random_id, mark)
+        if record.spec.durable:
+            turn.message_id = partial(tasks.random_id, record)
         await outcome.run_info(turn, self._lend_block)
         if turn.error is None:
-            tasks.note_progress(turn, mark)
+            tasks.note_progress(turn, record)
         else:
-            tasks.note_crash(turn, mark)
-        self._counts = turn.error is None
+            tasks.note_crash(turn, record)
+        self._has_succeeded = turn.error is None
         tasks.activation.end(turn)
 
     async def _lend_block(self) -> None:
@@ -89,5 +95,5 @@ class DurableTaskTurn(TaskTurn):
             outcome.undo(self._turn)
 
     def _settle(self, error: NotSaved | None) -> None:
-        self._counts = self._counts and error is None
+        self._has_succeeded = self._has_succeeded and error is None
         self._settled.set()
