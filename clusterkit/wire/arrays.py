@@ -205,7 +205,7 @@ def _build(content: Any) -> Any:
 
 
 class _Arrays:
-    """Holds the name among the registered classes, as `ndarray` would need an import."""
+    """Stands for `ndarray` among the registered classes, so that numpy is not imported."""
 
 
 register_conversion(_Arrays, NAME, Conversion(payload, lambda data, _: _build(data)))

@@ -21,25 +21,25 @@ if TYPE_CHECKING:
     from clusterkit.wire.fingerprint import Fingerprint
 
 MISSING: Final = object()
-"""Stands for a value that there is not."""
+"""Stands for an absent value, where None is a valid one."""
 
 BESIDE: Final = "="
-"""Begins the keys of values that are no arguments of the constructor. Such keys are no
-names, so a release that does not know them ignores them."""
+"""Begins the key of each value that is not an argument of the constructor. No field can have
+such a name, so a release that does not know the key ignores it."""
 
 FINGERPRINT: Final = BESIDE + "#"
 """The key of the `Fingerprint` of the class."""
 
 
 class Aside:
-    """A value that its receiver can do without.
+    """Wraps a value that the receiver can do without, such as a private attribute.
 
     It is sent as the bytes of its encoding, so a receiver that cannot decode it still
     reads what surrounds it. If it cannot be encoded, None is sent.
 
     Args:
-        value: The value.
-        label: `Class.field`, if instances without the value are not equal.
+        value: The wrapped value.
+        label: `Class.field` for a warning, if leaving the value out makes instances unequal.
     """
 
     __slots__ = ("label", "value")
@@ -50,14 +50,15 @@ class Aside:
 
 
 class Findings:
-    """What was noticed while one stored value was encoded or decoded.
+    """Collects warnings while one stored value is encoded or decoded.
 
     Args:
-        takes_subclasses: Whether subclasses of containers go as their plain values.
+        takes_subclasses: Whether a subclass of a container, such as `Counter`, may be
+            stored as the plain container.
 
     Attributes:
-        made_plain: The names of the subclasses that did.
-        left_out: The labels of the `Aside`s that could not be encoded.
+        made_plain: The names of the subclasses that were stored in that way.
+        left_out: The labels of the optional values that could not be encoded.
         unchecked: The classes that refused values of another version, each with the
             class of its error. The instances were built all the same.
     """
@@ -75,22 +76,22 @@ class Findings:
         return how.build(content, reader)
 
     def refuse(self) -> None:
-        """Raise a `DecodeError` if what was noticed forbids the use of the value."""
+        """Raise `DecodeError` if the value must not be used. A subclass decides that."""
 
 
 class Reader:
-    """What a conversion gets from its codec.
+    """The context that a codec passes to `Conversion.build`.
 
     Attributes:
-        open_aside: Decodes the bytes that an `Aside` was sent as; `MISSING` if that fails.
-        findings: Those of the stored value at hand; None for a message.
+        decode_optional: Decodes an `OptionalValue`; returns `MISSING` if that fails.
+        findings: Collects the warnings for a stored value; None for a message.
         takes_shortcut: Whether plain models are built by the shortcut `model`.
     """
 
-    __slots__ = ("findings", "open_aside", "takes_shortcut")
+    __slots__ = ("decode_optional", "findings", "takes_shortcut")
 
-    def __init__(self, open_aside: Callable[[bytes], Any]) -> None:
-        self.open_aside = open_aside
+    def __init__(self, decode_optional: Callable[[bytes], Any]) -> None:
+        self.decode_optional = decode_optional
         self.findings: Findings | None = None
         self.takes_shortcut = is_on("model")
 
@@ -101,7 +102,7 @@ class Conversion(NamedTuple):
     Attributes:
         take: Returns the content for an instance.
         build: Returns an instance for a content.
-        fingerprint: Returns that of the class, if its instances carry one.
+        fingerprint: Returns the class's fingerprint, if its instances carry one.
         plain_fields: Returns the fields, if `build` runs no code of the application and
             sets nothing else. An enum has none.
     """

@@ -24,7 +24,7 @@ class Field(NamedTuple):
         annotation: Its type; text if that names something unknown.
         default: `MISSING` if there is none.
         factory: Makes the default.
-        constraints: What pydantic checks beside the type.
+        constraints: What pydantic checks in addition to the type.
         takes: What `factory` is given: nothing, `"values"` for the earlier fields by
             name, or `"instance"`.
     """

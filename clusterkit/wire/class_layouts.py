@@ -1,12 +1,12 @@
-"""Finds the layout of a registered class from its annotations, and writes its code.
+"""Generates the compiled codec of a registered class from its annotations.
 
-The code has the checks of all fields in line: a loop over the fields would cost as much
+The code checks each field inline: a loop over the fields would cost as much
 as the shortcut gains. msgpack gets the map of the fields as an array of names and values,
 which differs only in its header; so it builds no map, and interns no keys.
 
-A plain model is built without validation. That changes no verdict: the general way also
-takes values of the declared types from the same version of a class, whatever its
-constraints say, and keeps them as they were sent.
+A plain model, one whose validation only checks, is built without validation. The result is
+the same: `Codec` also accepts values of the declared types from the same version of a
+class, whatever its constraints say, and keeps them as they were sent.
 """
 
 from __future__ import annotations
@@ -30,21 +30,21 @@ from typing import (
 import msgpack
 
 from clusterkit.introspection import signature_of
-from clusterkit.wire import extensions as ext, registration, value_layouts as layouts
+from clusterkit.wire import extensions as ext, registration, value_layouts as codecs
 from clusterkit.wire.class_codecs import BESIDE, FINGERPRINT, MISSING
 from clusterkit.wire.class_fields import is_model
 from clusterkit.wire.declared_types import aliased, marked_type, qualifiers_of
 from clusterkit.wire.frame import array_header
 from clusterkit.wire.validation import KEYS
-from clusterkit.wire.value_layouts import MAX_ITEMS, Declined, Layout
+from clusterkit.wire.value_layouts import MAX_ITEMS, CompiledCodec, Declined
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator
 
 _compile: Final = lru_cache(maxsize=1024)(compile)
-"""Each registration discards all layouts, but their text mostly stays the same."""
+"""Each registration discards all compiled codecs, but their source mostly stays the same."""
 
-_MAX_STEPS: Final = 24
+_MAX_NESTING: Final = 24
 """Most annotations inside each other. It ends the search in a recursive class."""
 
 _LEAVES: Final = (str, int, float, bool, NoneType, bytes)
@@ -55,81 +55,85 @@ _MODEL_SLOTS: Final = (
 )
 
 
-def layout_of(cls: type) -> Layout | None:
-    """Return the layout of a registered class; None if it has none."""
+def layout_of(cls: type) -> CompiledCodec | None:
+    """Return the compiled codec of a registered class; None if it has none."""
     try:
-        return _Search().of_class(cls, _MAX_STEPS)
+        return _Compiler().of_class(cls, _MAX_NESTING)
     except Exception:  # noqa: BLE001 - `Declined`, or an annotation or default raises
         return None
 
 
-class _Search:
-    """Finds the layouts of annotations; each method raises if there is none."""
+class _Compiler:
+    """Builds the codecs of annotations; each method raises if an annotation has none."""
 
     def __init__(self) -> None:
-        # Shared by all searches: a class may be inside many others.
-        self._classes: dict[type, Layout] = registration.derived.setdefault(None, {})
+        # Shared by all compilers: a class may be inside many others.
+        self._classes: dict[type, CompiledCodec] = registration.derived.setdefault(
+            None, {}
+        )
 
-    def of(self, annotation: Any, steps: int) -> Layout:  # noqa: PLR0911 - one for each kind
-        if steps == 0:
+    def of(self, annotation: Any, depth: int) -> CompiledCodec:  # noqa: PLR0911 - one for each kind
+        if depth == 0:
             raise Declined
         annotation, _ = qualifiers_of(annotation)
         origin, arguments = get_origin(annotation), get_args(annotation)
         cls = NoneType if annotation is None else origin or annotation
         if (named := aliased(annotation)) is not None:
-            return self.of(named, steps - 1)
+            return self.of(named, depth - 1)
         if origin in (Union, UnionType):
-            return layouts.of_union([self.of(each, steps - 1) for each in arguments])
+            return codecs.of_union([self.of(each, depth - 1) for each in arguments])
         if origin is Literal and all(type(each) in _LEAVES for each in arguments):
-            return layouts.of_literal(arguments)
+            return codecs.of_literal(arguments)
         if cls is Any or cls is object or type(cls) is TypeVar:
-            return layouts.of_leaves(*_LEAVES)
+            return codecs.of_leaves(*_LEAVES)
         if cls in _LEAVES:
-            return layouts.of_leaves(*((float, int) if cls is float else (cls,)))
+            return codecs.of_leaves(*((float, int) if cls is float else (cls,)))
         if cls in (list, dict, tuple, set, frozenset, *_CONCRETE):
-            return self._of_container(_CONCRETE.get(cls, cls), arguments, steps - 1)
+            return self._container(_CONCRETE.get(cls, cls), arguments, depth - 1)
         if not isinstance(cls, type):
             raise Declined
         cls = marked_type(cls) or cls
-        return layouts.of_scalar(cls) if cls in ext.PARTS else self.of_class(cls, steps)
+        return codecs.of_scalar(cls) if cls in ext.PARTS else self.of_class(cls, depth)
 
-    def _of_container(self, cls: Any, arguments: tuple[Any, ...], steps: int) -> Layout:
+    def _container(
+        self, cls: Any, arguments: tuple[Any, ...], depth: int
+    ) -> CompiledCodec:
         if cls is dict:
-            key, item = (self.of(each, steps) for each in arguments or (Any, Any))
+            key, item = (self.of(each, depth) for each in arguments or (Any, Any))
             keys = tuple(kind for kind in key.leaves if kind in KEYS)
             if not keys:
                 raise Declined
-            return layouts.of_dict(keys, item)
+            return codecs.of_dict(keys, item)
         if cls is tuple and arguments and arguments[1:] != (...,):
-            items = layouts.of_row([self.of(each, steps) for each in arguments])
+            items = codecs.of_row([self.of(each, depth) for each in arguments])
         else:
-            items = layouts.of_list(self.of(arguments[0] if arguments else Any, steps))
-        return items if cls is list else layouts.of_collection(cls, items)
+            items = codecs.of_list(self.of(arguments[0] if arguments else Any, depth))
+        return items if cls is list else codecs.of_collection(cls, items)
 
-    def of_class(self, cls: type, steps: int) -> Layout:
+    def of_class(self, cls: type, depth: int) -> CompiledCodec:
         if cls not in self._classes:
-            self._classes[cls] = self._of_new_class(cls, steps)
+            self._classes[cls] = self._of_new_class(cls, depth)
         return self._classes[cls]
 
-    def _of_new_class(self, cls: Any, steps: int) -> Layout:
+    def _of_new_class(self, cls: Any, depth: int) -> CompiledCodec:
         name, conversion = registration.current_registration(cls) or ("", None)
         if conversion is None or conversion.plain_fields is None:
             raise Declined
         if issubclass(cls, Enum):
             parts = ((conversion.take(m), m) for m in cls.__members__.values())
             members = {msgpack.packb([name, content]): m for content, m in parts}
-            return layouts.of_enum(cls, name, members)
+            return codecs.of_enum(cls, name, members)
         fields = conversion.plain_fields()
         if fields is None or _runs_code(cls) or not all(map(_is_attribute, fields)):
             raise Declined
-        found = {n: self.of(field.annotation, steps - 1) for n, field in fields.items()}
+        found = {n: self.of(field.annotation, depth - 1) for n, field in fields.items()}
         if conversion.fingerprint is None:
-            return _DataclassCode(cls, name, found).layout()
+            return _DataclassCode(cls, name, found).codec()
         for key, field in fields.items():
             # Lenient validation takes a default for an equal value, even of another type.
             if field.default is not MISSING and field.default is not None:
                 found[key].pack(field.default, msgpack.packb)
-        return _ModelCode(cls, name, found, conversion.fingerprint().short).layout()
+        return _ModelCode(cls, name, found, conversion.fingerprint().short).codec()
 
 
 def _runs_code(cls: Any) -> bool:
@@ -147,12 +151,12 @@ def _is_attribute(name: str) -> bool:
     return is_ascii and name.isidentifier() and not iskeyword(name)
 
 
-def _unpacker(fields: Collection[Layout]) -> Callable[[bytes], Any]:
+def _unpacker(fields: Collection[CompiledCodec]) -> Callable[[bytes], Any]:
     """Return the fastest function that can unpack the values of these fields."""
     if not all(each.is_plain for each in fields):
-        return layouts.unpack_parts
+        return codecs.unpack_parts
     if any(dict in each.tags for each in fields):
-        return layouts.unpack_plain
+        return codecs.unpack_plain
     # Without options it is faster; a map or an extension value fails the checks.
     return msgpack.unpackb  # type: ignore[no-any-return]
 
@@ -160,7 +164,7 @@ def _unpacker(fields: Collection[Layout]) -> Callable[[bytes], Any]:
 class _DataclassCode:
     """Writes `pack` and `unpack` for a class. `v0` is the value of its first field."""
 
-    def __init__(self, cls: Any, name: str, fields: dict[str, Layout]) -> None:
+    def __init__(self, cls: Any, name: str, fields: dict[str, CompiledCodec]) -> None:
         self._cls, self._name, self._fields = cls, name, fields
         self._values = {field: f"v{n}" for n, field in enumerate(fields)}
         self._as_dict = (
@@ -174,7 +178,7 @@ class _DataclassCode:
             "unpackb": _unpacker(fields.values()),
         }
 
-    def layout(self) -> Layout:
+    def codec(self) -> CompiledCodec:
         """Compile the functions."""
         pack = [
             "def pack(instance, packer):",
@@ -194,11 +198,13 @@ class _DataclassCode:
             *self._build(),
         ]
         for lines in (pack, unpack):
-            code = _compile("\n ".join(lines), f"<layout of {self._name!r}>", "exec")
+            code = _compile("\n ".join(lines), f"<codec of {self._name!r}>", "exec")
             exec(code, self._globals)  # noqa: S102 - as dataclasses do
         levels = 1 + max((each.levels for each in self._fields.values()), default=0)
         tags: dict[type, object] = {self._cls: self._name.encode()}
-        return Layout(self._globals["pack"], self._globals["unpack"], tags, levels)
+        return CompiledCodec(
+            self._globals["pack"], self._globals["unpack"], tags, levels
+        )
 
     def _constant(self, value: object) -> str:
         """Return a name by which the code reaches a value."""
@@ -208,48 +214,50 @@ class _DataclassCode:
 
     def _conversions(self, *, packs: bool) -> Iterator[str]:
         """Yield the lines that check and convert the value of each field."""
-        for v, layout in zip(self._values.values(), self._fields.values(), strict=True):
-            if layout.leaves:
-                yield f"if {self._is_none_of(v, layout.leaves)}: raise Declined"
-            elif layout.items and layout.keys:
+        for v, codec in zip(self._values.values(), self._fields.values(), strict=True):
+            if codec.leaves:
+                yield f"if {self._is_none_of(v, codec.leaves)}: raise Declined"
+            elif codec.items and codec.keys:
                 yield f"if type({v}) is not dict or len({v}) > {MAX_ITEMS}: raise Declined"
                 yield f"for key, item in {v}.items():"
-                yield f" if {self._is_none_of('key', layout.keys)}: raise Declined"
-                yield f" if {self._is_none_of('item', layout.items)}: raise Declined"
-            elif layout.items:
+                yield f" if {self._is_none_of('key', codec.keys)}: raise Declined"
+                yield f" if {self._is_none_of('item', codec.items)}: raise Declined"
+            elif codec.items:
                 yield f"if type({v}) is not list: raise Declined"
                 if packs:
                     yield f"if len({v}) > {MAX_ITEMS}: raise Declined"
                 yield f"for item in {v}:"
-                yield f" if {self._is_none_of('item', layout.items)}: raise Declined"
+                yield f" if {self._is_none_of('item', codec.items)}: raise Declined"
             elif packs:
-                yield f"{v} = {self._constant(layout.pack)}({v}, packer)"
+                yield f"{v} = {self._constant(codec.pack)}({v}, packer)"
             else:
-                yield f"{v} = {self._constant(layout.unpack)}({v})"
+                yield f"{v} = {self._constant(codec.unpack)}({v})"
 
     def _is_none_of(self, value: str, types: tuple[type, ...]) -> str:
         return " and ".join(f"type({value}) is not {self._constant(t)}" for t in types)
 
-    def _heads(self, count: int) -> tuple[bytes, bytes]:
+    def _headers(self, count: int) -> tuple[bytes, bytes]:
         """Return what precedes so many entries on the wire, and in an array."""
         packer = msgpack.Packer()
-        head = array_header(2) + packer.pack(self._name) + packer.pack_map_header(count)
-        return head, array_header(2 * count)
+        start = (
+            array_header(2) + packer.pack(self._name) + packer.pack_map_header(count)
+        )
+        return start, array_header(2 * count)
 
     def _packed(self, more: dict[str, str]) -> str:
         """Return an expression that packs the fields, and `more` entries."""
         entries = self._values | more
-        head, array = self._heads(len(entries))
+        start, array = self._headers(len(entries))
         items = ", ".join(f"{key!r}, {v}" for key, v in entries.items())
-        return f"packer([{items}]).replace({array!r}, {head!r}, 1)"
+        return f"packer([{items}]).replace({array!r}, {start!r}, 1)"
 
     def _unpacked(self, keyword: str, more: dict[str, str]) -> Iterator[str]:
         """Yield a branch that reads the fields, and `more` entries, into variables."""
         entries = self._values | more
-        head, array = self._heads(len(entries))
+        start, array = self._headers(len(entries))
         targets = ", ".join(f"k{n}, {v}" for n, v in enumerate(entries.values()))
-        yield f"{keyword} data.startswith({head!r}):"
-        yield f" [{targets}] = unpackb(data.replace({head!r}, {array!r}, 1))"
+        yield f"{keyword} data.startswith({start!r}):"
+        yield f" [{targets}] = unpackb(data.replace({start!r}, {array!r}, 1))"
         for n, key in enumerate(entries):
             yield f" if k{n} != {key!r}: raise Declined"
 
@@ -269,10 +277,10 @@ class _DataclassCode:
 
 
 class _ModelCode(_DataclassCode):
-    """Does the same for a model, which also has a fingerprint, and may have unset fields."""
+    """Writes the code for a model, which also has a fingerprint and may have unset fields."""
 
     def __init__(
-        self, cls: Any, name: str, fields: dict[str, Layout], fingerprint: bytes
+        self, cls: Any, name: str, fields: dict[str, CompiledCodec], fingerprint: bytes
     ) -> None:
         super().__init__(cls, name, fields)
         self._fingerprint = repr(fingerprint)

@@ -77,15 +77,15 @@ longer one is joined to the rest of the message, as packing would copy it twice.
 Arguments passed by keyword, and bytes inside a list or map, are always packed."""
 
 _MAX_LEVELS: Final = 2 * MAX_DEPTH + 4
-"""Bounds recursion into values whose depth was not checked, as compiled code has no
+"""Bounds recursion into values whose depth was not checked, as mypyc's code has no
 recursion limit. An instance and its content may take a level each."""
 
-_MAX_SURVEYED: Final = 2**18
+_MAX_SCANNED: Final = 2**18
 """Longest incoming data whose depth is read from its bytes, which takes a copy of them."""
 
 _PAUSE: Final = 8
-"""Nested values that are walked after a long one. ormsgpack takes new pages of memory
-for each long value, which costs more than the walk if it is mostly text or bytes."""
+"""How many nested values skip native validation after a long one. ormsgpack takes new pages
+of memory for each long value. For text or bytes, that costs more than a check in Python."""
 
 _extension: Final = msgpack.ExtType._make  # faster than its constructor, which checks
 _KEYS = tuple(KEYS)
@@ -98,7 +98,7 @@ _FLAT: Final = LEAVES | {cls for cls, row in ext.PARTS.items() if row[0] in _SCA
 _PACK_ERRORS = (TypeError, ValueError, OverflowError, BufferError)
 
 
-class _Endless(ValueError):
+class _Cycle(ValueError):
     """A value contains itself, or nests without end."""
 
 
@@ -111,7 +111,8 @@ class Codec:
         make_ref: Builds a reference from what `take_ref` returned.
 
     Attributes:
-        reader: Has findings while the value at hand is a stored one.
+        reader: The context for conversions. It has findings while a stored value is
+            encoded or decoded.
     """
 
     def __init__(
@@ -123,7 +124,7 @@ class Codec:
     ) -> None:
         self.max_message = max_message
         self._take_ref = take_ref
-        self.reader = Reader(self._open_aside)
+        self.reader = Reader(self._decode_optional)
         self._build: dict[int, Callable[[Any], Any]] = {
             **ext.WHOLE,
             ext.RECORD: partial(registration.record_whole, self.reader),
@@ -131,14 +132,14 @@ class Codec:
         if make_ref is not None:
             self._build[ext.REF] = make_ref
         self._packing: set[int] = set()  # the id() of instances
-        self._in_aside = self._in_error = self._has_optional = False
+        self._in_optional = self._in_error = self._has_optional = False
         self._sends_optional = True
         self._depth = self._levels = 0  # of decoding, and of packing
-        self._surveys = is_on("survey")
-        self._lays_out = is_on("layout")
+        self._use_native = is_on("survey")
+        self._use_compiled = is_on("layout")
         self._pause = 0
-        self._laid_out = 0  # bytes from layouts, which ormsgpack never sees
-        self._room = 0  # levels left in a value that was not walked; else 0
+        self._compiled_bytes = 0  # from compiled codecs; ormsgpack never sees them
+        self._depth_left = 0  # in a value that was validated natively; else 0
         self._hides_levels = False  # in extension values of the data last decoded
         self._undecodable: Undecodable | None = None
         self._pack = self._packer()  # one for all messages
@@ -152,7 +153,7 @@ class Codec:
     def _packer(self) -> Callable[[Any], bytes]:
         # With `autoreset`, an argument that fails to pack leaves nothing in the buffer
         # for the next message.
-        packer = msgpack.Packer(strict_types=True, autoreset=True, default=self._extend)
+        packer = msgpack.Packer(strict_types=True, autoreset=True, default=self._to_ext)
         return packer.pack  # type: ignore[no-any-return]
 
     def encode(  # noqa: C901, PLR0912 - not split up, as every message passes through
@@ -204,7 +205,7 @@ class Codec:
         except arrays.TooLarge as error:
             raise too_large(error.size, min(limit, self.max_message)) from None
         except _PACK_ERRORS as error:
-            raise EncodeError(self._blame(record, error)) from error
+            raise EncodeError(self._explain(record, error)) from error
         size = len(data)
         if size > limit or size > self.max_message:
             return self._shortened(record, size, min(limit, self.max_message))
@@ -243,23 +244,23 @@ class Codec:
     def _pack_nested(self, whole: Any, values: Any, kwargs: Any) -> bytes:
         """Check the values and keyword arguments in `whole`, and return its bytes."""
         data: bytes | None = None
-        self._laid_out = 0
+        self._compiled_bytes = 0
         if self._pause:
             self._pause -= 1
-        elif self._surveys and CAN_SURVEY:
-            data, room = survey(whole, MAX_DEPTH)
-            if data is None and room:
-                outer, self._room = self._room, room
+        elif self._use_native and CAN_SURVEY:
+            data, depth_left = survey(whole, MAX_DEPTH)
+            if data is None and depth_left:
+                outer, self._depth_left = self._depth_left, depth_left
                 try:
                     data = self._pack(whole)
                 except _PACK_ERRORS:
-                    pass  # `room` may be too low, so only the walk can refuse
+                    pass  # the depth is an estimate, so `_check` decides
                 finally:
-                    self._room = outer
+                    self._depth_left = outer
         if data is None:
             _check(values, kwargs)
             data = self._pack(whole)
-        if len(data) - self._laid_out > MAX_PACKED:
+        if len(data) - self._compiled_bytes > MAX_PACKED:
             self._pause = _PAUSE
         return data
 
@@ -271,12 +272,12 @@ class Codec:
             self._in_error = outer
 
     def _shortened(self, record: Record, size: int, most: int) -> bytes:
-        """Return the encoding of a record without what its receiver can do without.
+        """Return the encoding of a record without its optional values and fingerprints.
 
-        Older releases never send that, so what they can send is not too large here.
+        Older releases never send these. So a record that fits there also fits here.
 
         Args:
-            record: The record.
+            record: The record that is too large.
             size: Bytes of its whole encoding.
             most: The limit that it exceeds.
 
@@ -319,7 +320,7 @@ class Codec:
         """
         self._hides_levels = False
         try:
-            records = msgpack.unpackb(body, strict_map_key=False, ext_hook=self._whole)
+            records = msgpack.unpackb(body, strict_map_key=False, ext_hook=self._of_ext)
         except ENDS_PROGRAM:
             raise
         except BaseException as error:
@@ -336,7 +337,7 @@ class Codec:
         Args:
             body: What `decode` was given last.
         """
-        if not self._surveys or self._hides_levels or len(body) > _MAX_SURVEYED:
+        if not self._use_native or self._hides_levels or len(body) > _MAX_SCANNED:
             return False
         return most_levels(body, MAX_DEPTH) > 0
 
@@ -345,7 +346,7 @@ class Codec:
         found, self._undecodable = self._undecodable, None
         return found is not None
 
-    def _extend(self, value: Any) -> Any:  # noqa: PLR0911 - one for each kind
+    def _to_ext(self, value: Any) -> Any:  # noqa: PLR0911 - one for each kind
         """Return what msgpack can pack for a type that it does not know.
 
         This is its `default` hook.
@@ -358,14 +359,14 @@ class Codec:
             return _extension((code, self._pack_inside(parts)))
         is_stored = self.reader.findings is not None
         if (
-            self._lays_out
+            self._use_compiled
             and self._sends_optional
-            and not (is_stored or self._in_aside)
+            and not (is_stored or self._in_optional)
         ):
-            packed = pack_instance(value, self._room or MAX_DEPTH)
+            packed = pack_instance(value, self._depth_left or MAX_DEPTH)
             if packed is not None:
                 self._has_optional = True
-                self._laid_out += len(packed.data)
+                self._compiled_bytes += len(packed.data)
                 return packed
         record = registration.record_parts(
             value, is_stored=is_stored, with_fingerprint=self._sends_optional
@@ -374,53 +375,53 @@ class Codec:
             self._has_optional = True
             return _extension((ext.RECORD, self._pack_inside(record, id(value))))
         if type(value) is Aside:
-            return self._pack_aside(value)
+            return self._pack_optional(value)
         ref = self._take_ref(value) if self._take_ref is not None else None
         if ref is not None:
             return _extension((ext.REF, self._pack_inside(ref)))
         plain = plain_member(value)
-        # An `Aside` is left out if it cannot be encoded, and an error is sent as text.
+        # An optional value that cannot be encoded is left out, and an error is sent as text.
         # Every receiver reads that, also one without numpy or of an older release.
-        has_fallback = self._in_aside or self._in_error
+        has_fallback = self._in_optional or self._in_error
         if plain is None and not has_fallback and arrays.is_numpy(value):
             longest = self.max_message if self._levels else MAX_PACKED
             return arrays.packable(value, longest, self.max_message)
         if plain is None and not has_fallback and (base := as_base(value)) is not value:
-            return base if type(base) in LEAVES else self._extend(base)
+            return base if type(base) in LEAVES else self._to_ext(base)
         return self._plain_container(value) if plain is None else plain
 
     def _plain_container(self, value: Any) -> Any:
         """Return what to pack for a `Counter` or the like, where that is allowed."""
         findings = self.reader.findings
         base: Any = next((k for k in type(value).__mro__ if k in CONTAINERS), None)
-        # An `Aside` that is left out gets its class back from the constructor.
-        is_allowed = findings and findings.takes_subclasses and not self._in_aside
+        # An optional value that is left out gets its class back from the constructor.
+        is_allowed = findings and findings.takes_subclasses and not self._in_optional
         if base is None or findings is None or not is_allowed:
             raise TypeError(remedy(value))
         plain = base(value.items() if base is dict else value)
         check_value(plain, MAX_DEPTH + 1)
         findings.made_plain.add(type(value).__name__)
-        return plain if base in (dict, list) else self._extend(plain)
+        return plain if base in (dict, list) else self._to_ext(plain)
 
-    def _pack_aside(self, aside: Aside) -> bytes | None:
+    def _pack_optional(self, optional: Aside) -> bytes | None:
         """Return the encoding of a value, or None if it has none."""
-        findings, label = self.reader.findings, aside.label
+        findings, label = self.reader.findings, optional.label
         if not self._sends_optional and (findings is None or label is None):
             return None
-        nested, self._in_aside = self._in_aside, True
-        room, self._room = self._room, 0  # the walk does not look into it either
+        nested, self._in_optional = self._in_optional, True
+        depth_left, self._depth_left = self._depth_left, 0  # `_check` skips it, too
         try:
-            return self._pack_inside(aside.value)
-        except _Endless:
-            # Nothing smaller is left out: a part of a circle would arrive changed, and
-            # a circle may have exponentially many parts.
+            return self._pack_inside(optional.value)
+        except _Cycle:
+            # Nothing smaller is left out: a part of a cycle would arrive changed, and
+            # a cycle may have exponentially many parts.
             if nested:
                 raise
         except (*_PACK_ERRORS, RecursionError):
             if findings is not None and label is not None:
                 findings.left_out.add(label)
         finally:
-            self._in_aside, self._room = nested, room
+            self._in_optional, self._depth_left = nested, depth_left
         return None
 
     def _pack_inside(self, value: Any, instance: int = 0) -> bytes:
@@ -430,21 +431,21 @@ class Codec:
             value: Its parts.
             instance: The `id()` of the instance whose parts they are, if any.
         """
-        # `encode` has checked the depth of all values except those in an `Aside`. So only
+        # `encode` has checked the depth of all values except the optional ones. So only
         # these can lead back to an instance that is being packed.
         packing = self._packing
         if instance and (instance in packing or len(packing) > MAX_DEPTH):
-            raise _Endless
+            raise _Cycle
         if self._levels > _MAX_LEVELS:
-            raise _Endless(DEEPER)
-        room = self._room
-        if room and type(value) not in LEAVES:
-            packed, left = survey(value, room)
+            raise _Cycle(DEEPER)
+        depth_left = self._depth_left
+        if depth_left and type(value) not in LEAVES:
+            packed, left = survey(value, depth_left)
             if packed is not None:
                 return packed
             if not left:
-                check_value(value, room)
-            self._room = left
+                check_value(value, depth_left)
+            self._depth_left = left
         # A Packer is not reentrant, so each level of extension values has its own. Making
         # one takes longer than most values.
         pack = self._spare.pop() if self._spare else self._packer()
@@ -456,25 +457,25 @@ class Codec:
         finally:
             packing.discard(instance)
             self._levels -= 1
-            self._room = room
+            self._depth_left = depth_left
         if len(data) <= MAX_PACKED:  # else it keeps as much memory
             self._spare.append(pack)
         return data
 
-    def _whole(self, code: int, data: bytes) -> object:
+    def _of_ext(self, code: int, data: bytes) -> object:
         """Build an extension value; msgpack's `ext_hook`.
 
         If something inside is undecodable, the whole value is. A constructor that
-        received the marker might hide it.
+        received the `Undecodable` might hide it.
         """
         if code not in _SCALARS:
             self._hides_levels = True
-            if code == ext.RECORD and self._lays_out and self.reader.findings is None:
+            if code == ext.RECORD and self._use_compiled and not self.reader.findings:
                 instance = unpack_instance(data, MAX_DEPTH - self._depth)
                 if instance is not None:
                     return instance
         self._depth += 1
-        before = self._take_marker()
+        before = self._pop_undecodable()
         try:
             parts = self._parts(code, data)
             if self._undecodable is None:
@@ -491,31 +492,31 @@ class Codec:
             self._depth -= 1
         return self._undecodable
 
-    def _take_marker(self) -> Undecodable | None:
+    def _pop_undecodable(self) -> Undecodable | None:
         # Not inline: mypy would take the attribute to be still None after a call that
-        # sets it, and compiled code relies on what mypy infers.
+        # sets it, and mypyc relies on what mypy infers.
         found, self._undecodable = self._undecodable, None
         return found
 
     def _parts(self, code: int, data: bytes) -> Any:
         if code not in self._build:
             raise ValueError("unknown on this node")
-        # A date or the like is no level: the sender lets the last level have one.
+        # A date or the like does not count as a level, so the deepest level may hold one.
         if self._depth > MAX_DEPTH and (self._depth > MAX_DEPTH + 1 or code in _LEVELS):
             raise TooDeep(DEEPER)
         if len(data) > MAX_PACKED and code == ext.RECORD and arrays.is_payload(data):
             return arrays.unpack_in_place(data)
-        parts = msgpack.unpackb(data, strict_map_key=False, ext_hook=self._whole)
-        # The fields of an instance are not looked at again, so check their depth now.
+        parts = msgpack.unpackb(data, strict_map_key=False, ext_hook=self._of_ext)
+        # The fields of an instance are not visited again, so check their depth now.
         # The map that carries them does not count as a level.
         if code == ext.RECORD and too_deep(parts, MAX_DEPTH - self._depth + 1):
             raise TooDeep(DEEPER)
         return parts
 
-    def _open_aside(self, data: bytes) -> Any:
+    def _decode_optional(self, data: bytes) -> Any:
         """Return the value of an `Aside`, or `MISSING` if it cannot be decoded."""
         try:
-            value = msgpack.unpackb(data, strict_map_key=False, ext_hook=self._whole)
+            value = msgpack.unpackb(data, strict_map_key=False, ext_hook=self._of_ext)
         except ENDS_PROGRAM:
             raise
         except BaseException:  # noqa: BLE001 - a key may be unhashable, as in `decode`
@@ -523,7 +524,7 @@ class Codec:
         bad = too_deep([value], MAX_DEPTH - self._depth) or holds_undecodable(value)
         return MISSING if bad else value
 
-    def _blame(self, record: Record, error: Exception) -> str:
+    def _explain(self, record: Record, error: Exception) -> str:
         """Find the value that could not be packed; return a message with its path."""
         values = list(named_values(record))
         if isinstance(error, TooDeep):
@@ -533,29 +534,29 @@ class Codec:
             for path, value, level in paths_in(whole, top, 0):
                 if level > _MAX_LEVELS:
                     return f"cannot send {top}: {DEEPER}"
-                reason = unawaited(value) or self._fault_of(value)
+                reason = unawaited(value) or self._problem_of(value)
                 if reason is not None:
                     return f"cannot send {path}: {reason}"
         return f"cannot send the message: {error}"
 
-    def _fault_of(self, value: Any) -> str | None:
+    def _problem_of(self, value: Any) -> str | None:
         try:
             record = registration.record_parts(value)
             if record is not None:
                 value = record[1]
             if type(value) is dict:
-                return next(filter(None, map(self._fault_of_key, value)), None)
+                return next(filter(None, map(self._problem_of_key, value)), None)
             if type(value) not in CONTAINERS:  # else `paths_in` yields its items next
                 self._pack_inside(value)
         except _PACK_ERRORS as error:
             return str(error)
         return None
 
-    def _fault_of_key(self, key: Any) -> str | None:
+    def _problem_of_key(self, key: Any) -> str | None:
         if not is_key(key):
             plain = "plain " if type(key) is not bool and isinstance(key, _KEYS) else ""
             return f"key {key!r} is not {plain}str, bytes or int"
-        reason = self._fault_of(key)
+        reason = self._problem_of(key)
         return None if reason is None else f"key {key!r}: {reason}"
 
 

@@ -8,10 +8,10 @@ A constructor may refuse an instance that is valid: defaults and assignments are
 validated, a `Json` field holds what was parsed, a `FutureDatetime` passes. Such an
 instance is built without the constructor, if `_Fields._is_trusted` allows that.
 
-The shortcut `model` neither copies nor compares the values for a plain model
-(`plain_models.py`) of the same version. It still validates them. It serves stored
-values, and what the shortcut `layout` declines. Without it, nested models of 1 kB then
-take 1.7 times the CPU time to decode.
+The shortcut `model` neither copies nor compares the values for a plain model (see
+`is_plain_model`) of the same version. It still validates them. It serves stored values,
+and those that a compiled codec declines. Without it, nested models of 1 kB then take 1.7
+times the CPU time to decode.
 """
 
 from __future__ import annotations
@@ -37,7 +37,6 @@ from clusterkit.wire.class_fields import Field, fields_of
 from clusterkit.wire.declared_types import fits
 from clusterkit.wire.fingerprint import Fingerprint
 from clusterkit.wire.messages import LEAVES
-from clusterkit.wire.plain_models import is_plain_model
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
@@ -49,10 +48,28 @@ _CONTAINERS: Final = (list, tuple, set, frozenset, dict)
 _HOOKS: Final = ("__init__", "__post_init__", "model_post_init", "__setattr__")
 
 _MANY: Final = 8
-"""Items from which one look at all their types is faster than a loop over them."""
+"""From this many items on, one set operation on their types is faster than a loop."""
 
-_ODD_EXTRAS: Final = BESIDE + BESIDE
+_CLASHES: Final = BESIDE + BESIDE
 """The key for those extra values of a model whose names cannot be keys."""
+
+_PLAIN_TYPES: Final = frozenset(
+    {
+        *("any", "none", "bool", "int", "float", "str", "bytes", "literal", "enum"),
+        *("date", "datetime", "timedelta", "decimal", "uuid", "is-instance"),
+        *("list", "tuple", "set", "frozenset", "dict"),
+        *("default", "nullable", "union", "tagged-union"),
+        *("definitions", "definition-ref"),
+        *("model", "model-fields", "model-field", "typed-dict", "typed-dict-field"),
+        *("dataclass", "dataclass-args", "dataclass-field"),
+    }
+)
+
+_SCHEMA_HOOKS: Final = ("custom_init", "post_init")
+_INNER: Final = (
+    *("schema", "items_schema", "keys_schema", "values_schema"),
+    *("extras_schema", "extras_keys_schema", "choices", "fields", "definitions"),
+)
 
 
 def _make_default(field: Field) -> Any:
@@ -155,18 +172,18 @@ class _Fields(ABC):
         before = _copy(sent)
         inner: dict[int, Callable[[], None]] = {}
         if is_same and ours.has_code:
-            _note_inner(sent.values(), inner)
+            _add_restorers(sent.values(), inner)
         try:
             instance = self._construct(sent)
         except Exception as error:  # noqa: BLE001 - a validator may raise anything
-            instance = self._despite(error, before, content, reader)
+            instance = self._build_refused(error, before, content, reader)
         else:
             _restore(instance, sent, before, exactly=is_same)
         for restore in inner.values():
             restore()
         return instance
 
-    def _despite(
+    def _build_refused(
         self, error: Exception, values: dict[str, Any], content: Any, reader: Reader
     ) -> Any:
         """Return an instance with values that the constructor has refused, or raise."""
@@ -258,7 +275,7 @@ class DataclassFields(_Fields):
         else:
             instance = self._instance(sent, content, reader)
         for name in self._others:
-            value = _beside(content, name, reader)
+            value = _optional_value(content, name, reader)
             if value is not MISSING:
                 object.__setattr__(instance, name, value)
         return instance
@@ -287,7 +304,7 @@ class DataclassFields(_Fields):
                 object.__setattr__(instance, name, values[name])
             elif not field.is_required:
                 object.__setattr__(instance, name, _make_default(field))
-        with suppress(Exception):  # it sets what is not a field, until it refuses again
+        with suppress(Exception):  # it sets other attributes, and may raise again
             instance.__post_init__()
         return instance
 
@@ -317,16 +334,16 @@ class ModelFields(_Fields):
 
     def _take(self, instance: Any) -> dict[str, Any]:
         content = self._fields_of(instance)
-        odd: dict[str, Any] = {}
+        clash: dict[str, Any] = {}
         if extra := instance.__pydantic_extra__:
             for name, value in extra.items():
-                is_odd = name in content or name.startswith(BESIDE)
-                (odd if is_odd else content)[name] = value
+                clashes = name in content or name.startswith(BESIDE)
+                (clash if clashes else content)[name] = value
         given = instance.__pydantic_fields_set__
         if not given.issuperset(content):
             content[BESIDE] = [name for name in content if name not in given]
-        if odd:
-            content[_ODD_EXTRAS] = Aside(odd, f"{self._cls.__name__}.model_extra")
+        if clash:
+            content[_CLASHES] = Aside(clash, f"{self._cls.__name__}.model_extra")
         if private := instance.__pydantic_private__:
             for name, value in private.items():
                 content[BESIDE + name] = Aside(value, f"{self._cls.__name__}.{name}")
@@ -346,7 +363,7 @@ class ModelFields(_Fields):
                 sent, strict=True, by_alias=False, by_name=True
             )
         except Exception as error:  # noqa: BLE001 - as in `_instance`
-            model = self._despite(error, sent, content, reader)
+            model = self._build_refused(error, sent, content, reader)
         else:
             model.__dict__.update(sent)  # it has made a float of an int, for example
         if unset is not MISSING:
@@ -356,14 +373,14 @@ class ModelFields(_Fields):
     def _build_any(self, content: Any, reader: Reader) -> Any:
         sent = {k: v for k, v in content.items() if not k.startswith(BESIDE)}
         model = self._instance(sent, content, reader)
-        if _ODD_EXTRAS in content and model.model_extra is not None:
-            odd = _beside(content, BESIDE, reader)
-            if odd is not MISSING:
-                model.model_extra.update(odd)
-                model.model_fields_set.update(odd)
+        if _CLASHES in content and model.model_extra is not None:
+            clash = _optional_value(content, BESIDE, reader)
+            if clash is not MISSING:
+                model.model_extra.update(clash)
+                model.model_fields_set.update(clash)
         model.model_fields_set.difference_update(content.get(BESIDE, ()))
         for name in self._cls.__private_attributes__:
-            value = _beside(content, name, reader)
+            value = _optional_value(content, name, reader)
             if value is not MISSING:
                 setattr(model, name, value)
         return model
@@ -442,13 +459,13 @@ def _is_descriptor(attribute: Any) -> bool:
     return hasattr(kind, "__set__") and kind is not MemberDescriptorType
 
 
-def _beside(content: Mapping[str, Any], name: str, reader: Reader) -> Any:
+def _optional_value(content: Mapping[str, Any], name: str, reader: Reader) -> Any:
     data = content.get(BESIDE + name)
-    return reader.open_aside(data) if type(data) is bytes else MISSING
+    return reader.decode_optional(data) if type(data) is bytes else MISSING
 
 
-def _note_inner(values: Iterable[Any], found: dict[int, Callable[[], None]]) -> None:
-    """Add a function for each instance inside `values` that sets its fields back."""
+def _add_restorers(values: Iterable[Any], found: dict[int, Callable[[], None]]) -> None:
+    """For each instance inside `values`, add a function that restores its fields."""
     for value in values:
         kind: type = type(value)
         if kind in LEAVES:
@@ -456,7 +473,7 @@ def _note_inner(values: Iterable[Any], found: dict[int, Callable[[], None]]) -> 
         if kind in _CONTAINERS:
             items = value.values() if kind is dict else value
             if not LEAVES.issuperset(map(type, items)):
-                _note_inner(items, found)
+                _add_restorers(items, found)
             continue
         arguments, others = _field_names(kind)
         if (arguments or others) and id(value) not in found:
@@ -464,7 +481,7 @@ def _note_inner(values: Iterable[Any], found: dict[int, Callable[[], None]]) -> 
             found[id(value)] = partial(
                 _restore, value, given, _copy(given), exactly=True
             )
-            _note_inner(given.values(), found)
+            _add_restorers(given.values(), found)
         if others:
             # Only those that have arrived: the outer constructor may set another one, such
             # as a reference to the parent.
@@ -501,7 +518,7 @@ def _restore(
         if got is value and (was is value or _equal(got, was)):
             continue
         kinds = {type(got), type(was)}
-        if _is_revived(got, was) and _equal(got, was):
+        if _became_subclass(got, was) and _equal(got, was):
             continue
         if exactly or got is MISSING or len(kinds) == 1 or kinds <= _NUMBERS:
             extra = getattr(instance, "__pydantic_extra__", None)
@@ -511,20 +528,20 @@ def _restore(
                 object.__setattr__(instance, name, was)
 
 
-def _is_revived(got: Any, was: Any) -> bool:
-    """Return whether `got` has a subclass, such as a `StrEnum`, for a plain value."""
+def _became_subclass(got: Any, was: Any) -> bool:
+    """Return whether validation has turned a plain value into a subclass, as a `StrEnum`."""
     kind = type(was)
     if type(got) is not kind:
         return isinstance(got, kind) and type(got) is not bool
     if kind is dict:
-        return any(map(_is_revived, got.values(), was.values()))
+        return any(map(_became_subclass, got.values(), was.values()))
     if kind is set or kind is frozenset:
         return any(isinstance(item, Enum) for item in got)
     if kind is not list and kind is not tuple:
         return False
     if len(got) >= _MANY and LEAVES.issuperset(map(type, got)):
         return False
-    return any(map(_is_revived, got, was))
+    return any(map(_became_subclass, got, was))
 
 
 def _equal(one: Any, other: Any) -> bool:
@@ -544,3 +561,36 @@ def _copy(value: Any) -> Any:
     if kind is dict:
         return {k: v if type(v) in LEAVES else _copy(v) for k, v in value.items()}
     return value.copy() if kind is set else value
+
+
+def is_plain_model(cls: Any) -> bool:
+    """Return whether the validation of a model, and of the classes in it, only checks.
+
+    Such a model is *plain*. Its validation runs no code of the application, so it cannot
+    change a value in place. It makes no subclass of a value either, such as a named tuple.
+    The answer comes from the model's core schema; what is unknown there is not plain.
+    """
+    return (
+        cls.__pydantic_complete__
+        and not cls.__pydantic_root_model__
+        and cls.model_validate.__module__.startswith("pydantic.")
+        and _is_plain(cls.__pydantic_core_schema__)
+    )
+
+
+def _is_plain(part: Any) -> bool:
+    """Return whether a schema is plain, or all schemas in a list or map."""
+    if isinstance(part, (list, tuple)):
+        return all(map(_is_plain, part))
+    if not isinstance(part, dict):
+        return True  # the label of a choice
+    if not isinstance(part.get("type"), str):  # a field may be named `type`
+        return all(map(_is_plain, part.values()))
+    return (
+        part["type"] in _PLAIN_TYPES
+        and not any(map(part.get, _SCHEMA_HOOKS))
+        and not callable(part.get("discriminator"))
+        # A literal gives the member of an enum for its value.
+        and LEAVES.issuperset(map(type, part.get("expected", ())))
+        and all(_is_plain(part[key]) for key in _INNER if key in part)
+    )

@@ -1,7 +1,7 @@
-"""The types of the items of numpy's arrays, as plain data and back.
+"""Describes numpy's dtypes as plain data, and builds them from such descriptions.
 
-Only types whose bytes mean the same in every process have a description. numpy parses
-no text of a peer that `_SIMPLE` has not matched. The callers have imported numpy.
+Only a dtype whose bytes mean the same in every process has a description. Text from a peer
+reaches numpy's parser only if it matches `_SIMPLE`. The callers have imported numpy.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ def _describe(dtype: Any) -> Any:
     return [dtype.itemsize, fields]
 
 
-def build(description: Any, room: int = MAX_LEVELS) -> Any:
+def build(description: Any, levels: int = MAX_LEVELS) -> Any:
     """Return the dtype for a description.
 
     Raises:
@@ -68,13 +68,13 @@ def build(description: Any, room: int = MAX_LEVELS) -> Any:
             raise ValueError(f"unknown dtype {description!r:.40}")
         return numpy.dtype(description)
     size, fields = description
-    if room < 1:
+    if levels < 1:
         raise ValueError(f"the dtype is nested deeper than {MAX_LEVELS}")
     if type(size) is not int or not 0 < size < 2**31:
         raise ValueError(f"an item cannot have {size!r:.40} bytes")
     names, formats, offsets = [], [], []
     for name, inner, shape, offset in fields:
-        base, lengths = build(inner, room - 1), shape_of(shape)
+        base, lengths = build(inner, levels - 1), shape_of(shape)
         # Not left to numpy, whose sums of sizes can overflow.
         if not 0 <= offset <= size - base.itemsize * prod(lengths):
             raise ValueError(f"the field {name!r:.40} lies outside its item")

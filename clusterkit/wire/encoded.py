@@ -50,7 +50,7 @@ class EncodedArguments:
         decode: Returns the record that some bytes stand for.
 
     Attributes:
-        is_final: Whether the bytes may be sent. If not, they are only a copy.
+        is_final: Whether the bytes may be sent. If not, they only serve `decode`.
 
     Raises:
         EncodeError, MessageTooLarge: They could not be sent to any actor.
@@ -92,26 +92,26 @@ class EncodedArguments:
         if not self.is_final:
             return None
         try:
-            head = msgpack.packb((kind, actor))[1:]
+            start = msgpack.packb((kind, actor))[1:]
         except ValueError:
             return None
         tail = msgpack.packb(of_a_call)[1:] if of_a_call else b""
         length = array_header(KWARGS + 1 + len(of_a_call))
-        return b"".join((length, head, memoryview(self._data)[_BEFORE_EVENT:], tail))
+        return b"".join((length, start, memoryview(self._data)[_BEFORE_EVENT:], tail))
 
-    def turn(self, actor: str, head: list[Any], *of_a_call: int) -> bytes | None:
-        """Return the bytes of a call in the form `_turn`, or None as `record` does."""
+    def turn(self, actor: str, header: list[Any], *of_a_call: int) -> bytes | None:
+        """Return the bytes of a durable call (`_turn`), or None as `record` does."""
         if not self.is_final:
             return None
         try:
             before = msgpack.packb((CALL, actor, TURN))[1:]
-            packed_head = msgpack.packb(head, strict_types=True)
+            packed_header = msgpack.packb(header, strict_types=True)
         except (TypeError, ValueError):
             return None
         count, start, end = self._find_arguments()
         data = memoryview(self._data)
         length = array_header(KWARGS + 1 + len(of_a_call))
-        args = array_header(count + 1), data[start:end], packed_head
+        args = array_header(count + 1), data[start:end], packed_header
         return b"".join(
             (length, before, *args, data[end:], msgpack.packb(of_a_call)[1:])
         )

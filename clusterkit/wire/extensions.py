@@ -114,6 +114,7 @@ PARTS: Final[dict[type, _Row]] = {
     NodeInfo: (NODE, _node_parts),
 }
 
+# Extension code → function that builds the value from what was unpacked.
 WHOLE: Final[dict[int, Callable[[Any], Any]]] = {
     TUPLE: tuple,
     SET: set,

@@ -3,8 +3,8 @@
 Each message of the stream is a list of items. An item is a list: its tag, and then the
 fields of its class. A reader ignores further fields, and items that it does not know.
 
-The events of a feed have consecutive numbers in an *epoch*. Each run of an actor has a new
-one. A host leaves no gap: where it cannot go on with the next event, it sends a snapshot.
+Each start of an actor begins a new *epoch*, in which the events of a feed have consecutive
+numbers. A host leaves no gap: if it no longer has the next event, it sends a snapshot.
 Values are bytes, as `stream_values.encode_value` returns them.
 """
 
@@ -13,20 +13,20 @@ from __future__ import annotations
 from typing import Any, Final, NamedTuple, TypeAlias
 
 FOLLOW: Final = "follow"
-"""The stream, which the actor `names.FEEDS` has."""
+"""The name of the stream. The actor `names.FEEDS` serves it."""
 
 
 class Watch(NamedTuple):
     """Asks for a feed. The answer is a `Snapshot`, a `Past`, `MovedTo` or `Failed`.
 
-    It may be repeated with its id, for another snapshot or past. Requests of one id that
-    are open together may share an answer.
+    A watcher may repeat it with the same id, to get another `Snapshot` or `Past`. Requests
+    with one id that wait at the same time may share an answer.
 
     Attributes:
         id: Chosen by the watching process, for this stream.
         name: The actor; `kind/key` for an entity.
         feed: The name of the feed.
-        epoch: That of the last event that the watcher has; "" asks for a snapshot.
+        epoch: The epoch of the watcher's last event; "" asks for a snapshot.
         number: The number of that event.
         metadata: What outgoing middleware has added; None without any.
     """
@@ -40,13 +40,13 @@ class Watch(NamedTuple):
 
 
 class Unwatch(NamedTuple):
-    """Ends a watch, with its names."""
+    """Ends a watch, and removes its names from the feed's list of watchers."""
 
     id: int
 
 
 class Who(NamedTuple):
-    """Changes the set of names that a watch stands for."""
+    """Adds and removes the names that a watch has in the feed's list of watchers."""
 
     id: int
     came: list[str]
@@ -72,7 +72,7 @@ class Events(NamedTuple):
 
 
 class Past(NamedTuple):
-    """The events after the position of a `Watch`, up to where `Events` go on; or none."""
+    """The events that a watcher has missed since the position in its `Watch`; perhaps none."""
 
     id: int
     epoch: str
@@ -81,7 +81,7 @@ class Past(NamedTuple):
 
 
 class MovedTo(NamedTuple):
-    """Ends a watch: the entity belongs to `node`; to an unknown one if that is ""."""
+    """Ends a watch, because the entity belongs to `node`. That is "" if it is unknown."""
 
     id: int
     node: str

@@ -1,14 +1,14 @@
-"""The shortcut `layout`: an instance is packed and unpacked by code made for its class.
+"""The shortcut `compiled_codec`: generated code packs and unpacks the instances of a class.
 
-A class has a layout if building it only assigns its fields, and if their annotations say
-what they hold (`class_layouts.py`). A value with exactly these types has valid keys and
-a known depth. So one pass checks and converts it, with all instances inside.
+A class has a compiled codec if building it only assigns its fields, and if their
+annotations say what they hold (`codec_compiler.py`). A value with exactly these types has
+valid keys and a known depth. So one pass checks and converts it, with all instances inside.
 
-The bytes are those of `Codec`. A layout has no effect but its result. So it may decline
-at any point, for any reason; `Codec` then starts anew, and words every error.
+A compiled codec gives the same bytes as `Codec`, and has no side effects. So it may decline
+a value at any point, for any reason. `Codec` then starts again, and reports any error.
 
 Without this shortcut, a call with 11 dataclasses or models each way takes 1.6 times the
-CPU time (`tests/bench/service.py . .+no_layout`).
+CPU time (`tests/bench/service.py . .+no_compiled_codec`).
 """
 
 from __future__ import annotations
@@ -21,15 +21,15 @@ from clusterkit.wire import registration
 from clusterkit.wire.extensions import RECORD
 
 if TYPE_CHECKING:
-    from clusterkit.wire.value_layouts import Layout, Pack
+    from clusterkit.wire.value_layouts import CompiledCodec, Pack
 
 PAUSE: Final = 32
-"""Instances of a class that take the general way after one was declined. The work until
-then is lost, and values of a subclass or of another version seldom come alone."""
+"""How many instances of a class skip the shortcut after one was declined. A declined value
+wastes work, and values of a subclass or of another version seldom come alone."""
 
 MAX_LENGTH: Final = 2**16
-"""Most bytes of an instance for which a layout pays; it copies them once more. The
-instances inside a longer one still take theirs."""
+"""Longest instance for which the shortcut is faster, in bytes; it copies them once more.
+The instances inside a longer one still take the shortcut."""
 
 _FIXSTR: Final = 0xA0
 _STR8: Final = 0xD9
@@ -37,97 +37,93 @@ _STR8: Final = 0xD9
 _spare: list[Pack] = []  # one for each thread that packs at the same time
 
 
-class _Prepared:
-    """The layout of a class, if it has one, and the instances that are left of its pause."""
+class _CacheEntry:
+    """The compiled codec of a class, if any, and how many instances still skip it."""
 
-    __slots__ = ("layout", "pause")
+    __slots__ = ("codec", "pause")
 
-    def __init__(self, layout: Layout | None) -> None:
-        self.layout, self.pause = layout, 0
+    def __init__(self, codec: CompiledCodec | None) -> None:
+        self.codec, self.pause = codec, 0
 
-    def layout_within(self, room: int) -> Layout | None:
-        """Return the layout to try for the next instance."""
+    def codec_within(self, depth_left: int) -> CompiledCodec | None:
+        """Return the codec for the next instance; None if it is paused or nests too deep."""
         if self.pause > 0:
             self.pause -= 1
             return None
-        layout = self.layout
-        return layout if layout is not None and layout.levels < room else None
+        codec = self.codec
+        return codec if codec is not None and codec.levels < depth_left else None
 
 
-_NONE: Final = _Prepared(None)
+_NONE: Final = _CacheEntry(None)
 
 
-def pack_instance(value: Any, room: int) -> Any:
+def pack_instance(value: Any, depth_left: int) -> Any:
     """Return the extension value for an instance; None if the shortcut declines.
 
-    Args:
-        value: Any value.
-        room: It must nest to fewer levels.
+    The instance must nest fewer than `depth_left` levels deep.
     """
     cls = type(value)
-    prepared = registration.derived.get(cls) or _of_class(cls)
-    layout = prepared.layout and prepared.layout_within(room)
-    if layout is None:
+    entry = registration.derived.get(cls) or _of_class(cls)
+    codec = entry.codec and entry.codec_within(depth_left)
+    if codec is None:
         return None
     try:
         pack = _spare.pop()
     except IndexError:
         pack = msgpack.Packer(strict_types=True).pack
     try:
-        packed = layout.pack(value, pack)
-    except Exception:  # noqa: BLE001 - the general way decides
-        prepared.pause = PAUSE
+        packed = codec.pack(value, pack)
+    except Exception:  # noqa: BLE001 - `Codec` tries again, and reports errors
+        entry.pause = PAUSE
         return None
     if len(packed.data) > MAX_LENGTH:  # and the packer would keep as much memory
-        prepared.pause = PAUSE
+        entry.pause = PAUSE
     else:
         _spare.append(pack)
     return packed
 
 
-def unpack_instance(data: bytes, room: int) -> Any:
-    """Return the instance for the bytes in its extension value; None as above.
+def unpack_instance(data: bytes, depth_left: int) -> Any:
+    """Return the instance in an extension value's bytes; None if the shortcut declines.
 
-    Args:
-        data: Any bytes.
-        room: It must nest to fewer levels.
+    The instance must nest fewer than `depth_left` levels deep.
     """
     if not 2 < len(data) <= MAX_LENGTH:
         return None
     name = name_in(data)
-    prepared = registration.derived.get(name) or _of_name(name)
-    layout = prepared.layout and prepared.layout_within(room)
-    if layout is None:
+    entry = registration.derived.get(name) or _of_name(name)
+    codec = entry.codec and entry.codec_within(depth_left)
+    if codec is None:
         return None
     try:
-        return layout.unpack(slice(RECORD, data))
-    except Exception:  # noqa: BLE001 - the general way decides
-        prepared.pause = PAUSE
+        return codec.unpack(slice(RECORD, data))
+    except Exception:  # noqa: BLE001 - `Codec` tries again, and reports errors
+        entry.pause = PAUSE
         return None
 
 
 def name_in(data: bytes) -> bytes:
     """Return the name of the class in the bytes of an instance.
 
-    It is only a guess: the layout checks all bytes.
+    It is only a guess: the compiled codec checks all bytes.
     """
     if data[1] == _STR8:
         return data[3 : 3 + data[2]]
     return data[2 : 2 + data[1] - _FIXSTR]
 
 
-def _of_class(cls: type) -> _Prepared:
+def _of_class(cls: type) -> _CacheEntry:
     known = registration.derived
     if registration.registered_name(cls) is None:
         return _NONE
     # Imported late: only a program that sends instances needs it.
     from clusterkit.wire.class_layouts import layout_of  # noqa: PLC0415
 
-    known[cls] = prepared = _Prepared(layout_of(cls))
-    return prepared
+    known[cls] = entry = _CacheEntry(layout_of(cls))
+    return entry
 
 
-def _of_name(name: bytes) -> _Prepared:
+def _of_name(name: bytes) -> _CacheEntry:
     known = registration.derived
     try:
         cls = registration.registered_class(name.decode())
@@ -135,6 +131,6 @@ def _of_name(name: bytes) -> _Prepared:
         return _NONE
     if cls is None:  # not kept: a peer may send any number of names
         return _NONE
-    # With a pause of its own: a peer of another version only affects what arrives.
-    known[name] = prepared = _Prepared((known.get(cls) or _of_class(cls)).layout)
-    return prepared
+    # Unpacking has its own pause, so a peer of another version does not slow down packing.
+    known[name] = entry = _CacheEntry((known.get(cls) or _of_class(cls)).codec)
+    return entry

@@ -33,9 +33,9 @@ _registered: dict[str, _Registered] = {}
 _names: dict[type, _Registered] = {}
 
 derived: dict[type | bytes | None, Any] = {}
-"""What the shortcut `layout` has made: by class, by name, and under None the layouts that
-others may contain. It depends on other classes, so each registration replaces this map;
-a thread that still fills the old one does no harm."""
+"""The cache of compiled codecs: by class, by name, and under None those that others may
+contain. A codec depends on other classes, so each registration replaces this map. A thread
+that still fills the old one does no harm."""
 
 
 @overload
@@ -292,11 +292,7 @@ def record_parts(
 
 
 def record_whole(reader: Reader, parts: Any) -> object:
-    """Build an instance from what `record_parts` returned.
-
-    Args:
-        reader: That of the codec.
-        parts: The name of the class, and the content.
+    """Build an instance from the `[name, content]` that `record_parts` returned.
 
     Raises:
         ValueError: No class is registered here under that name.

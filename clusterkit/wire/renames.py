@@ -1,7 +1,8 @@
-"""`Renames`: notices a renamed field in stored arguments and answers.
+"""Detects a renamed field in stored arguments and answers.
 
-The rule is that of a state: an object that has an unknown field and also lacks a declared
-one is refused, because the default would replace its value. A retired field does not count.
+The rule is the same as for a state. If a stored object has an unknown field and also lacks
+a declared one, it is refused: the default would silently replace the stored value. A
+*retired* field, one that is known to be removed and not renamed, does not count as unknown.
 """
 
 from __future__ import annotations
@@ -42,10 +43,10 @@ class RenamedField(DecodeError):
 
 
 class Renames(Findings):
-    """The findings of one stored value, with the first renamed field in it.
+    """Looks for a renamed field in each instance while one stored value is decoded.
 
     Attributes:
-        found: Describes that field; empty if there is none.
+        found: Describes the first renamed field; empty if there is none.
     """
 
     def __init__(self, retired: Retired) -> None:
@@ -54,7 +55,7 @@ class Renames(Findings):
         self.found = ""
 
     def build(self, cls: type, how: Conversion, content: Any, reader: Reader) -> Any:
-        """Return an instance, and note a rename that its own code has not made up for."""
+        """Build an instance, and note a rename unless the class's own code handles it."""
         fields = _fields(cls)
         if not fields or type(content) is not dict:
             return how.build(content, reader)
@@ -82,7 +83,7 @@ class Renames(Findings):
             )
 
     def refuse(self) -> None:
-        """Raise `RenamedField` if there is one."""
+        """Raise `RenamedField` if a renamed field was found."""
         _refuse(self.found)
 
 
@@ -93,14 +94,16 @@ def refuse_renamed_keys(
     kwargs: Mapping[str, Any],
     retired: Retired,
 ) -> None:
-    """Raise `RenamedField` for a `TypedDict` in arguments; only annotations tell one.
+    """Raise `RenamedField` if a `TypedDict` in the arguments has a renamed key.
+
+    A `TypedDict` is stored as a plain map, so only the annotations of `function` show it.
 
     Args:
         function: The handler or task.
         skip: How many of its parameters come before the arguments.
         args: The positional arguments.
         kwargs: The keyword arguments.
-        retired: The unknown keys that are no sign of a rename.
+        retired: The keys that are known to be removed, by class.
     """
     if LEAVES.issuperset(map(type, [*args, *kwargs.values()])):
         return
@@ -189,7 +192,7 @@ def _is_lost(name: str, value: Any, written: Any) -> bool:
 
 
 def _in_value(value: Any, annotation: Any, retired: Retired) -> str:
-    """Describe a renamed key of a `TypedDict` in a value; instances have had their check."""
+    """Describe a renamed key of a `TypedDict` in a value. Instances are checked apart."""
     if type(value) not in (dict, list, tuple):
         return ""
     annotation, _ = qualifiers_of(annotation)
@@ -217,9 +220,10 @@ def _in_value(value: Any, annotation: Any, retired: Retired) -> str:
 
 
 def _is_required(cls: Any, name: str) -> bool:
-    _, marks = qualifiers_of(_fields(cls)[name].annotation)  # it may have been text
+    # `__required_keys__` misses a qualifier in an annotation that was text.
+    _, qualifiers = qualifiers_of(_fields(cls)[name].annotation)
     is_listed = name in cls.__required_keys__
-    return "Required" in marks or (is_listed and "NotRequired" not in marks)
+    return "Required" in qualifiers or (is_listed and "NotRequired" not in qualifiers)
 
 
 def _first(texts: Iterable[str]) -> str:

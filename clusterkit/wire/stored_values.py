@@ -24,7 +24,7 @@ def encode_stored(codec: Codec, value: Any, findings: Findings) -> bytes:
     outer, codec.reader.findings = codec.reader.findings, findings
     try:
         data = encode_value(codec, value)
-        # The check of the depth has not looked into subclasses.
+        # The check of the depth has skipped subclasses, so read the value back.
         back = decode_value(codec, data) if findings.made_plain else None
     finally:
         codec.reader.findings = outer
@@ -55,7 +55,7 @@ def encoded_entries(data: bytes) -> dict[Any, Any] | None:
 
 
 def first_item(data: bytes) -> Any:
-    """Return the first item of a stored array, whose rest may be cut off; else None."""
+    """Return the first item of a stored array, even a truncated one; None for other data."""
     unpacker = msgpack.Unpacker(max_buffer_size=0)
     unpacker.feed(data)
     try:

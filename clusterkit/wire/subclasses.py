@@ -22,13 +22,13 @@ _COPIES: Final[dict[type, Callable[[Any], Any]]] = {
 _BASES: Final = tuple(_COPIES)
 
 _LIBRARIES: Final = ("django.", "sqlalchemy.")
-"""The attributes of their values only say how to render them."""
+"""Libraries whose subclasses add only attributes for rendering, which may be dropped."""
 
 
 def as_base(value: Any) -> Any:
-    """Return the equal `str`, `int`, `UUID`, `Decimal` or `datetime` for a subclass's value.
+    """Convert an instance of a subclass to `str`, `int`, `UUID`, `Decimal` or `datetime`.
 
-    Any other value is returned itself. So are a `bool`, a member of an enum, and an
+    Any other value is returned unchanged. So are a `bool`, a member of an enum, and an
     instance that holds more than its base can, such as an attribute or nanoseconds.
     """
     cls = type(value)

@@ -1,7 +1,8 @@
-"""The shortcut `survey`: native code proves that a value needs no walk in Python.
+"""The shortcut `native_validation`: native code checks the keys and depth of a value.
 
-`validation.py` has the rules for keys and depth, and refuses what breaks them. This
-module only recognises usual values that keep them. If it is unsure, the walk decides.
+`validation.py` has the rules for keys and depth. It walks a value in Python, and refuses
+what breaks them. This module only recognises common values that are valid. If it is
+unsure, the value is walked.
 
 ormsgpack packs the same bytes as msgpack, and fails on any key that is not a plain
 `str`. Three things must not be left to it:
@@ -9,12 +10,12 @@ ormsgpack packs the same bytes as msgpack, and fails on any key that is not a pl
 - Calling Python code. It discards what its hook raises, also a `KeyboardInterrupt`, and
   it crashes the process if a list shrinks meanwhile, as another thread may cause.
 - Its own types `Ext` and `Fragment`, whose bytes it copies unchecked. No option turns that
-  off, so the walk decides while the program refers to one of them or has an instance.
+  off, so values are walked while the program refers to one of them or has an instance.
 - Unpacking. It accepts damaged data that msgpack refuses.
 
 The depth of a value is at most the number of its bytes that could begin an array or a
-map. If these are too many, msgpack skips the data with most of its stack filled. That
-stack is not documented, so the import tries it.
+map. If there are too many, this module fills most of msgpack's stack and lets it skip the
+data, which fails for a deep value. That stack is not documented, so it is tested at import.
 
 Without this shortcut, a nested dict of 1 kB takes 2.8 times the CPU time to encode, and
 1.5 times to decode.
@@ -69,16 +70,12 @@ _STACK: Final = 1024
 """Levels that msgpack's native unpacker can hold."""
 
 
-def survey(value: Any, room: int) -> tuple[bytes | None, int]:
-    """Check a value down to its extension values, and pack it if it has none.
-
-    Args:
-        value: Any value.
-        room: Levels to which it may nest.
+def survey(value: Any, depth_left: int) -> tuple[bytes | None, int]:
+    """Check a value except for its extension values, and pack it if it has none.
 
     Returns:
-        Its bytes, or None; and the levels that its extension values have for certain.
-        These are 0 if the value needs the walk.
+        Its bytes, or None if it was not packed; and a depth that is safe for its extension
+        values. That depth is 0 if the value has to be walked in Python.
     """
     # Each instance holds a reference to its class.
     if getrefcount(_EXT) + getrefcount(_FRAGMENT) > _UNUSED:
@@ -89,11 +86,11 @@ def survey(value: Any, room: int) -> tuple[bytes | None, int]:
     except TypeError:
         return None, 0
     if not others:
-        is_shallow = len(data) <= room or most_levels(data, room)
-        return (data, room) if is_shallow else (None, 0)
-    levels = most_levels(data, room // 2)
+        is_shallow = len(data) <= depth_left or most_levels(data, depth_left)
+        return (data, depth_left) if is_shallow else (None, 0)
+    levels = most_levels(data, depth_left // 2)
     # One more is for a set, whose items are packed one by one.
-    return None, room - levels - 1 if levels else 0
+    return None, depth_left - levels - 1 if levels else 0
 
 
 def most_levels(data: Any, limit: int) -> int:

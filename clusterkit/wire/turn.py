@@ -1,11 +1,12 @@
-"""`_turn`: the form in which a call travels to a durable entity.
+"""The event `_turn`, which carries a call to a durable entity.
 
-It is an event of its own, since a host that does not know it must refuse it: the caller
-repeats the call, and such a host would run each try. The arguments are those of the
-handler, followed by a `Head`. Keyword arguments and metadata are those of any call.
+The caller repeats such a call until it has an answer. A host that cannot deduplicate calls
+would run each attempt. So the call has an event of its own, which such a host refuses.
+The arguments are those of the handler, followed by a `CallHeader`. Keyword arguments and
+metadata are sent as in any call.
 
-A Reply is the answer of a turn, and so is the fault `Answered`. Any other fault only says
-that this try has not been answered by a turn; an earlier one may still have been committed.
+A turn answers with a Reply or with the fault `Answered`. Any other fault only says that no
+turn has answered this attempt. An earlier attempt may still have been committed.
 """
 
 from __future__ import annotations
@@ -15,13 +16,13 @@ from typing import Any, Final, NamedTuple
 from clusterkit.errors import BadArguments, CallError
 
 TURN: Final = "_turn"
-"""The event."""
+"""The name of the event."""
 
 LONGEST_CALL: Final = 3600.0
 """Seconds for which a call is repeated at most."""
 
 LINGER: Final = 600.0
-"""Seconds from the deadline of a call to its end."""
+"""Seconds for which an entity keeps an answer after the deadline of its call."""
 
 CALLER_BYTES: Final = 12
 
@@ -32,16 +33,17 @@ _LIMIT: Final = 2**62
 
 
 class Head(NamedTuple):
-    """What a try tells the entity, beside the arguments.
+    """What each attempt of a call tells the entity, beside the arguments.
 
     Attributes:
         event: The event of the handler.
-        caller: The random id of the calling node or client, for this run of it.
-        number: The number of the call; all its tries have the same.
-        floor: The lowest number that the caller still awaits from this entity.
-        end: Milliseconds since 1970, by the store's clock. The entity remembers the answer
-            until then, and refuses the call afterwards.
-        is_repeat: Whether an earlier try may have taken effect, or still may.
+        caller: The random id of the calling node or client, new at each start.
+        number: The number of the call; all its attempts have the same.
+        floor: The lowest call number that the caller still awaits from this
+            entity. The entity may forget the answers below it.
+        end: When the call expires, in milliseconds since 1970 by the store's clock. The
+            entity keeps the answer until then, and refuses the call afterwards.
+        is_repeat: Whether an earlier attempt may have taken effect, or still may.
         key: The idempotency key; None without one.
         is_post: Whether the turn only stores the message as a post, and answers None.
     """
@@ -60,29 +62,29 @@ _FIELDS: Final = len(Head._fields)
 
 
 def unwrap(args: list[Any]) -> tuple[Head, list[Any]]:
-    """Return the head of a received `_turn`, and the arguments for the handler.
+    """Split the arguments of a received `_turn` into its header and those of the handler.
 
-    Further fields of the head come from a later release, and are ignored.
+    Further fields of the header come from a later release, and are ignored.
 
     Raises:
-        BadArguments: There is no valid head.
+        BadArguments: There is no valid header.
     """
     fields = args[-1] if args else None
     if type(fields) is list and len(fields) >= _FIELDS:
         known = fields[:_FIELDS]
         if _is_valid(known):
-            return tuple.__new__(Head, known), args[:-1]  # half the time of `Head(…)`
+            return tuple.__new__(Head, known), args[:-1]  # twice as fast
     raise BadArguments(f"the last argument of {TURN} is not the head of a call")
 
 
 def _is_valid(fields: list[Any]) -> bool:
-    event, caller, number, floor, end, is_repeat, key, is_post = fields
+    event, caller, number, lowest, end, is_repeat, key, is_post = fields
     return (
         type(event) is str
         and type(caller) is bytes
         and len(caller) == CALLER_BYTES
-        and type(number) is type(floor) is type(end) is int
-        and 0 <= floor <= number < _LIMIT
+        and type(number) is type(lowest) is type(end) is int
+        and 0 <= lowest <= number < _LIMIT
         and 0 <= end < _LIMIT
         and type(is_repeat) is type(is_post) is bool
         and (key is None or why_no_key(key) is None)
@@ -90,7 +92,7 @@ def _is_valid(fields: list[Any]) -> bool:
 
 
 def why_no_key(key: object) -> str | None:
-    """Return what keeps a value from being an idempotency key; None if it is one."""
+    """Return why a value is not a valid idempotency key; None if it is valid."""
     if not isinstance(key, str):
         return f"must be text, not {type(key).__name__}; write str(key)"
     if not key:
@@ -105,7 +107,7 @@ def why_no_key(key: object) -> str | None:
 
 
 class Answered(CallError):
-    """The turn of a `_turn` has ended with an error. That settles the call.
+    """A turn has ended with an error. This answer is final, so the caller stops repeating.
 
     Attributes:
         error: What the caller raises.
@@ -119,7 +121,7 @@ class Answered(CallError):
 
 
 class WrongTime(CallError):
-    """The end of a `_turn` has passed, or is too far ahead; this try has not run.
+    """The call has expired, or its `end` is too far ahead. This attempt has not run.
 
     Attributes:
         now: The store's time, in milliseconds since 1970.

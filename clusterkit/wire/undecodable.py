@@ -1,6 +1,6 @@
-"""The marker for a value that could not be decoded.
+"""The placeholder for a value that could not be decoded.
 
-It is apart from `validation`, because `@frozen` does not work in a compiled module.
+It is not in `validation.py`, because `@frozen` does not work in a module that mypyc compiles.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""The layouts of leaves, containers and scalars, for the shortcut `layout`.
+"""`CompiledCodec`, and the compiled codecs of leaves, containers and scalars.
 
-A layout takes only exact types, so whatever it takes `fits` its annotation. For any other
-value it raises `Declined`, or whichever error comes first.
+A *leaf* is a value that msgpack has itself and that has no parts, such as a number or text.
+A compiled codec takes only exact types, so whatever it takes `fits` its annotation. For any
+other value it raises `Declined`, or whichever error comes first.
 
 Unpacking gets an extension value as `slice(code, data)`. msgpack makes that without
 calling Python code, and no other value has this type.
@@ -27,25 +28,25 @@ if TYPE_CHECKING:
     Pack: TypeAlias = Callable[[Any], bytes]
 
 MAX_ITEMS: Final = 32
-"""Most plain items of a container. The general way checks more of them faster, in native
-code; so it also gets plain containers inside each other. But it walks what it has
-unpacked, so a list of leaves that arrives may have any length."""
+"""Most items of a container without extension values. `Codec` checks a longer one faster,
+in native code, and also such containers inside each other. But after unpacking it checks
+in Python, so a received list of leaves takes the shortcut at any length."""
 
 extension: Final = partial(tuple.__new__, msgpack.ExtType)
 """Makes an `ExtType` of `(code, data)`, without its checks."""
 
 
 class Declined(Exception):
-    """An annotation has no layout, or a value does not match its layout."""
+    """An annotation has no compiled codec, or a value does not match its codec."""
 
 
-class Layout(NamedTuple):
-    """How the values of one annotation are converted.
+class CompiledCodec(NamedTuple):
+    """Packs and unpacks the values of one annotation.
 
     Attributes:
         pack: Takes a value and a packer, and returns what msgpack packs without a hook.
         unpack: Takes what `unpack_parts` has made of that, and returns the value.
-        tags: The types of its values, each with `_tag_of` what arrives for them.
+        tags: The types of its values, each with the `_tag_of` its received form.
         levels: The greatest depth of a value. Each extension value counts.
         is_plain: Whether no value holds an extension value.
         leaves: The types of its values, if all are leaves; the usual type is first.
@@ -100,8 +101,8 @@ def _tag_of(value: Any) -> object:
     return name_in(value.stop) if value.start == ext.RECORD else value.start
 
 
-def of_leaves(*types: type) -> Layout:
-    """Return the layout for values of some types that msgpack has itself."""
+def of_leaves(*types: type) -> CompiledCodec:
+    """Return the codec for leaves of these types."""
     allowed = frozenset(types)
 
     def check(value: Any, _: object = None) -> Any:
@@ -109,11 +110,12 @@ def of_leaves(*types: type) -> Layout:
             raise Declined
         return value
 
-    return Layout(check, check, {t: t for t in types}, is_plain=True, leaves=types)
+    tags: dict[type, object] = {t: t for t in types}
+    return CompiledCodec(check, check, tags, is_plain=True, leaves=types)
 
 
-def of_literal(values: Sequence[Any]) -> Layout:
-    """Return the layout for some values that are leaves."""
+def of_literal(values: Sequence[Any]) -> CompiledCodec:
+    """Return the codec for a `Literal` whose values are leaves."""
     allowed = {(type(value), value) for value in values}
 
     def check(value: Any, _: object = None) -> Any:
@@ -121,7 +123,7 @@ def of_literal(values: Sequence[Any]) -> Layout:
             raise Declined
         return value
 
-    return Layout(check, check, {t: t for t, _ in allowed}, is_plain=True)
+    return CompiledCodec(check, check, {t: t for t, _ in allowed}, is_plain=True)
 
 
 def _overlaps(one: type, other: type) -> bool:
@@ -129,8 +131,8 @@ def _overlaps(one: type, other: type) -> bool:
     return one is other or (issubclass(one, Enum) and issubclass(one, other))
 
 
-def of_union(members: Sequence[Layout]) -> Layout:
-    """Return the layout for the values of any of some layouts; their types must differ."""
+def of_union(members: Sequence[CompiledCodec]) -> CompiledCodec:
+    """Return the codec for a union, whose types must differ."""
     leaves = [kind for member in members for kind in member.leaves]
     others = [member for member in members if not member.leaves]
     if not others:
@@ -153,17 +155,17 @@ def of_union(members: Sequence[Layout]) -> Layout:
 
     tags = {kind: tag for each in members for kind, tag in each.tags.items()}
     levels = max(each.levels for each in others)
-    return Layout(pack, unpack, tags, levels, all(each.is_plain for each in others))
+    return CompiledCodec(pack, unpack, tags, levels, all(o.is_plain for o in others))
 
 
-def _most_items(item: Layout) -> float:
+def _most_items(item: CompiledCodec) -> float:
     if item.is_plain and item.levels:
         raise Declined
     return MAX_ITEMS if item.is_plain else inf
 
 
-def of_list(item: Layout) -> Layout:
-    """Return the layout for a list."""
+def of_list(item: CompiledCodec) -> CompiledCodec:
+    """Return the codec for a list."""
     most, pack_item, unpack_item = _most_items(item), item.pack, item.unpack
     leaves = frozenset(item.leaves)
 
@@ -184,11 +186,13 @@ def of_list(item: Layout) -> Layout:
         return [unpack_item(each) for each in value]
 
     levels = item.levels + 1
-    return Layout(pack, unpack, {list: list}, levels, item.is_plain, items=item.leaves)
+    return CompiledCodec(
+        pack, unpack, {list: list}, levels, item.is_plain, items=item.leaves
+    )
 
 
-def of_dict(keys: tuple[type, ...], item: Layout) -> Layout:
-    """Return the layout for a map whose keys have some of the valid types."""
+def of_dict(keys: tuple[type, ...], item: CompiledCodec) -> CompiledCodec:
+    """Return the codec for a map whose keys have some of the valid types."""
     most, pack_item, unpack_item = _most_items(item), item.pack, item.unpack
     allowed = frozenset(keys)
 
@@ -206,13 +210,13 @@ def of_dict(keys: tuple[type, ...], item: Layout) -> Layout:
         return {key: unpack_item(each) for key, each in entries(value)}
 
     levels = item.levels + 1
-    return Layout(
+    return CompiledCodec(
         pack, unpack, {dict: dict}, levels, item.is_plain, items=item.leaves, keys=keys
     )
 
 
-def of_row(items: Sequence[Layout]) -> Layout:
-    """Return the layout for a list that has one item for each of some layouts."""
+def of_row(items: Sequence[CompiledCodec]) -> CompiledCodec:
+    """Return the codec for a list that has a fixed length, and a codec for each item."""
 
     def pack(value: Any, packer: Pack) -> Any:
         return [i.pack(each, packer) for i, each in zip(items, value, strict=True)]
@@ -222,11 +226,11 @@ def of_row(items: Sequence[Layout]) -> Layout:
             raise Declined
         return [i.unpack(each) for i, each in zip(items, value, strict=True)]
 
-    return Layout(pack, unpack, {list: list}, 1 + max(item.levels for item in items))
+    return CompiledCodec(pack, unpack, {list: list}, 1 + max(i.levels for i in items))
 
 
-def of_collection(cls: type[Any], items: Layout) -> Layout:
-    """Return the layout for a tuple, set or frozenset; `items` is that of a list."""
+def of_collection(cls: type[Any], items: CompiledCodec) -> CompiledCodec:
+    """Return the codec for a tuple, set or frozenset; `items` is that of a list."""
     code = ext.PARTS[cls][0]
 
     def pack(value: Any, packer: Pack) -> Any:
@@ -239,11 +243,11 @@ def of_collection(cls: type[Any], items: Layout) -> Layout:
     def unpack(value: Any) -> Any:
         return cls(items.unpack(unpack_parts(_data_of(value, code))))
 
-    return Layout(pack, unpack, {cls: code}, items.levels)
+    return CompiledCodec(pack, unpack, {cls: code}, items.levels)
 
 
-def of_scalar(cls: type) -> Layout:
-    """Return the layout for another type of `extensions.py`, such as a date."""
+def of_scalar(cls: type) -> CompiledCodec:
+    """Return the codec for another type of `extensions.py`, such as a date."""
     code, take = ext.PARTS[cls]
     build = ext.WHOLE[code]
 
@@ -255,11 +259,11 @@ def of_scalar(cls: type) -> Layout:
     def unpack(value: Any) -> Any:
         return build(unpack_plain(_data_of(value, code)))
 
-    return Layout(pack, unpack, {cls: code}, 1)
+    return CompiledCodec(pack, unpack, {cls: code}, 1)
 
 
-def of_enum(cls: type, name: str, members: dict[bytes, Any]) -> Layout:
-    """Return the layout for an enum, of which some members are given by their bytes."""
+def of_enum(cls: type, name: str, members: dict[bytes, Any]) -> CompiledCodec:
+    """Return the codec for an enum; `members` maps encoded members to members."""
     packed = {id(each): extension((ext.RECORD, data)) for data, each in members.items()}
 
     def pack(value: Any, _: Pack) -> Any:
@@ -270,4 +274,4 @@ def of_enum(cls: type, name: str, members: dict[bytes, Any]) -> Layout:
     def unpack(value: Any) -> Any:
         return members[_data_of(value, ext.RECORD)]
 
-    return Layout(pack, unpack, {cls: name.encode()}, 1)
+    return CompiledCodec(pack, unpack, {cls: name.encode()}, 1)

@@ -1,4 +1,4 @@
-"""Builds the form of an annotation, once for each class of entities."""
+"""Builds the schema of an annotation, once for each class of entities."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from clusterkit.wire.declared_types import (
 )
 from clusterkit.wire.state import converted
 from clusterkit.wire.state.containers import ANY, Deque, FixedTuple, Items, Map
-from clusterkit.wire.state.form import Form, Unsupported
+from clusterkit.wire.state.form import Schema, Unsupported
 from clusterkit.wire.state.leaves import INT, LEAVES, STR, constants, leaf_of
 from clusterkit.wire.state.objects import Object, object_of
 from clusterkit.wire.state.unions import Alias, Union, has_tag
@@ -43,49 +43,50 @@ _CONCRETE: Final[dict[Any, type]] = {
 }
 """The one type that the values of an abstract annotation must have."""
 
+_NOT_BASES: Final = (typing.Generic, typing.Protocol)
 _SECRETS: Final = {"SecretStr": STR, "SecretBytes": LEAVES[bytes]}
 
 
 class _Scope(NamedTuple):
-    """Where an annotation stands.
+    """The context in which an annotation is evaluated.
 
     Attributes:
-        home: The class or alias that it was written in.
-        variables: The forms that the type variables of `home` stand for.
+        owner: The class or alias that it was written in.
+        variables: The schemas that the type variables of `owner` stand for.
         enum_values: See `leaf_of`.
     """
 
-    home: Any
-    variables: tuple[tuple[Any, Form], ...] = ()
+    owner: Any
+    variables: tuple[tuple[Any, Schema], ...] = ()
     enum_values: bool = False
 
     def evaluate(self, annotation: Any) -> Any:
         """Return the type that text names; other annotations as they are."""
         if not isinstance(annotation, str | typing.ForwardRef):
             return annotation
-        home = self.home
-        names = {name: getattr(home, name) for name in _nested_types(home)}
-        names |= getattr(sys.modules.get(home.__module__), "__dict__", {})
-        names |= {each.__name__: each for each in (home, *_parameters(home))}
+        owner = self.owner
+        names = {name: getattr(owner, name) for name in _nested_types(owner)}
+        names |= getattr(sys.modules.get(owner.__module__), "__dict__", {})
+        names |= {each.__name__: each for each in (owner, *_parameters(owner))}
         try:
             return evaluated(annotation, names)
         except Exception as error:  # noqa: BLE001 - an annotation is any expression
             text = getattr(annotation, "__forward_arg__", annotation)
             raise Unsupported(
                 f"the annotation {text!r} cannot be evaluated: {error}; define or import "
-                f"its names at the top level of {home.__module__}",
-                may_pass=True,
+                f"its names at the top level of {owner.__module__}",
+                is_temporary=True,
             ) from None
 
 
-def form_of(annotation: Any, home: type) -> Form:
-    """Return the form of an annotation that was written in the class `home`.
+def form_of(annotation: Any, owner: type) -> Schema:
+    """Return the schema of an annotation that was written in the class `owner`.
 
     Raises:
-        Unsupported: The annotation, or one inside it, has no form.
+        Unsupported: The annotation, or one inside it, has no schema.
     """
     try:
-        return _Builder().whole(annotation, home)
+        return _Builder().root(annotation, owner)
     except RecursionError:
         raise Unsupported(
             "the annotation is defined by itself without an end"
@@ -93,21 +94,21 @@ def form_of(annotation: Any, home: type) -> Form:
 
 
 class _Builder:
-    """Builds each form once, so that an annotation that contains itself has an end."""
+    """Builds each schema only once, so that a recursive annotation does not loop."""
 
     def __init__(self) -> None:
-        self._known: dict[Any, Form] = {}
-        self._unfinished: list[tuple[Form, str]] = []
+        self._known: dict[Any, Schema] = {}
+        self._unfinished: list[tuple[Schema, str]] = []
         self._field = ""
-        self._unnamed_forms: dict[type, Form] = {}
+        self._unnamed_schemas: dict[type, Schema] = {}
 
-    def whole(self, annotation: Any, home: type) -> Form:
-        form = self._form(annotation, _Scope(home))
+    def root(self, annotation: Any, owner: type) -> Schema:
+        schema = self._schema(annotation, _Scope(owner))
         for each, field in self._unfinished:
             with self._in_field(field):
                 each.finish()
-        form, *others = (whole := form.resolved()).choices()
-        return whole if others else form
+        schema, *others = (root := schema.resolved()).choices()
+        return root if others else schema
 
     @contextmanager
     def _in_field(self, field: str) -> Iterator[None]:
@@ -120,16 +121,16 @@ class _Builder:
         finally:
             self._field = outer
 
-    def _once(self, make: Callable[..., Form], *parts: Any) -> Form:
+    def _cached(self, make: Callable[..., Schema], *parts: Any) -> Schema:
         if (make, parts) not in self._known:
             self._add((make, parts), make(*parts))
         return self._known[make, parts]
 
-    def _add(self, key: Any, form: Form) -> None:
-        self._known[key] = form
-        self._unfinished.append((form, self._field))
+    def _add(self, key: Any, schema: Schema) -> None:
+        self._known[key] = schema
+        self._unfinished.append((schema, self._field))
 
-    def _form(self, annotation: Any, scope: _Scope) -> Form:
+    def _schema(self, annotation: Any, scope: _Scope) -> Schema:
         annotation, _ = qualifiers_of(NoneType if annotation is None else annotation)
         origin, arguments = get_origin(annotation), get_args(annotation)
         if isinstance(annotation, str | typing.ForwardRef):
@@ -141,18 +142,17 @@ class _Builder:
             )
         if isinstance(annotation, TypeVar):
             bound = dict(scope.variables).get(annotation)
-            return bound or self._form(_widest(annotation), scope)
+            return bound or self._schema(_widest(annotation), scope)
         if origin in (typing.Union, UnionType):
-            return self._once(
-                self._union, *(self._form(each, scope) for each in arguments)
-            )
+            members = (self._schema(each, scope) for each in arguments)
+            return self._cached(self._union, *members)
         if getattr(origin, "_name", "") == "Literal":
             name = f"Literal[{', '.join(map(repr, arguments))}]"
-            return self._once(_literal, name, arguments, scope.enum_values)
+            return self._cached(_literal, name, arguments, scope.enum_values)
         return self._named(annotation, origin or annotation, scope)
 
-    def _named(self, annotation: Any, cls: Any, scope: _Scope) -> Form:
-        """Return the form of a class or an alias, with its arguments if it has some."""
+    def _named(self, annotation: Any, cls: Any, scope: _Scope) -> Schema:
+        """Return the schema of a class or an alias, with its arguments if it has some."""
         if cls in (Any, object, typing.Final):
             return ANY
         if cls is typing.LiteralString:
@@ -164,69 +164,69 @@ class _Builder:
             raise Unsupported(f"{annotation!r} is not a type that a state can have")
         if cls is type or cls is abc.Callable:
             raise Unsupported("classes and functions cannot be stored; store a name")
-        forms = tuple(self._form(each, scope) for each in get_args(annotation))
+        args = tuple(self._schema(each, scope) for each in get_args(annotation))
         if meant is not None:
-            variables = tuple(zip(_parameters(cls), forms, strict=False))
+            variables = tuple(zip(_parameters(cls), args, strict=False))
             inner = _Scope(cls, variables, scope.enum_values)
             return self._alias(inner, cls.__name__, meant, inner)
-        form = self._container(cls, forms) or self._class(annotation, cls, forms, scope)
+        schema = self._container(cls, args) or self._class(annotation, cls, args, scope)
         # A class with a tag stands for its subclasses too.
-        return self._once(self._union, form) if has_tag(form) else form
+        return self._cached(self._union, schema) if has_tag(schema) else schema
 
-    def _union(self, *members: Form) -> Form:
+    def _union(self, *members: Schema) -> Schema:
         return Union(*members, form_of=self._unnamed)
 
-    def _alias(self, key: Any, name: str, meant: Any, scope: _Scope) -> Form:
+    def _alias(self, key: Any, name: str, meant: Any, scope: _Scope) -> Schema:
         if key not in self._known:
             alias = self._known[key] = Alias(name)
-            self._known[key] = alias.target = self._form(meant, scope)
+            self._known[key] = alias.target = self._schema(meant, scope)
         return self._known[key]
 
-    def _tuple(self, annotation: Any, scope: _Scope) -> Form:
+    def _tuple(self, annotation: Any, scope: _Scope) -> Schema:
         arguments = get_args(annotation)
         if any(getattr(each, "__unpacked__", False) for each in arguments):
             raise Unsupported(f"{annotation!r} has a part of any length; use a class")
         if not hasattr(annotation, "__args__"):
-            return self._once(Items, tuple, ANY)
+            return self._cached(Items, tuple, ANY)
         if arguments[1:] == (...,):
-            return self._once(Items, tuple, self._form(arguments[0], scope))
-        return self._once(FixedTuple, *(self._form(each, scope) for each in arguments))
+            return self._cached(Items, tuple, self._schema(arguments[0], scope))
+        return self._cached(FixedTuple, *(self._schema(a, scope) for a in arguments))
 
-    def _container(self, cls: type, forms: tuple[Form, ...]) -> Form | None:
+    def _container(self, cls: type, schemas: tuple[Schema, ...]) -> Schema | None:
         cls = _CONCRETE.get(cls, cls)
-        first, second, *_ = *forms, ANY, ANY
+        first, second, *_ = *schemas, ANY, ANY
         if cls in (list, set, frozenset):
-            return self._once(Items, cls, first)
+            return self._cached(Items, cls, first)
         if cls in (dict, OrderedDict, Counter):
-            return self._once(Map, cls, first, INT if cls is Counter else second)
+            return self._cached(Map, cls, first, INT if cls is Counter else second)
         if cls is defaultdict:
             raise Unsupported("a defaultdict would lose its factory; use a dict")
-        return self._once(Deque, first) if cls is deque else None
+        return self._cached(Deque, first) if cls is deque else None
 
     def _class(
-        self, annotation: Any, cls: type, forms: tuple[Form, ...], scope: _Scope
-    ) -> Form:
-        key = (cls, forms, scope.enum_values)
+        self, annotation: Any, cls: type, schemas: tuple[Schema, ...], scope: _Scope
+    ) -> Schema:
+        key = (cls, schemas, scope.enum_values)
         if key in self._known:
             return self._known[key]
-        form = leaf_of(marked_type(cls) or cls, enum_values=scope.enum_values)
-        if form is None and (fields := fields_of(cls)) is not None:
-            form = object_of(cls, fields)
-            self._add(key, form)
-            self._fill(form, cls, fields, forms, scope)
-            return form
-        self._add(key, form or self._converted(annotation, cls, forms))
+        schema = leaf_of(marked_type(cls) or cls, enum_values=scope.enum_values)
+        if schema is None and (fields := fields_of(cls)) is not None:
+            schema = object_of(cls, fields)
+            self._add(key, schema)
+            self._fill(schema, cls, fields, schemas, scope)
+            return schema
+        self._add(key, schema or self._converted(annotation, cls, schemas))
         return self._known[key]
 
     def _fill(
         self,
-        form: Object,
+        schema: Object,
         cls: Any,
         fields: dict[str, Field],
-        arguments: tuple[Form, ...],
+        arguments: tuple[Schema, ...],
         outer: _Scope,
     ) -> None:
-        """Add the forms of the fields of a class."""
+        """Add the schemas of the fields of a class."""
         # A class without a configuration has that of the model around it.
         config = getattr(
             cls, "model_config" if is_model(cls) else "__pydantic_config__", None
@@ -235,42 +235,43 @@ class _Builder:
             outer.enum_values if config is None else config.get("use_enum_values")
         )
         scopes = [
-            scope._replace(variables=(*scope.variables, (typing.Self, form)))
+            scope._replace(variables=(*scope.variables, (typing.Self, schema)))
             for scope in self._scopes(cls, arguments, enum_values=bool(enum_values))
         ]
-        if form.extra is not None:
-            form.extra = self._extra(scopes)
+        if schema.extra is not None:
+            schema.extra = self._extra(scopes)
         if is_typed_dict(cls):  # it repeats the annotations of its bases
             scopes.reverse()
         for name, field in fields.items():
             scope = next(
-                (s for s in scopes if name in annotations_of(s.home)), scopes[0]
+                (s for s in scopes if name in annotations_of(s.owner)), scopes[0]
             )
             with self._in_field(f"{cls.__name__}.{name}"):
-                form.forms[name] = self._form(field.annotation, scope)
+                schema.schemas[name] = self._schema(field.annotation, scope)
                 _, qualifiers = qualifiers_of(scope.evaluate(field.annotation))
             # With postponed annotations, `__optional_keys__` follows only `total`.
             is_optional = name in getattr(cls, "__optional_keys__", ())
             if "NotRequired" in qualifiers or (
                 is_optional and "Required" not in qualifiers
             ):
-                form.optional.add(name)
-        if has_tag(form):  # a program cannot declare these fields on a library's class
+                schema.optional.add(name)
+        # A program cannot declare these fields on a library's class.
+        if has_tag(schema):
             for name in sorted(_set_after_init(cls) - fields.keys()):
-                form.forms[name] = ANY
-                form.optional.add(name)
+                schema.schemas[name] = ANY
+                schema.optional.add(name)
 
-    def _extra(self, scopes: list[_Scope]) -> Form:
-        """Return the form of the extra values of a model, which may declare their type."""
+    def _extra(self, scopes: list[_Scope]) -> Schema:
+        """Return the schema of the extra values of a model, which may declare their type."""
         for scope in scopes:
-            declared = annotations_of(scope.home).get("__pydantic_extra__")
-            if declared and not scope.home.__module__.startswith("pydantic."):
+            declared = annotations_of(scope.owner).get("__pydantic_extra__")
+            if declared and not scope.owner.__module__.startswith("pydantic."):
                 *_, item = Any, *get_args(scope.evaluate(declared))
-                return self._form(item, scope)
+                return self._schema(item, scope)
         return ANY
 
     def _scopes(
-        self, cls: type, arguments: tuple[Form, ...], *, enum_values: bool
+        self, cls: type, arguments: tuple[Schema, ...], *, enum_values: bool
     ) -> Iterator[_Scope]:
         """Yield the scope of a class, and then those of its bases."""
         variables = tuple(zip(_parameters(cls), arguments, strict=False))
@@ -278,39 +279,38 @@ class _Builder:
         yield scope
         for base in vars(cls).get("__orig_bases__", cls.__bases__):
             origin = get_origin(base) or base
-            if isinstance(origin, type) and origin not in (
-                typing.Generic,
-                typing.Protocol,
-            ):
-                forms = tuple(self._form(each, scope) for each in get_args(base))
-                yield from self._scopes(origin, forms, enum_values=enum_values)
+            if isinstance(origin, type) and origin not in _NOT_BASES:
+                schemas = tuple(self._schema(each, scope) for each in get_args(base))
+                yield from self._scopes(origin, schemas, enum_values=enum_values)
 
-    def _converted(self, annotation: Any, cls: type, forms: tuple[Form, ...]) -> Form:
+    def _converted(
+        self, annotation: Any, cls: type, args: tuple[Schema, ...]
+    ) -> Schema:
         if cls.__module__.startswith("pydantic."):
             if cls.__name__ == "Json":  # the field holds what was parsed
                 return ANY
             if hasattr(cls, "get_secret_value"):
-                content = _SECRETS.get(cls.__name__) or (*forms, ANY)[0]
+                content = _SECRETS.get(cls.__name__) or (*args, ANY)[0]
                 return converted.of_secret(cls, content)
-        form = converted.of_pydantic(cls, annotation) or converted.of_registered(
+        schema = converted.of_pydantic(cls, annotation) or converted.of_registered(
             cls, converted.Content(self._unnamed)
         )
-        if form is None:
+        if schema is None:
             raise Unsupported(
                 f"{cls.__name__} declares no fields; make it a dataclass, or register() "
                 "it with encode= and decode=",
-                may_pass=True,
+                is_temporary=True,
             )
-        return form
+        return schema
 
-    def _unnamed(self, cls: type) -> Form:
-        """Return the form of a class that no annotation names, when a value has it."""
-        if cls not in self._unnamed_forms:
-            self._unnamed_forms[cls] = form_of(cls, cls)
-        return self._unnamed_forms[cls]
+    def _unnamed(self, cls: type) -> Schema:
+        """Return the schema of a value's class that no annotation names."""
+        if cls not in self._unnamed_schemas:
+            self._unnamed_schemas[cls] = form_of(cls, cls)
+        return self._unnamed_schemas[cls]
 
 
-def _literal(name: str, values: tuple[Any, ...], enum_values: bool) -> Form:  # noqa: FBT001
+def _literal(name: str, values: tuple[Any, ...], enum_values: bool) -> Schema:  # noqa: FBT001
     return constants(name, values, enum_values=enum_values)
 
 
@@ -318,17 +318,17 @@ def _set_after_init(cls: type) -> set[str]:
     """Return the attributes that `__post_init__` assigns. A load does not run it."""
     methods = (vars(base).get("__post_init__") for base in cls.__mro__)
     return {
-        step.argval
+        op.argval
         for method in methods
         if isinstance(method, FunctionType)
-        for step in dis.get_instructions(method)
-        if step.opname == "STORE_ATTR"
-        and not isinstance(getattr(cls, step.argval, None), cached_property)
+        for op in dis.get_instructions(method)
+        if op.opname == "STORE_ATTR"
+        and not isinstance(getattr(cls, op.argval, None), cached_property)
     }
 
 
 def _widest(variable: TypeVar) -> Any:
-    """Return the type of a variable that has got no argument."""
+    """Return the type of a type variable that was given no argument."""
     if getattr(variable, "has_default", bool)():
         return variable.__default__  # type: ignore[attr-defined]
     if variable.__constraints__:
@@ -336,12 +336,12 @@ def _widest(variable: TypeVar) -> Any:
     return variable.__bound__ or Any
 
 
-def _parameters(home: Any) -> tuple[Any, ...]:
-    return getattr(home, "__type_params__", ()) or getattr(home, "__parameters__", ())
+def _parameters(owner: Any) -> tuple[Any, ...]:
+    return getattr(owner, "__type_params__", ()) or getattr(owner, "__parameters__", ())
 
 
-def _nested_types(home: Any) -> list[str]:
-    members = vars(home) if isinstance(home, type) else {}
+def _nested_types(owner: Any) -> list[str]:
+    members = vars(owner) if isinstance(owner, type) else {}
     return [
         n
         for n, member in members.items()

@@ -1,4 +1,4 @@
-"""The forms of lists, tuples, sets and maps, and of `Any`."""
+"""The schemas of lists, tuples, sets and maps, and of `Any`."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.wire.state.flags import flags_of, without_flags
-from clusterkit.wire.state.form import ALL_KINDS, Form, Misfit, shown, too_deep
+from clusterkit.wire.state.form import JSON_TYPES, Misfit, Schema, shown, too_deep
 from clusterkit.wire.state.leaves import BOOL, INT, NONE, STR, Float
 from clusterkit.wire.subclasses import as_base
 
@@ -16,48 +16,48 @@ if TYPE_CHECKING:
     from clusterkit.wire.state.form import Reading, Unknown
 
 SEQUENCES: Final = (list, tuple, set, frozenset, deque)
-"""What is read in place of a list."""
+"""The types that are accepted where a list is read."""
 
 
-class Items(Form):
+class Items(Schema):
     """A list, set or tuple of any length. A set is sorted by the JSON of its items."""
 
-    def __init__(self, cls: type, item: Form) -> None:
+    def __init__(self, cls: type, item: Schema) -> None:
         self.name = cls.__name__
         self.types = (cls,)
-        self.kinds = (list,)
+        self.json_types = (list,)
         self._cls = cls
         self._item = item
         self._is_set = cls in (set, frozenset)
 
-    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+    def write(self, value: Any, levels: int, unknown: Unknown) -> str:
         if type(value) is not self._cls:
-            raise self.misfit(value)
-        if room < 1:
+            raise self.mismatch(value)
+        if levels < 1:
             raise too_deep()
-        room -= 1
+        levels -= 1
         write = self._item.write
         texts: list[str] = []
         try:
             for item in value:  # type: ignore[attr-defined]
-                texts.append(write(item, room, unknown))  # noqa: PERF401 - it counts
-        except Misfit as misfit:
-            misfit.inside("{…}" if self._is_set else f"[{len(texts)}]")
+                texts.append(write(item, levels, unknown))  # noqa: PERF401 - for the path
+        except Misfit as mismatch:
+            mismatch.inside("{…}" if self._is_set else f"[{len(texts)}]")
             raise
         if self._is_set:
             texts.sort()
         return f"[{','.join(texts)}]"
 
-    def read(self, plain: Any, reading: Reading) -> Any:
+    def read(self, plain: Any, context: Reading) -> Any:
         if not isinstance(plain, SEQUENCES):
-            raise self.misfit(plain)
+            raise self.mismatch(plain)
         read = self._item.read
         items: list[Any] = []
         try:
             for item in plain:
-                items.append(read(item, reading))  # noqa: PERF401 - it counts
-        except Misfit as misfit:
-            misfit.inside(f"[{len(items)}]")
+                items.append(read(item, context))  # noqa: PERF401 - for the path
+        except Misfit as mismatch:
+            mismatch.inside(f"[{len(items)}]")
             raise
         return items if self._cls is list else self._cls(items)
 
@@ -65,75 +65,75 @@ class Items(Form):
 class Deque(Items):
     """A `deque`. One with a `maxlen` is an object of that and its `items`."""
 
-    def __init__(self, item: Form) -> None:
+    def __init__(self, item: Schema) -> None:
         super().__init__(deque, item)
-        self.kinds = (list, dict)
+        self.json_types = (list, dict)
 
-    def write(self, value: Any, room: int, unknown: Unknown) -> str:
-        text = super().write(value, room, unknown)
+    def write(self, value: Any, levels: int, unknown: Unknown) -> str:
+        text = super().write(value, levels, unknown)
         limit = value.maxlen
         return text if limit is None else f'{{"maxlen":{limit},"items":{text}}}'
 
-    def read(self, plain: Any, reading: Reading) -> Any:
+    def read(self, plain: Any, context: Reading) -> Any:
         limit = getattr(plain, "maxlen", None)
         if type(plain) is dict and plain.keys() == {"maxlen", "items"}:
             plain, limit = plain["items"], plain["maxlen"]
-        return deque(super().read(plain, reading), limit)
+        return deque(super().read(plain, context), limit)
 
 
-class FixedTuple(Form):
+class FixedTuple(Schema):
     """A tuple with a type for each place."""
 
-    def __init__(self, *items: Form) -> None:
+    def __init__(self, *items: Schema) -> None:
         self.name = f"tuple of {len(items)}"
         self.types = (tuple,)
-        self.kinds = (list,)
+        self.json_types = (list,)
         self._items = items
 
-    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+    def write(self, value: Any, levels: int, unknown: Unknown) -> str:
         if type(value) is not tuple or len(value) != len(self._items):
-            raise self.misfit(value)
-        if room < 1:
+            raise self.mismatch(value)
+        if levels < 1:
             raise too_deep()
         texts: list[str] = []
         try:
-            for form, item in zip(self._items, value, strict=True):
-                texts.append(form.write(item, room - 1, unknown))
-        except Misfit as misfit:
-            misfit.inside(f"[{len(texts)}]")
+            for schema, item in zip(self._items, value, strict=True):
+                texts.append(schema.write(item, levels - 1, unknown))
+        except Misfit as mismatch:
+            mismatch.inside(f"[{len(texts)}]")
             raise
         return f"[{','.join(texts)}]"
 
-    def read(self, plain: Any, reading: Reading) -> Any:
+    def read(self, plain: Any, context: Reading) -> Any:
         if not isinstance(plain, list | tuple) or len(plain) != len(self._items):
-            raise self.misfit(plain)
+            raise self.mismatch(plain)
         items: list[Any] = []
         try:
-            for form, item in zip(self._items, plain, strict=True):
-                items.append(form.read(item, reading))
-        except Misfit as misfit:
-            misfit.inside(f"[{len(items)}]")
+            for schema, item in zip(self._items, plain, strict=True):
+                items.append(schema.read(item, context))
+        except Misfit as mismatch:
+            mismatch.inside(f"[{len(items)}]")
             raise
         return tuple(items)
 
-    def misfit(self, value: Any) -> Misfit:
+    def mismatch(self, value: Any) -> Misfit:
         if type(value) in (list, tuple):
             given = f"{type(value).__name__} of {len(value)}"
             return Misfit(f"{given} where {self.name} is declared")
-        return super().misfit(value)
+        return super().mismatch(value)
 
 
-class Map(Form):
+class Map(Schema):
     """A `dict`, in its order.
 
     It is an object if its keys are written as text or are integers, and otherwise a
     list of pairs.
     """
 
-    def __init__(self, cls: type[dict[Any, Any]], key: Form, item: Form) -> None:
+    def __init__(self, cls: type[dict[Any, Any]], key: Schema, item: Schema) -> None:
         self.name = cls.__name__
         self.types = (cls,)
-        self.kinds = (dict,)
+        self.json_types = (dict,)
         self._cls = cls
         self._key = STR if isinstance(key, _Anything) else key
         self._item = item
@@ -142,28 +142,28 @@ class Map(Form):
     def finish(self) -> None:
         key = self._key.resolved()
         key.finish()
-        self._has_numbers = key.kinds == (int,)
-        self._has_pairs = key.kinds not in ((str,), (int,))
-        self.kinds = (list,) if self._has_pairs else (dict,)
+        self._has_numbers = key.json_types == (int,)
+        self._has_pairs = key.json_types not in ((str,), (int,))
+        self.json_types = (list,) if self._has_pairs else (dict,)
 
-    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+    def write(self, value: Any, levels: int, unknown: Unknown) -> str:
         if type(value) is not self._cls:
-            raise self.misfit(value)
-        if room < 1:
+            raise self.mismatch(value)
+        if levels < 1:
             raise too_deep()
-        room -= 1
+        levels -= 1
         write_key, write = self._key.write, self._item.write
         texts = []
         for key, item in value.items():
             try:
-                label = write_key(key, room, unknown)
-            except Misfit as misfit:
-                misfit.inside(f" at the key {shown(key)}")
+                label = write_key(key, levels, unknown)
+            except Misfit as mismatch:
+                mismatch.inside(f" at the key {shown(key)}")
                 raise
             try:
-                text = write(item, room, unknown)
-            except Misfit as misfit:
-                misfit.inside(f"[{shown(key)}]")
+                text = write(item, levels, unknown)
+            except Misfit as mismatch:
+                mismatch.inside(f"[{shown(key)}]")
                 raise
             if self._has_pairs:
                 texts.append(f"[{label},{text}]")
@@ -174,18 +174,18 @@ class Map(Form):
         joined = ",".join(texts)
         return f"[{joined}]" if self._has_pairs else f"{{{joined}}}"
 
-    def read(self, plain: Any, reading: Reading) -> Any:
+    def read(self, plain: Any, context: Reading) -> Any:
         value = self._cls()
         for name, item in self._pairs(plain):
-            key = str(name) if reading.has_flags and flags_of(name) else name
+            key = str(name) if context.has_flags and flags_of(name) else name
             try:
                 is_number = self._has_numbers and type(key) is str
-                found = self._key.read(_number(key) if is_number else key, reading)
+                found = self._key.read(_number(key) if is_number else key, context)
                 if found in value:
                     raise Misfit("the key is there twice")  # noqa: TRY301 - for its path
-                value[found] = self._item.read(item, reading)
-            except Misfit as misfit:
-                misfit.inside(f"[{shown(key)}]")
+                value[found] = self._item.read(item, context)
+            except Misfit as mismatch:
+                mismatch.inside(f"[{shown(key)}]")
                 raise
         return value
 
@@ -195,36 +195,36 @@ class Map(Form):
         is_list = self._has_pairs and type(plain) is list
         if is_list and all(type(pair) is list and len(pair) == 2 for pair in plain):
             return list(plain)
-        raise self.misfit(plain)
+        raise self.mismatch(plain)
 
 
 def _number(text: str) -> int | str:
     try:
         return int(text)
     except ValueError:
-        return text  # the form of the key names the problem
+        return text  # the schema of the key names the problem
 
 
-class _FlaggedName(Form):
+class _FlaggedName(Schema):
     def __init__(self) -> None:
         self.name = "str"
-        self.types = self.kinds = (str,)
+        self.types = self.json_types = (str,)
 
-    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+    def write(self, value: Any, levels: int, unknown: Unknown) -> str:
         flags = flags_of(value)
-        return STR.write(str(value) if flags else value, room, unknown) + flags
+        return STR.write(str(value) if flags else value, levels, unknown) + flags
 
-    def read(self, plain: Any, reading: Reading) -> Any:
+    def read(self, plain: Any, context: Reading) -> Any:
         return plain
 
 
-class _Anything(Form):
-    """`Any`. Nothing says what to read, so it takes only what JSON has."""
+class _Anything(Schema):
+    """`Any`. No annotation says which type to restore, so it takes only JSON's types."""
 
-    def __init__(self, key: Form) -> None:
+    def __init__(self, key: Schema) -> None:
         self.name = "Any"
-        self.types = self.kinds = ALL_KINDS
-        forms = (
+        self.types = self.json_types = JSON_TYPES
+        schemas = (
             NONE,
             BOOL,
             INT,
@@ -233,19 +233,21 @@ class _Anything(Form):
             Items(list, self),
             Map(dict, key, self),
         )
-        self._forms = {form.types[0]: form for form in forms}
+        self._by_type = {schema.types[0]: schema for schema in schemas}
 
-    def write(self, value: Any, room: int, unknown: Unknown) -> str:
-        form = self._forms.get(type(value)) or self._forms.get(type(as_base(value)))
-        if form is None:
+    def write(self, value: Any, levels: int, unknown: Unknown) -> str:
+        schema = self._by_type.get(type(value)) or self._by_type.get(
+            type(as_base(value))
+        )
+        if schema is None:
             raise Misfit(
                 f"{type(value).__name__} where Any is declared, which takes only the "
                 "types of JSON; declare the type"
             )
-        return form.write(value, room, unknown)
+        return schema.write(value, levels, unknown)
 
-    def read(self, plain: Any, reading: Reading) -> Any:
-        return without_flags(plain) if reading.has_flags else plain
+    def read(self, plain: Any, context: Reading) -> Any:
+        return without_flags(plain) if context.has_flags else plain
 
 
 ANY: Final = _Anything(STR)

@@ -1,8 +1,8 @@
-"""Flags: what a row says about a member of an object, beside its name and its value.
+"""Flags: one-character notes on the members of a JSON object in a row.
 
-A flag is white space between the name and the colon. So each reader of JSON sees the plain
-state, and a turn writes a flag for the price of one character. In plain data the name
-carries its flags, which therefore follow their member through a `migrate`.
+The only flag is `UNSET`. A flag is white space between the member's name and the colon. So
+any JSON reader sees the normal state, and a flag costs one character. In plain data a name
+is a `str` subclass that holds its flags, so they follow their member through `migrate`.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ if TYPE_CHECKING:
 UNSET: Final = "\t"
 """The field is not in the `model_fields_set` of its model."""
 
-_FLAGS: Final = re.compile(rb'"(\t):')  # a text of JSON has no tab
-_SEPARATOR: Final = f"~{uuid4().hex}"  # no name has it
+_FLAGS: Final = re.compile(rb'"(\t):')  # JSON escapes a tab inside a string
+_SEPARATOR: Final = f"~{uuid4().hex}"  # no name contains it
 
 
 class _Name(str):  # noqa: SLOT000 - a `str` can have no further slot
@@ -57,7 +57,7 @@ def flagged_plain_of(data: bytes) -> Any:
 
 
 def without_flags(plain: Any) -> Any:
-    """Return a copy of plain data whose names are usual text."""
+    """Return a copy of plain data whose names are plain `str`."""
     return _renamed(plain, lambda name: str(name) if flags_of(name) else name)
 
 
@@ -93,8 +93,8 @@ def with_flags(plain: Any, flags: dict[str, str], path: str = "") -> Any:
 def migrated(plain: Any, migrate: Callable[[Any, int], Any], version: int) -> Any:
     """Return what `migrate` makes of plain data; a member that it renames stays unset.
 
-    An object is known by its identity, or else by its path. A name in the result is unset
-    if it has the value of an unset member that it replaces, and of no set one.
+    Old and new objects are matched by identity, or else by path. A new member is unset if
+    it has the value of an unset member that it replaces, and not also that of a set one.
     """
     before = [("", plain), *((path, item) for path, _, item in members_of(plain))]
     olds: dict[int | str, dict[Any, Any]] = {}

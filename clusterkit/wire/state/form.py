@@ -1,6 +1,6 @@
-"""`Form`: how the values of one annotation are written as JSON, and read again.
+"""`Schema`: writes the values of one annotation as JSON, and reads them again.
 
-A form writes text, and checks the exact type of each value on the way. So what it has
+A schema checks the exact type of each value while it writes the text. So what it has
 written is read back equal. It reads *plain data*: what `json.loads` returns. Because
 `dump` and `migrate` may return more than that, it also takes values of its own type.
 """
@@ -19,47 +19,47 @@ from clusterkit.wire.validation import DEEPER
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping
 
-ALL_KINDS: Final = (NoneType, bool, int, float, str, list, dict)
+JSON_TYPES: Final = (NoneType, bool, int, float, str, list, dict)
 """The types of plain data."""
 
-MAX_STEPS: Final = 12
-"""Steps of a path that an error shows."""
+MAX_SEGMENTS: Final = 12
+"""The most segments of a path that an error shows."""
 
 MAX_TEXT: Final = 60
-"""Characters of a key or a value that an error shows."""
+"""The most characters of a key or a value that an error shows."""
 
 _hides_values = ContextVar("hides_values", default=False)
 
 
 class Unsupported(Exception):
-    """An annotation has no form.
+    """An annotation has no schema.
 
     Attributes:
-        may_pass: Whether it may get one when the program is imported completely.
+        is_temporary: Whether a later import or registration may still give it one.
         field: `Class.field`, once that is known.
     """
 
-    def __init__(self, problem: str, *, may_pass: bool = False) -> None:
+    def __init__(self, problem: str, *, is_temporary: bool = False) -> None:
         super().__init__(problem)
-        self.may_pass = may_pass
+        self.is_temporary = is_temporary
         self.field = ""
 
 
 class Misfit(Exception):
-    """A value does not fit its form. Each container adds its step to the path."""
+    """A value does not match its schema. Each container adds a segment to the path."""
 
     def __init__(self, problem: str) -> None:
         super().__init__(problem)
-        self._steps: list[str] = []
+        self._segments: list[str] = []
 
     def __str__(self) -> str:
-        steps = self._steps[::-1]
-        more = "…" if len(steps) > MAX_STEPS else ""
-        return f"state{''.join(steps[:MAX_STEPS])}{more}: {self.args[0]}"
+        segments = self._segments[::-1]
+        more = "…" if len(segments) > MAX_SEGMENTS else ""
+        return f"state{''.join(segments[:MAX_SEGMENTS])}{more}: {self.args[0]}"
 
-    def inside(self, step: str) -> Self:
-        """Add the step from the container to the value, such as `.name` or `[2]`."""
-        self._steps.append(step)
+    def inside(self, segment: str) -> Self:
+        """Add the segment from the container to the value, such as `.name` or `[2]`."""
+        self._segments.append(segment)
         return self
 
 
@@ -82,17 +82,17 @@ Unknown = dict[int, UnknownFields]
 
 
 Retired: TypeAlias = "Mapping[type, Collection[str]]"
-"""By class, the fields that were removed without a rename."""
+"""The *retired* fields of each class: those that are known to be removed, not renamed."""
 
 
 class Reading:
-    """What was noticed while a state was read.
+    """The options for context one state, and what the schemas find while they read it.
 
     Attributes:
-        unknown: The unknown fields.
-        has_defaults: Whether a field was missing, and has got its default.
-        has_flags: Whether names in the plain data may have flags.
-        retired: The unknown fields that are no sign of a rename.
+        unknown: The stored fields that their classes do not declare.
+        has_defaults: Whether a field was missing, and got its default.
+        has_flags: Whether names in the plain data may have flags (`flags.py`).
+        retired: The fields that are known to be removed, so they do not suggest a rename.
     """
 
     __slots__ = ("has_defaults", "has_flags", "retired", "unknown")
@@ -106,51 +106,51 @@ class Reading:
         self.has_defaults = False
 
 
-class Form(ABC):
+class Schema(ABC):
     """Writes and reads the values of one annotation.
 
     Attributes:
         name: The annotation, for errors.
         types: The exact types of its values; none if only `write` can tell.
-        kinds: The types of the plain data that it writes.
+        json_types: The types of the plain data that it writes.
     """
 
     name: str
     types: tuple[type, ...]
-    kinds: tuple[type, ...]
+    json_types: tuple[type, ...]
 
     @abstractmethod
-    def write(self, value: Any, room: int, unknown: Unknown) -> str:
-        """Return the JSON for a value, in which containers may nest `room` deep.
+    def write(self, value: Any, levels: int, unknown: Unknown) -> str:
+        """Return the JSON for a value, which may nest `levels` levels deep.
 
         Raises:
             Misfit: The value would not be read back equal.
         """
 
     @abstractmethod
-    def read(self, plain: Any, reading: Reading) -> Any:
+    def read(self, plain: Any, context: Reading) -> Any:
         """Return the value for plain data.
 
         Raises:
-            Misfit: This form has not written the data.
+            Misfit: The data does not match this schema.
         """
 
-    def finish(self) -> None:  # noqa: B027 - most forms need nothing
-        """Do what has to wait for the forms inside, since an annotation may be recursive.
+    def finish(self) -> None:  # noqa: B027 - most schemas need nothing
+        """Complete this schema once the inner ones exist; an annotation may be recursive.
 
         Raises:
-            Unsupported: They do not fit together.
+            Unsupported: The inner schemas conflict, as two members of a union may.
         """
 
-    def resolved(self) -> Form:
-        """Return the form that does the work; only an alias returns another."""
+    def resolved(self) -> Schema:
+        """Return the schema that does the work; only an alias returns another."""
         return self
 
-    def choices(self) -> list[Form]:
-        """Return the members of a union; for another form, that form."""
+    def choices(self) -> list[Schema]:
+        """Return the members of a union; for another schema, that schema."""
         return [self]
 
-    def misfit(self, value: Any) -> Misfit:
+    def mismatch(self, value: Any) -> Misfit:
         """Return the error for a value of another type."""
         given = "None" if value is None else type(value).__name__
         if given in self.name.split(" | "):
@@ -159,13 +159,13 @@ class Form(ABC):
 
 
 def too_deep() -> Misfit:
-    """Return the error for a container that has no room."""
+    """Return the error for a container that exceeds the depth limit."""
     return Misfit(f"the value contains itself, or is {DEEPER}")
 
 
 @contextmanager
 def errors_without_values() -> Iterator[None]:
-    """Keep keys, values and the texts of foreign errors out of the errors of a block."""
+    """Keep keys, values and the texts of application errors out of a block's errors."""
     token = _hides_values.set(True)
     try:
         yield
@@ -173,8 +173,8 @@ def errors_without_values() -> Iterator[None]:
         _hides_values.reset(token)
 
 
-def stand_in(error: Exception) -> Exception:
-    """Return an error of foreign code; where values are hidden, one without its text."""
+def redacted(error: Exception) -> Exception:
+    """Return an application's error; in `errors_without_values`, one without its text."""
     if not _hides_values.get() or isinstance(error, Misfit):
         return error
     frame, line = [*walk_tb(error.__traceback__)][-1]

@@ -1,8 +1,9 @@
-"""`Index`: the fields by which states are found, and their order as bytes.
+"""`Index`: the fields by which `find` looks up states, and their sort order as bytes.
 
-An index has one *position* for each row: the code of each field, and then the key. A code
-is a letter for the type, the value, and NUL. So the rows with equal leading fields are one
-range of bytes, in the order of the other fields. `store.indexes` has the same codes in SQL.
+Each row has a sort key in an index, its *position*: the code of each field, and then the
+entity's key. A field's *code* is a letter for the type, the value, and NUL. So the rows with
+equal leading fields are one range of bytes, sorted by the other fields. `store.indexes`
+computes the same codes in SQL.
 """
 
 from __future__ import annotations
@@ -25,12 +26,12 @@ from clusterkit.wire.state.unions import Union
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from clusterkit.wire.state.form import Form
+    from clusterkit.wire.state.form import Schema
 
 MAX_FIELDS: Final = 4
 TEXT_WIDTH: Final = 400
-"""Most fields of an index, and the bytes of a text that count. With the longest key they
-fit into the 2,704 bytes of an entry of PostgreSQL, which would otherwise refuse the save."""
+"""The most fields of an index, and how many bytes of a text are indexed. With the longest key
+they fit into PostgreSQL's 2,704 bytes for an entry. A longer entry would fail the save."""
 
 NO_STATE: Final = b"0\0"
 """The code of each field if the state is None."""
@@ -52,15 +53,15 @@ class IndexField(NamedTuple):
     Attributes:
         name: Its name in the state.
         form: Writes and reads its values.
-        width: The bytes of a text that count.
+        width: How many bytes of a text are indexed.
     """
 
     name: str
-    form: Form
+    form: Schema
     width: int
 
     def code(self, value: Any) -> bytes:
-        """Return the code of a value. Values that differ only far behind share one.
+        """Return the code of a value. Texts with equal first `width` bytes share one.
 
         Raises:
             Misfit: The field cannot have this value.
@@ -86,7 +87,7 @@ class Index(NamedTuple):
         return tuple(field.name for field in self.fields)
 
     def prefix(self, values: Sequence[Any]) -> bytes:
-        """Return how the positions begin whose leading fields have these values.
+        """Return the prefix of all positions whose leading fields have these values.
 
         Raises:
             Misfit: A field cannot have its value.
@@ -94,7 +95,7 @@ class Index(NamedTuple):
         return b"".join(map(IndexField.code, self.fields, values))
 
 
-def indexes_of(declared: object, state: Form, owner: str) -> tuple[Index, ...]:
+def indexes_of(declared: object, state: Schema, owner: str) -> tuple[Index, ...]:
     """Return the indexes that the class `owner` declares for its state.
 
     Raises:
@@ -123,50 +124,50 @@ def _is_item(item: object) -> bool:
     return bool(names) and all(isinstance(name, str) for name in names)
 
 
-def _field(name: str, state: Form, owner: str) -> IndexField:
+def _field(name: str, state: Schema, owner: str) -> IndexField:
     refusal = f"{owner} cannot have an index on {name!r:.100}"
-    forms = [
-        _form_in(member, name, refusal)
+    schemas = [
+        _schema_in(member, name, refusal)
         for member in state.choices()
         if member is not NONE
     ]
-    if not forms:
+    if not schemas:
         raise ConfigError(f"{refusal}: its state has no fields")
-    if not all(_is_ordered(choice) for form in forms for choice in form.choices()):
+    if not all(_is_ordered(choice) for each in schemas for choice in each.choices()):
         raise ConfigError(
-            f"{refusal}: it is {forms[0].name}; an index takes str, int, bool, enums, "
+            f"{refusal}: it is {schemas[0].name}; an index takes str, int, bool, enums, "
             "literals, UUID, datetime, date and time, and each of them | None"
         )
-    form = forms[0]
-    if any(other is not form for other in forms):
-        form = Union(*forms, form_of=lambda cls: form_of(cls, cls))
+    schema = schemas[0]
+    if any(other is not schema for other in schemas):
+        schema = Union(*schemas, form_of=lambda cls: form_of(cls, cls))
         try:
-            form.finish()
+            schema.finish()
         except Unsupported:
             raise ConfigError(f"{refusal}: give it one type in all classes") from None
-    is_moment = set(form.types) - {NoneType} == {datetime}
-    return IndexField(name, form, _MOMENT_WIDTH if is_moment else TEXT_WIDTH)
+    is_moment = set(schema.types) - {NoneType} == {datetime}
+    return IndexField(name, schema, _MOMENT_WIDTH if is_moment else TEXT_WIDTH)
 
 
-def _form_in(member: Form, name: str, refusal: str) -> Form:
+def _schema_in(member: Schema, name: str, refusal: str) -> Schema:
     if not isinstance(member, Object) or isinstance(member, RootModel):
         raise ConfigError(f"{refusal}: {member.name} is no class with fields")
-    if name not in member.forms:
+    if name not in member.schemas:
         raise ConfigError(
             f"{refusal}: {member.name} has no such field; it has "
-            f"{', '.join(member.forms) or 'none'}"
+            f"{', '.join(member.schemas) or 'none'}"
         )
     if name in member.optional:
         raise ConfigError(f"{refusal}: a {member.name} may lack it; make it required")
     if not name.isidentifier():
         raise ConfigError(f"{refusal}: the name must be an identifier")
-    return member.forms[name].resolved()
+    return member.schemas[name].resolved()
 
 
-def _is_ordered(form: Form) -> bool:
-    """Return whether the JSON of a form sorts as its values do, or as an enum's values."""
-    if isinstance(form, Constants):
-        return float not in form.kinds
-    return bool(form.types) and all(
-        cls in _TYPES or issubclass(cls, Flag) for cls in form.types
+def _is_ordered(schema: Schema) -> bool:
+    """Return whether the JSON of a schema sorts as its values do, or as an enum's values."""
+    if isinstance(schema, Constants):
+        return float not in schema.json_types
+    return bool(schema.types) and all(
+        cls in _TYPES or issubclass(cls, Flag) for cls in schema.types
     )

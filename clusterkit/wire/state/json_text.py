@@ -11,17 +11,17 @@ import json
 import re
 from typing import Any, Final
 
-_MARK: Final = "\ufffd"
+_ESCAPE: Final = "\ufffd"
 _DIGITS: Final = "0000|d[89a-f][0-9a-f]{2}|fffd"
 _NUL: Final = r"\u0000"
 # An escaped backslash comes first, so that a `u0000` behind it stays text.
-_TO_ESCAPE: Final = re.compile(rf"\\\\|\\u0000|[\ud800-\udfff]|{_MARK}(?={_DIGITS})")
-_ESCAPED: Final = re.compile(f"{_MARK}({_DIGITS})")
+_TO_ESCAPE: Final = re.compile(rf"\\\\|\\u0000|[\ud800-\udfff]|{_ESCAPE}(?={_DIGITS})")
+_ESCAPED: Final = re.compile(f"{_ESCAPE}({_DIGITS})")
 
 
 def bytes_of(text: str) -> bytes:
     """Return UTF-8 that both databases read as JSON."""
-    if _NUL not in text and _MARK not in text:
+    if _NUL not in text and _ESCAPE not in text:
         try:
             return text.encode()
         except UnicodeEncodeError:
@@ -33,17 +33,17 @@ def plain_of(data: bytes) -> Any:
     """Return the plain data in what `bytes_of` has returned.
 
     Raises:
-        ValueError: It is no JSON.
+        ValueError: The data is not JSON.
     """
     text = data.decode()
-    return json.loads(_ESCAPED.sub(_unescape, text) if _MARK in text else text)
+    return json.loads(_ESCAPED.sub(_unescape, text) if _ESCAPE in text else text)
 
 
 def _escape(found: re.Match[str]) -> str:
     text = found[0]
     if text == _NUL:
-        return f"{_MARK}0000"
-    return text if len(text) > 1 else f"{_MARK}{ord(text):04x}"
+        return f"{_ESCAPE}0000"
+    return text if len(text) > 1 else f"{_ESCAPE}{ord(text):04x}"
 
 
 def _unescape(found: re.Match[str]) -> str:

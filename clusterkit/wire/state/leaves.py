@@ -1,4 +1,4 @@
-"""The forms of numbers, text, bytes, enums and other values without parts."""
+"""The schemas of numbers, text, bytes, enums and other values without parts."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 from uuid import UUID
 
 from clusterkit.wire.state import times
-from clusterkit.wire.state.form import Form, Misfit, Unsupported, shown
+from clusterkit.wire.state.form import Misfit, Schema, Unsupported, shown
 from clusterkit.wire.subclasses import as_base
 
 if TYPE_CHECKING:
@@ -30,39 +30,39 @@ _NOT_FINITE: Final = ("NaN", "Infinity", "-Infinity")
 _SCALARS: Final = (NoneType, bool, int, float, str)
 
 
-def _exact(form: Form, value: Any) -> Any:
-    """Return a value as one of the types of a form, or raise `Misfit`."""
+def _exact(schema: Schema, value: Any) -> Any:
+    """Return a value as one of the types of a schema, or raise `Misfit`."""
     plain = as_base(value)
-    if type(plain) not in form.types:
-        raise form.misfit(value)
+    if type(plain) not in schema.types:
+        raise schema.mismatch(value)
     return plain
 
 
-class _Native(Form):
+class _Native(Schema):
     """A type that JSON has, too."""
 
     def __init__(self, cls: type) -> None:
         self.name = cls.__name__
-        self.types = self.kinds = (cls,)
+        self.types = self.json_types = (cls,)
 
-    def read(self, plain: Any, reading: Reading) -> Any:
+    def read(self, plain: Any, context: Reading) -> Any:
         return plain if type(plain) in self.types else _exact(self, plain)
 
 
 class _Str(_Native):
-    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+    def write(self, value: Any, levels: int, unknown: Unknown) -> str:
         return quoted(value if type(value) is str else _exact(self, value))
 
 
 class _Bool(_Native):
-    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+    def write(self, value: Any, levels: int, unknown: Unknown) -> str:
         if type(value) is not bool:
-            raise self.misfit(value)
+            raise self.mismatch(value)
         return "true" if value else "false"
 
 
 class _Int(_Native):
-    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+    def write(self, value: Any, levels: int, unknown: Unknown) -> str:
         if type(value) is not int:
             value = _exact(self, value)
         if not _BELOW < value < _ABOVE:
@@ -70,36 +70,36 @@ class _Int(_Native):
         return f"{value}"
 
 
-class Float(Form):
+class Float(Schema):
     """A `float`. An `int` may stand for it and stays one; NaN and infinity are text.
 
     Args:
-        taken: The kinds of plain data that mean something else here, as in a union.
+        taken: The JSON types that other members of the same union use.
     """
 
     def __init__(self, taken: Container[type] = ()) -> None:
         self.name = "float"
-        self.kinds = (float, *(kind for kind in (int, str) if kind not in taken))
-        self.types = (float, int) if int in self.kinds else (float,)
+        self.json_types = (float, *(kind for kind in (int, str) if kind not in taken))
+        self.types = (float, int) if int in self.json_types else (float,)
 
-    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+    def write(self, value: Any, levels: int, unknown: Unknown) -> str:
         if type(value) is not float:
-            return INT.write(_exact(self, value), room, unknown)
+            return INT.write(_exact(self, value), levels, unknown)
         if math.isfinite(value):
             return repr(value)
-        if str not in self.kinds:
+        if str not in self.json_types:
             raise Misfit(f"{value} would load as text here; declare only float")
         return f'"{json.dumps(value)}"'
 
-    def read(self, plain: Any, reading: Reading) -> Any:
+    def read(self, plain: Any, context: Reading) -> Any:
         if type(plain) in self.types:
             return plain
-        if str in self.kinds and plain in _NOT_FINITE:
+        if str in self.json_types and plain in _NOT_FINITE:
             return float(plain)
         return _exact(self, plain)
 
 
-class Text(Form):
+class Text(Schema):
     """A type that is written as text.
 
     Args:
@@ -118,24 +118,24 @@ class Text(Form):
     ) -> None:
         self.name = cls.__name__
         self.types = (cls,)
-        self.kinds = (str,)
+        self.json_types = (str,)
         self._cls = cls
         self._to_text = to_text
         self._of_text = of_text
         self._advice = example and f"; write it as {example}"
 
-    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+    def write(self, value: Any, levels: int, unknown: Unknown) -> str:
         if type(value) is not self._cls:
             value = _exact(self, value)
         return quoted(self._to_text(value))
 
-    def read(self, plain: Any, reading: Reading) -> Any:
+    def read(self, plain: Any, context: Reading) -> Any:
         if type(plain) is not str:
             plain = as_base(plain)
             if type(plain) is self._cls:
                 return plain
             if type(plain) is not str:
-                raise Misfit(self.misfit(plain).args[0] + self._advice)
+                raise Misfit(self.mismatch(plain).args[0] + self._advice)
         try:
             return self._of_text(plain)
         except (ValueError, ArithmeticError):
@@ -145,15 +145,15 @@ class Text(Form):
 class _Decimal(Text):
     """An `int` may stand for a `Decimal`, as `sum([])` does."""
 
-    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+    def write(self, value: Any, levels: int, unknown: Unknown) -> str:
         is_int = type(as_base(value)) is int
-        return super().write(Decimal(value) if is_int else value, room, unknown)
+        return super().write(Decimal(value) if is_int else value, levels, unknown)
 
-    def read(self, plain: Any, reading: Reading) -> Any:
-        return Decimal(plain) if type(plain) is int else super().read(plain, reading)
+    def read(self, plain: Any, context: Reading) -> Any:
+        return Decimal(plain) if type(plain) is int else super().read(plain, context)
 
 
-class Constants(Form):
+class Constants(Schema):
     """None, a `Literal` or an enum: a few values, each with its plain data.
 
     Attributes:
@@ -164,7 +164,7 @@ class Constants(Form):
         self.name = name
         self.pairs = list(pairs)
         self.types = tuple({type(value): 0 for value, _ in self.pairs})
-        self.kinds = tuple({type(plain): 0 for _, plain in self.pairs})
+        self.json_types = tuple({type(plain): 0 for _, plain in self.pairs})
         # With the type, because 1, 1.0 and True are equal.
         self._texts = {
             (type(value), value): json.dumps(plain, ensure_ascii=False)
@@ -179,46 +179,46 @@ class Constants(Form):
     def has(self, plain: Any) -> bool:
         """Return whether `read` takes this."""
         kind = type(plain)
-        return (kind in self.kinds or kind in self.types) and (
+        return (kind in self.json_types or kind in self.types) and (
             kind,
             plain,
         ) in self._values
 
-    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+    def write(self, value: Any, levels: int, unknown: Unknown) -> str:
         try:
             return self._texts[type(value), value]
         except (KeyError, TypeError):
             if (plain := as_base(value)) is value:
-                raise self.misfit(value) from None
-        return self.write(plain, room, unknown)
+                raise self.mismatch(value) from None
+        return self.write(plain, levels, unknown)
 
-    def read(self, plain: Any, reading: Reading) -> Any:
+    def read(self, plain: Any, context: Reading) -> Any:
         try:
             return self._values[type(plain), plain]
         except (KeyError, TypeError):
-            raise self.misfit(plain) from None
+            raise self.mismatch(plain) from None
 
-    def misfit(self, value: Any) -> Misfit:
-        if type(value) in self.types or type(value) in self.kinds:
+    def mismatch(self, value: Any) -> Misfit:
+        if type(value) in self.types or type(value) in self.json_types:
             return Misfit(f"{shown(value)} where {self.name} is declared")
-        return super().misfit(value)
+        return super().mismatch(value)
 
 
-class _Flags(Form):
+class _Flags(Schema):
     def __init__(self, cls: type[Flag]) -> None:
         self.name = cls.__name__
         self.types = (cls,)
-        self.kinds = (int,)
+        self.json_types = (int,)
         self._cls = cls
 
-    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+    def write(self, value: Any, levels: int, unknown: Unknown) -> str:
         if type(value) is not self._cls:
-            raise self.misfit(value)
-        return INT.write(value.value, room, unknown)
+            raise self.mismatch(value)
+        return INT.write(value.value, levels, unknown)
 
-    def read(self, plain: Any, reading: Reading) -> Any:
+    def read(self, plain: Any, context: Reading) -> Any:
         if type(plain) not in (int, self._cls):
-            raise self.misfit(plain)
+            raise self.mismatch(plain)
         try:
             return self._cls(plain)
         except ValueError:
@@ -237,9 +237,9 @@ def _base64(data: bytes) -> str:
     return b64encode(data).decode()
 
 
-LEAVES: Final[dict[type, Form]] = {
-    form.types[0]: form
-    for form in (
+LEAVES: Final[dict[type, Schema]] = {
+    schema.types[0]: schema
+    for schema in (
         *(STR, BOOL, INT, FLOAT, DECIMAL, NONE),
         Text(bytes, _base64, lambda text: b64decode(text, validate=True)),
         Text(
@@ -252,8 +252,8 @@ LEAVES: Final[dict[type, Form]] = {
 }
 
 
-def leaf_of(cls: type, *, enum_values: bool) -> Form | None:
-    """Return the form of a class without parts; None for other classes.
+def leaf_of(cls: type, *, enum_values: bool) -> Schema | None:
+    """Return the schema of a class without parts; None for other classes.
 
     Args:
         cls: The class.
@@ -276,7 +276,7 @@ def leaf_of(cls: type, *, enum_values: bool) -> Form | None:
 
 
 def constants(name: str, values: Iterable[Any], *, enum_values: bool) -> Constants:
-    """Return the form for the members of an enum, or the values of a `Literal`."""
+    """Return the schema for the members of an enum, or the values of a `Literal`."""
     pairs = [(value, _plain_constant(value)) for value in values]
     if enum_values:
         # pydantic leaves a default as it is. The last pair decides what is read.

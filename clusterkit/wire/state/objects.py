@@ -1,4 +1,4 @@
-"""The forms of classes with fields. Each is a JSON object, by the names of the fields.
+"""The schemas of classes with fields. Each is a JSON object, by the names of the fields.
 
 An instance is read without its constructor and its validators: they have run when it was
 made, and may refuse today what they accepted then.
@@ -21,40 +21,66 @@ from clusterkit.wire.declared_types import is_typed_dict
 from clusterkit.wire.state.containers import ANY, AS_STORED, FLAGGED_NAME
 from clusterkit.wire.state.flags import UNSET, flagged, flags_of
 from clusterkit.wire.state.form import (
-    Form,
     Misfit,
+    Schema,
     UnknownFields,
     Unsupported,
     too_deep,
 )
-from clusterkit.wire.state.unrolled import unrolled
+from clusterkit.wire.state.leaves import INT, NONE, STR
 from clusterkit.wire.validation import MAX_DEPTH
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
     from clusterkit.wire.class_fields import Field
     from clusterkit.wire.state.form import Reading, Retired, Unknown
 
+    Write = Callable[[Any, int, Unknown], str]
+
 _CACHED_HASH: Final = "_attrs_cached_hash"
 
+_INLINE: Final = {
+    STR: "quoted(item) if type(item) is str else ",
+    INT: f"item if type(item) is int and {-(2**63)} < item < {2**63} else ",
+    NONE: "'null' if item is None else ",
+}
 
-class Object(Form):
-    """What the forms of all classes with fields share.
+_FIELD: Final = """
+    item = values[name{n}]
+    try:
+        text{n} = {inline}schema{n}.write(item, levels - 1, unknown)
+    except Misfit as mismatch:
+        mismatch.inside("." + name{n})
+        raise
+"""
+
+_FUNCTION: Final = """
+def write(value, levels, unknown):
+    values = values_of(value)
+    if levels < 1 or id(value) in unknown or values.keys() != names:
+        return general(value, levels, unknown)
+    {given}{fields}
+    return f"{{{{{members}}}}}"
+"""
+
+
+class Object(Schema):
+    """What the schemas of all classes with fields share.
 
     Attributes:
-        forms: The form of each field. They are added later, as a class may contain itself.
+        schemas: The schema of each field. They are added later, as a class may contain itself.
         optional: The fields that an instance may lack.
-        extra: The form of fields that an instance may have without declaring them.
+        extra: The schema of fields that an instance may have without declaring them.
     """
 
     def __init__(self, cls: Any, fields: dict[str, Field]) -> None:
         self.name = cls.__name__
         self.types = (cls,)
-        self.kinds = (dict,)
-        self.forms: dict[str, Form] = {}
+        self.json_types = (dict,)
+        self.schemas: dict[str, Schema] = {}
         self.optional: set[str] = set()
-        self.extra: Form | None = None
+        self.extra: Schema | None = None
         self._cls = cls
         self._fields = fields
 
@@ -69,17 +95,17 @@ class Object(Form):
     def finish(self) -> None:
         general = partial(Object.write, self)
         write = unrolled(
-            self.forms, self._values, general, is_model=is_model(self._cls)
+            self.schemas, self._values, general, is_model=is_model(self._cls)
         )
         self.write = write  # type: ignore[method-assign, assignment]
 
-    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+    def write(self, value: Any, levels: int, unknown: Unknown) -> str:
         values = self._values(value)
-        if room < 1:
+        if levels < 1:
             raise too_deep()
-        room -= 1
+        levels -= 1
         texts = []
-        for name, form in self.forms.items():
+        for name, schema in self.schemas.items():
             try:
                 item = values[name]
             except KeyError:
@@ -88,32 +114,32 @@ class Object(Form):
                 raise Misfit("the field has no value").inside(f".{name}") from None
             try:
                 label = quoted(name) + self._flags(value, name)
-                texts.append(f"{label}:{form.write(item, room, unknown)}")
-            except Misfit as misfit:
-                misfit.inside(f".{name}")
+                texts.append(f"{label}:{schema.write(item, levels, unknown)}")
+            except Misfit as mismatch:
+                mismatch.inside(f".{name}")
                 raise
         if len(values) > len(texts):
-            texts += self._undeclared(value, values, room, unknown)
+            texts += self._undeclared(value, values, levels, unknown)
         if unknown and (found := unknown.get(id(value))) and found.cls is self._cls:
             texts += found.members
         return f"{{{','.join(texts)}}}"
 
-    def read(self, plain: Any, reading: Reading) -> Any:
+    def read(self, plain: Any, context: Reading) -> Any:
         if not isinstance(plain, dict):
             if type(plain) in self.types:
                 return plain
-            raise self.misfit(plain)
+            raise self.mismatch(plain)
         values = {}
-        for name, form in self.forms.items():
+        for name, schema in self.schemas.items():
             if name in plain:
                 try:
-                    values[name] = form.read(plain[name], reading)
-                except Misfit as misfit:
-                    misfit.inside(f".{name}")
+                    values[name] = schema.read(plain[name], context)
+                except Misfit as mismatch:
+                    mismatch.inside(f".{name}")
                     raise
-        if len(values) == len(plain) == len(self.forms):
+        if len(values) == len(plain) == len(self.schemas):
             return self._instance(values)
-        return self._read_other_fields(plain, values, reading)
+        return self._read_other_fields(plain, values, context)
 
     @abstractmethod
     def _values(self, value: Any) -> dict[str, Any]:
@@ -128,17 +154,17 @@ class Object(Form):
         return ""
 
     def _undeclared(
-        self, value: Any, values: dict[str, Any], room: int, unknown: Unknown
+        self, value: Any, values: dict[str, Any], levels: int, unknown: Unknown
     ) -> list[str]:
-        """Return the members for attributes that are no fields, or refuse these."""
-        names = [n for n in values if n not in self.forms and not self._is_cache(n)]
+        """Return the members for attributes that are not fields, or raise for them."""
+        names = [n for n in values if n not in self.schemas and not self._is_cache(n)]
         if names and self.extra is None:
             problem = f"{self.name} has no such field, so it would be lost; declare it"
             raise Misfit(problem).inside(f".{names[0]}")
         names = [
             flagged(n, self._flags(value, n)) if type(n) is str else n for n in names
         ]
-        return _members(values, names, self.extra or ANY, room, unknown)
+        return _members(values, names, self.extra or ANY, levels, unknown)
 
     def _is_cache(self, name: Any) -> bool:
         """Return whether an attribute is one that need not be stored."""
@@ -147,25 +173,25 @@ class Object(Form):
         return isinstance(getattr(self._cls, str(name), None), cached_property)
 
     def _read_other_fields(
-        self, plain: dict[str, Any], values: dict[str, Any], reading: Reading
+        self, plain: dict[str, Any], values: dict[str, Any], context: Reading
     ) -> Any:
         """Return the instance for data that another version of the class has written."""
-        others = [name for name in plain if name not in self.forms]
-        lacking = [n for n in self.forms if n not in plain and n not in self.optional]
+        others = [name for name in plain if name not in self.schemas]
+        lacking = [n for n in self.schemas if n not in plain and n not in self.optional]
         if self.extra is None and (
-            rename := describe_rename(self._cls, others, lacking, reading.retired)
+            rename := describe_rename(self._cls, others, lacking, context.retired)
         ):
             raise Misfit(rename)
         for name in lacking:
             values[name] = self._default(name, values)
-            reading.has_defaults = True
+            context.has_defaults = True
         if self.extra is not None:
-            values |= {str(n): self.extra.read(plain[n], reading) for n in others}
+            values |= {str(n): self.extra.read(plain[n], context) for n in others}
             return self._instance(values)
         instance = self._instance(values)
         if others:
             members = _members(plain, others, AS_STORED, MAX_DEPTH, {})
-            reading.unknown[id(instance)] = UnknownFields(instance, self._cls, members)
+            context.unknown[id(instance)] = UnknownFields(instance, self._cls, members)
         return instance
 
     def _default(self, name: str, values: dict[str, Any]) -> Any:
@@ -190,7 +216,7 @@ def describe_rename(
         cls: The class.
         unknown: The stored fields that it does not declare.
         lacking: The fields of this class that are not stored.
-        retired: The fields that do not count.
+        retired: The fields that are known to be removed; they are ignored.
     """
     dropped = [name for name in unknown if name not in retired.get(cls, ())]
     if not (dropped and lacking):
@@ -204,17 +230,17 @@ def describe_rename(
 def _members(
     values: dict[str, Any],
     names: Iterable[str],
-    form: Form,
-    room: int,
+    schema: Schema,
+    levels: int,
     unknown: Unknown,
 ) -> list[str]:
     texts = []
     for name in names:
         try:
-            label = FLAGGED_NAME.write(name, room, unknown)
-            texts.append(f"{label}:{form.write(values[name], room, unknown)}")
-        except Misfit as misfit:
-            misfit.inside(f".{name}")
+            label = FLAGGED_NAME.write(name, levels, unknown)
+            texts.append(f"{label}:{schema.write(values[name], levels, unknown)}")
+        except Misfit as mismatch:
+            mismatch.inside(f".{name}")
             raise
     return texts
 
@@ -258,7 +284,7 @@ class _Attributes(Object):
 
     def _values(self, value: Any) -> dict[str, Any]:
         if type(value) is not self._cls:
-            raise self.misfit(value)
+            raise self.mismatch(value)
         values: dict[str, Any] = value.__dict__ if self._has_dict else {}
         if self._is_all_in_dict:
             return values
@@ -281,7 +307,7 @@ class _Attributes(Object):
 
 
 class _Model(Object):
-    """A pydantic model. Its aliases, serializers and excluded fields do not count."""
+    """A pydantic model. Its aliases, serializers and `exclude` options are ignored."""
 
     def __init__(self, cls: Any, fields: dict[str, Field]) -> None:
         super().__init__(cls, fields)
@@ -294,9 +320,9 @@ class _Model(Object):
         if cls.model_config.get("extra") == "allow":
             self.extra = ANY
 
-    def read(self, plain: Any, reading: Reading) -> Any:
-        model = super().read(plain, reading)
-        if model is not plain and (reading.has_flags or reading.has_defaults):
+    def read(self, plain: Any, context: Reading) -> Any:
+        model = super().read(plain, context)
+        if model is not plain and (context.has_flags or context.has_defaults):
             given = {name for name in plain if UNSET not in flags_of(name)}
             model.__pydantic_fields_set__.difference_update(
                 model.__pydantic_fields_set__ - given
@@ -310,7 +336,7 @@ class _Model(Object):
         cls = type(value)
         # To pydantic, a `Page[int]` is equal to a `Page` with the same fields.
         if cls is not self._cls and _generic_origin(cls) is not self.types[1]:
-            raise self.misfit(value)
+            raise self.mismatch(value)
         values: dict[str, Any] = value.__dict__
         if self.extra is None or not (extra := value.__pydantic_extra__):
             return values
@@ -323,7 +349,7 @@ class _Model(Object):
     def _instance(self, values: dict[str, Any]) -> Any:
         # Not `model_construct`, which reads aliases and runs `model_post_init`.
         model = object.__new__(self._cls)
-        own = {name: values[name] for name in self.forms}
+        own = {name: values[name] for name in self.schemas}
         object.__setattr__(model, "__dict__", own)
         object.__setattr__(model, "__pydantic_fields_set__", set(values))
         if not self._cls.__pydantic_root_model__:
@@ -340,21 +366,21 @@ def _generic_origin(cls: type) -> type:
 class RootModel(_Model):
     """A `RootModel` of pydantic, which is written as its `root`.
 
-    That has no name to flag, so it loads as unset if it is equal to its default.
+    The root has no name that could carry a flag. So it loads as unset if it equals its default.
     """
 
     def finish(self) -> None:
-        root = self.forms["root"].resolved()
+        root = self.schemas["root"].resolved()
         root.finish()
-        self.kinds = root.kinds
+        self.json_types = root.json_types
 
-    def write(self, value: Any, room: int, unknown: Unknown) -> str:
-        return self.forms["root"].write(self._values(value)["root"], room, unknown)
+    def write(self, value: Any, levels: int, unknown: Unknown) -> str:
+        return self.schemas["root"].write(self._values(value)["root"], levels, unknown)
 
-    def read(self, plain: Any, reading: Reading) -> Any:
+    def read(self, plain: Any, context: Reading) -> Any:
         if type(plain) in self.types:
             return plain
-        model = self._instance({"root": self.forms["root"].read(plain, reading)})
+        model = self._instance({"root": self.schemas["root"].read(plain, context)})
         if not self.required and model.root == self._default("root", {}):
             model.__pydantic_fields_set__.clear()
         return model
@@ -367,7 +393,7 @@ class _TypedDict(Object):
 
     def _values(self, value: Any) -> dict[str, Any]:
         if type(value) is not dict:
-            raise self.misfit(value)
+            raise self.mismatch(value)
         return value
 
     def _instance(self, values: dict[str, Any]) -> Any:
@@ -378,28 +404,69 @@ class _TypedDict(Object):
 
 
 class _NamedTuple(Object):
-    def read(self, plain: Any, reading: Reading) -> Any:
-        if type(plain) in (list, tuple) and len(plain) <= len(self.forms):
-            plain = dict(
-                zip(self.forms, plain, strict=False)
-            )  # as `dump` has stored it
-        return super().read(plain, reading)
+    def read(self, plain: Any, context: Reading) -> Any:
+        if type(plain) in (list, tuple) and len(plain) <= len(self.schemas):
+            # `dump` has stored it as a sequence.
+            plain = dict(zip(self.schemas, plain, strict=False))
+        return super().read(plain, context)
 
     def _values(self, value: Any) -> dict[str, Any]:
         if type(value) is not self._cls:
-            raise self.misfit(value)
+            raise self.mismatch(value)
         return dict(
-            zip(self.forms, value, strict=True), **getattr(value, "__dict__", {})
+            zip(self.schemas, value, strict=True), **getattr(value, "__dict__", {})
         )
 
     def _instance(self, values: dict[str, Any]) -> Any:
-        return tuple.__new__(self._cls, [values[name] for name in self.forms])
+        return tuple.__new__(self._cls, [values[name] for name in self.schemas])
 
 
 def object_of(cls: Any, fields: dict[str, Field]) -> Object:
-    """Return the form of a class, still without the forms of its fields."""
+    """Return the schema of a class, still without the schemas of its fields."""
     if is_model(cls):
         return (RootModel if cls.__pydantic_root_model__ else _Model)(cls, fields)
     if is_typed_dict(cls):
         return _TypedDict(cls, fields)
     return (_NamedTuple if is_named_tuple(cls) else _Attributes)(cls, fields)
+
+
+def unrolled(
+    schemas: dict[str, Schema],
+    values_of: Callable[[Any], dict[str, Any]],
+    general: Write,
+    *,
+    is_model: bool,
+) -> Write:
+    """Generate a faster `general` for the instances that have exactly the declared fields.
+
+    Every turn encodes the whole state. Without a loop over the fields, and without a call
+    for each text and number, that takes half the time. The generated source contains no
+    name from the application.
+
+    Args:
+        schemas: The schemas of the fields.
+        values_of: Returns the attributes of an instance.
+        general: Writes any instance. It gets those with missing or further fields.
+        is_model: Whether an instance knows which of its fields are set.
+    """
+    names: dict[str, Any] = {
+        "Misfit": Misfit,
+        "general": general,
+        "names": set(schemas),
+        "quoted": quoted,
+        "values_of": values_of,
+    }
+    fields = members = ""
+    for n, (name, schema) in enumerate(schemas.items()):
+        label = f"{',' if n else ''}{quoted(name)}"
+        names |= {f"name{n}": name, f"schema{n}": schema.resolved()}
+        names |= {f"label{n}": f"{label}:", f"unset{n}": f"{label}{UNSET}:"}
+        inline = "".join(_INLINE.get(each, "") for each in schema.resolved().choices())
+        fields += _FIELD.format(n=n, inline=inline)
+        choice = f" if name{n} in given else unset{n}" if is_model else ""
+        members += f"{{label{n}{choice}}}{{text{n}}}"
+    given = "given = value.__pydantic_fields_set__" if is_model else ""
+    source = _FUNCTION.format(given=given, fields=fields, members=members)
+    exec(source, names)  # noqa: S102 - as dataclasses do
+    write: Write = names["write"]
+    return write

@@ -22,12 +22,12 @@ from clusterkit.wire.state.form import (
     Unsupported,
     Withheld,
     errors_without_values,
-    stand_in,
+    redacted,
 )
 from clusterkit.wire.state.index import Index, indexes_of
 from clusterkit.wire.state.json_text import bytes_of
 from clusterkit.wire.state.objects import Object
-from clusterkit.wire.state.secrets import forms_in, has_secrets
+from clusterkit.wire.state.secrets import has_secrets, schemas_in
 from clusterkit.wire.state.unions import Union
 from clusterkit.wire.stored_values import decode_stored
 from clusterkit.wire.validation import MAX_DEPTH, Undecodable
@@ -36,12 +36,12 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.wire.codec import Codec
-    from clusterkit.wire.state.form import Form, Retired, Unknown
+    from clusterkit.wire.state.form import Retired, Schema, Unknown
 
 MAX_ROW: Final = 16 * 1024 * 1024
 """Bytes to which a row may grow. Every turn encodes all of it, and the node waits."""
 
-_HEAD: Final = re.compile(rb'\{"version":(\d{1,9}),')
+_VERSION: Final = re.compile(rb'\{"version":(\d{1,9}),')
 
 
 class StateCodec:
@@ -56,7 +56,7 @@ class StateCodec:
         is_secret: Whether all of the state is secret, whatever its annotation says.
 
     Attributes:
-        indexes: What `declare_indexes` was given.
+        indexes: The indexes that the class declares; `declare_indexes` sets them.
     """
 
     def __init__(
@@ -74,10 +74,10 @@ class StateCodec:
         self._annotation = annotation
         self._owner = owner
         self._migrate = migrate
-        self._head = f'{{"version":{version},"state":'
+        self._prefix = f'{{"version":{version},"state":'
 
     @cached_property
-    def _form(self) -> Form:
+    def _form(self) -> Schema:
         return form_of(self._annotation, self._owner)
 
     @cached_property
@@ -96,7 +96,7 @@ class StateCodec:
         try:
             _ = self._form
         except Unsupported as error:
-            if is_early and error.may_pass:
+            if is_early and error.is_temporary:
                 return False
             where = f"{error.field}: " if error.field else ""
             raise ConfigError(
@@ -110,23 +110,23 @@ class StateCodec:
 
     def check_initial(self) -> None:
         """Raise `ConfigError` if `initial` has no value to return."""
-        form = self._form
-        if NoneType in form.types:
+        schema = self._form
+        if NoneType in schema.types:
             return
-        if isinstance(form, Object) and form.required:
-            problem = f"{form.name}.{form.required[0]} has no default"
-        elif isinstance(form, Union):
+        if isinstance(schema, Object) and schema.required:
+            problem = f"{schema.name}.{schema.required[0]} has no default"
+        elif isinstance(schema, Union):
             problem = "it may be of several types"
         else:
             return
         raise ConfigError(
             f"{self._owner.__name__} has no state for a new key, because {problem}; "
-            f"define initial(self), or declare the state as {form.name} | None"
+            f"define initial(self), or declare the state as {schema.name} | None"
         )
 
     def classes(self) -> list[type]:
         """Return the classes with fields in a state, at any depth."""
-        return [f.types[0] for f in forms_in(self._form) if isinstance(f, Object)]
+        return [f.types[0] for f in schemas_in(self._form) if isinstance(f, Object)]
 
     def initial(self) -> Any:
         """Return `S()`, or None for `S | None`."""
@@ -147,7 +147,7 @@ class StateCodec:
             row: The column `value`; None without a row, and for a tombstone.
             codec: Decodes what `dump` has stored.
             initial: Takes the place of `StateCodec.initial`.
-            retired: The unknown fields that are no sign of a rename.
+            retired: The fields that are known to be removed, and so not renamed.
 
         Raises:
             NewerState: The row has a higher version.
@@ -156,9 +156,9 @@ class StateCodec:
         """
         initial = initial or self.initial
         with errors_without_values() if self._has_secrets else nullcontext():
-            state, is_made = self._load_once(row, codec, initial, retired)
-        if is_made:
-            _save_if_random(state, self._load_once(row, codec, initial, retired)[0])
+            state, ran_user_code = self._load(row, codec, initial, retired)
+        if ran_user_code:
+            _save_if_random(state, self._load(row, codec, initial, retired)[0])
             state.renew()  # the application may have returned an object that it shares
         return state
 
@@ -172,16 +172,16 @@ class StateCodec:
             text = self._form.write(value, MAX_DEPTH, unknown)
         except (Misfit, Unsupported) as error:
             raise EncodeError(str(error)) from error.__cause__
-        return bytes_of(f"{self._head}{text}}}")
+        return bytes_of(f"{self._prefix}{text}}}")
 
     def read(
         self, plain: Any, *, has_flags: bool = False, retired: Retired | None = None
     ) -> tuple[Any, Reading]:
-        """Return the value for plain data of this version, and what was noticed."""
-        reading = Reading(has_flags=has_flags, retired=retired)
-        return self._form.read(plain, reading), reading
+        """Return the value for plain data of this version, and the context of the read."""
+        context = Reading(has_flags=has_flags, retired=retired)
+        return self._form.read(plain, context), context
 
-    def _load_once(
+    def _load(
         self,
         row: bytes | None,
         codec: Codec,
@@ -195,12 +195,12 @@ class StateCodec:
         self._refuse_newer(version)
         plain = self._migrated(plain, version, has_flags=version > 0 and has_flags(row))
         try:
-            value, reading = self.read(plain, has_flags=has_flags(row), retired=retired)
-            state = State(self, value, reading.unknown)
+            value, context = self.read(plain, has_flags=has_flags(row), retired=retired)
+            state = State(self, value, context.unknown)
         except Exception as error:  # noqa: BLE001 - also that of a default's factory
-            cause = error if isinstance(error, EncodeError) else stand_in(error)
+            cause = error if isinstance(error, EncodeError) else redacted(error)
             raise self._unreadable(version, cause) from cause
-        return state, reading.has_defaults or version < self.version
+        return state, context.has_defaults or version < self.version
 
     def _refuse_newer(self, version: int) -> None:
         if version > self.version:
@@ -216,20 +216,19 @@ class StateCodec:
     def _migrated(self, plain: Any, version: int, *, has_flags: bool) -> Any:
         if self._migrate is None or (plain is None and NoneType in self._form.types):
             return plain
-        for step in range(version, self.version):
-            call = f"{self._owner.__name__}.migrate(old, {step})"
+        for current in range(version, self.version):
+            call = f"{self._owner.__name__}.migrate(old, {current})"
             try:
                 new = (
-                    migrated(plain, self._migrate, step)
+                    migrated(plain, self._migrate, current)
                     if has_flags
-                    else self._migrate(plain, step)
+                    else self._migrate(plain, current)
                 )
-            except Exception as error:  # noqa: BLE001 - raised as its stand-in
-                cause = stand_in(error)
+            except Exception as error:  # noqa: BLE001 - raised again, perhaps redacted
+                cause = redacted(error)
                 raise DecodeError(f"{call} raised {_text(cause)}") from cause
-            if (
-                new is None and plain is not None
-            ):  # for `S | None` it would erase the state
+            # For `S | None`, a forgotten `return` would erase the state.
+            if new is None and plain is not None:
                 raise DecodeError(
                     f"{call} returned None; return the data for each version"
                 )
@@ -247,9 +246,9 @@ class StateCodec:
 
 
 def version_of(row: bytes | None) -> int:
-    """Return the version of the class that wrote a row; 0 if its head names none."""
-    head = _HEAD.match(row or b"")
-    return int(head[1]) if head else 0
+    """Return the version of the class that wrote a row; 0 if the row has none."""
+    found = _VERSION.match(row or b"")
+    return int(found[1]) if found else 0
 
 
 def opened(row: bytes, codec: Codec) -> tuple[int, Any]:
@@ -270,7 +269,7 @@ def opened(row: bytes, codec: Codec) -> tuple[int, Any]:
 
 
 def _save_if_random(state: State, again: State) -> None:
-    """Let the next turn write a state that the next load would make differently."""
+    """Have the next turn save the state if two loads differ, as with a random default."""
     state.is_unsaved = state.row != again.row
 
 
@@ -284,7 +283,7 @@ class State:
 
     Attributes:
         value: What handlers see as `self.state`, and may assign.
-        row: Its encoding after the last turn that counts, or after the load.
+        row: Its encoding after the last successful turn, or after the load.
         is_unsaved: Whether the next turn has to write `row`, even without a change.
     """
 
@@ -323,7 +322,7 @@ class State:
         return self.is_unsaved or row != self.row
 
     def keep(self, row: bytes) -> None:
-        """Note that a turn which ends with this row counts."""
+        """Accept the row of a successful turn. `undo` goes back to this row from now on."""
         self.row = row
         self.is_unsaved = False
         if self.value is None:
@@ -341,13 +340,13 @@ class State:
         self._read(self.row)
 
     def reset(self, initial: Callable[[], Any] | None = None) -> None:
-        """Replace `value` by that of `load` without a row; `undo` takes that back."""
+        """Replace `value` by the initial state. `undo` reverts that."""
         self._read(self._codec.write((initial or self._codec.initial)(), {}))
 
     def _read(self, row: bytes) -> None:
         plain = flagged_plain_of(row)["state"]
-        value, reading = self._codec.read(plain, has_flags=has_flags(row))
-        self._take(value, reading.unknown)
+        value, context = self._codec.read(plain, has_flags=has_flags(row))
+        self._take(value, context.unknown)
 
     def _take(self, value: Any, unknown: Unknown) -> None:
         self.value = value
@@ -355,7 +354,7 @@ class State:
         self._root = unknown.get(id(value))
 
     def _unknown_fields(self) -> Unknown:
-        """Return them; those of the root stay when a handler replaces that object."""
+        """Return the unknown fields. The root's are kept if a handler replaces the root."""
         if self._root is None or self._root.owner is self.value:
             return self._unknown
         return {id(self.value): self._root} | self._unknown

@@ -18,133 +18,134 @@ from clusterkit.wire.state.unions import CLASS, Union, _Tagged, has_tag
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from clusterkit.wire.state.form import Form
+    from clusterkit.wire.state.form import Schema
 
 Path = tuple[str | int, ...]
 """The keys and indexes that lead from a state to one of its values."""
 
-# ruff: noqa: SLF001 - the forms are of this package
+# ruff: noqa: SLF001 - the schemas are of this package
 
 
-def secret_paths(form: Form | None, plain: Any) -> Iterator[Path]:
-    """Yield the path of each secret in plain data, which need not fit its form.
+def secret_paths(schema: Schema | None, plain: Any) -> Iterator[Path]:
+    """Yield the path of each secret in plain data, which need not fit its schema.
 
-    If the form has a secret anywhere, each value that it does not declare counts as one:
-    its field may have been renamed. Without a form that holds for all values.
+    If the schema has a secret anywhere, each value that it does not declare counts as one:
+    its field may have been renamed. Without a schema, every value counts as a secret.
     """
-    doubts = form is None or has_secrets(form)
-    if form is None or doubts or any(map(_is_open, forms_in(form))):
-        yield from _search(form, plain, doubts=doubts)
+    hide_rest = schema is None or has_secrets(schema)
+    if schema is None or hide_rest or any(map(_is_open, schemas_in(schema))):
+        yield from _search(schema, plain, hide_rest=hide_rest)
 
 
-def _is_open(form: Form) -> bool:
+def _is_open(schema: Schema) -> bool:
     """Return whether its values may be of classes that no annotation names."""
-    return isinstance(form, Converted) or has_tag(form)
+    return isinstance(schema, Converted) or has_tag(schema)
 
 
-def _search(form: Form | None, plain: Any, *, doubts: bool) -> Iterator[Path]:
+def _search(schema: Schema | None, plain: Any, *, hide_rest: bool) -> Iterator[Path]:
     unshown = cache(unshown_fields)
-    waiting: list[tuple[Form | None, Any, Path]] = [(form, plain, ())]
+    waiting: list[tuple[Schema | None, Any, Path]] = [(schema, plain, ())]
     while waiting:
-        form, plain, path = waiting.pop()
+        schema, plain, path = waiting.pop()
         if plain is None:
             continue
-        form = form and _fitting(form, plain)
-        if form is not None and _is_secret(form):
+        schema = schema and _fitting(schema, plain)
+        if schema is not None and _is_secret(schema):
             yield path
         elif type(plain) not in (dict, list):
-            if form is None and doubts:
+            if schema is None and hide_rest:
                 yield path
-        elif form is not ANY:
-            hidden = unshown(form._cls) if isinstance(form, Object) else ()
+        elif schema is not ANY:
+            hidden = unshown(schema._cls) if isinstance(schema, Object) else ()
             for key in plain if type(plain) is dict else range(len(plain)):
                 if key not in hidden:
-                    inner = form and _part(form, plain, key)
+                    inner = schema and _schema_at(schema, plain, key)
                     waiting.append((inner, plain[key], (*path, key)))
                 elif plain[key] is not None:
                     yield (*path, key)
 
 
 @lru_cache(maxsize=1024)
-def _is_secret(form: Form) -> bool:
-    if isinstance(form, Map):  # the keys of a JSON object cannot be masked one by one
-        return not form._has_pairs and has_secrets(form._key)
-    if isinstance(form, RootModel) and unshown_fields(form._cls):
+def _is_secret(schema: Schema) -> bool:
+    if isinstance(schema, Map):  # the keys of a JSON object cannot be masked one by one
+        return not schema._has_pairs and has_secrets(schema._key)
+    if isinstance(schema, RootModel) and unshown_fields(schema._cls):
         return True
-    return any(map(is_secret_type, form.types)) and not isinstance(form, Union)
+    return any(map(is_secret_type, schema.types)) and not isinstance(schema, Union)
 
 
-def has_secrets(form: Form) -> bool:
-    """Return whether a form declares a secret anywhere."""
+def has_secrets(schema: Schema) -> bool:
+    """Return whether a schema declares a secret anywhere."""
     return any(
         any(map(is_secret_type, each.types))
         or (isinstance(each, Object) and unshown_fields(each._cls))
-        for each in forms_in(form)
+        for each in schemas_in(schema)
     )
 
 
-def forms_in(form: Form) -> list[Form]:
-    """Return a form and all forms in it, except in what other code converts."""
-    forms = [form.resolved()]
-    for each in forms:  # the list grows meanwhile
-        forms += {inner.resolved() for inner in _inner(each)}.difference(forms)
-    return forms
+def schemas_in(schema: Schema) -> list[Schema]:
+    """Return a schema and all schemas in it, except in what other code converts."""
+    schemas = [schema.resolved()]
+    for each in schemas:  # the list grows meanwhile
+        schemas += {inner.resolved() for inner in _inner(each)}.difference(schemas)
+    return schemas
 
 
-def _inner(form: Form) -> list[Form]:
-    match form:
+def _inner(schema: Schema) -> list[Schema]:
+    match schema:
         case Object():
-            return [*form.forms.values(), form.extra or ANY]
+            return [*schema.schemas.values(), schema.extra or ANY]
         case Items():
-            return [form._item]
+            return [schema._item]
         case FixedTuple():
-            return list(form._items)
+            return list(schema._items)
         case Map():
-            return [form._key, form._item]
+            return [schema._key, schema._item]
         case Union():
-            return form.choices()
+            return schema.choices()
     return []
 
 
-def _fitting(form: Form, plain: Any) -> Form | None:
-    """Return the form that would read plain data, without wrappers; None if none does."""
-    form = form.resolved()
-    inner: Form | None = None
-    if isinstance(form, Union):
-        if form._constants.has(plain):
+def _fitting(schema: Schema, plain: Any) -> Schema | None:
+    """Return the schema that would read plain data, without wrappers; None if none does."""
+    schema = schema.resolved()
+    inner: Schema | None = None
+    if isinstance(schema, Union):
+        if schema._constants.has(plain):
             return ANY
-        inner = form._member(plain)
-    elif isinstance(form, _Tagged):
+        inner = schema._member(plain)
+    elif isinstance(schema, _Tagged):
         with suppress(Misfit, Unsupported):
-            inner = form._member(plain)
-    elif _is_secret(form):
-        return form
-    elif isinstance(form, RootModel):
-        inner = form.forms["root"]
-    elif isinstance(form, Converted):
-        inner = form._content
-    elif type(plain) in form.kinds:
-        return form
+            inner = schema._member(plain)
+    elif _is_secret(schema):
+        return schema
+    elif isinstance(schema, RootModel):
+        inner = schema.schemas["root"]
+    elif isinstance(schema, Converted):
+        inner = schema._content
+    elif type(plain) in schema.json_types:
+        return schema
     return inner and _fitting(inner, plain)
 
 
-def _part(form: Form, plain: Any, key: Any) -> Form | None:  # noqa: PLR0911 - a table
-    """Return the form of `plain[key]`; None if nothing declares it."""
-    match form:
+def _schema_at(schema: Schema, plain: Any, key: Any) -> Schema | None:  # noqa: PLR0911 - a table
+    """Return the schema of `plain[key]`; None if nothing declares it."""
+    match schema:
         case Object():
-            return ANY if key == CLASS else form.forms.get(key, form.extra)
+            return ANY if key == CLASS else schema.schemas.get(key, schema.extra)
         case Deque() if type(plain) is dict:
-            return {"items": form, "maxlen": INT}.get(key)
+            return {"items": schema, "maxlen": INT}.get(key)
         case Items():
-            return form._item
-        case FixedTuple() if len(plain) == len(form._items):
-            return form._items[int(key)]
+            return schema._item
+        case FixedTuple() if len(plain) == len(schema._items):
+            return schema._items[int(key)]
         case Map():
-            return FixedTuple(form._key, form._item) if form._has_pairs else form._item
+            item = schema._item
+            return FixedTuple(schema._key, item) if schema._has_pairs else item
         case Content():
-            is_marked = type(key) is str and key.startswith("$$")
-            if is_marked and (cls := registered_class(key[2:])) is not None:
+            names_class = type(key) is str and key.startswith("$$")
+            if names_class and (cls := registered_class(key[2:])) is not None:
                 with suppress(Unsupported):
-                    return form._form_of(cls)
-            return None if is_marked else form
+                    return schema._schema_of(cls)
+            return None if names_class else schema
     return None

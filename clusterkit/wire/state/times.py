@@ -3,8 +3,7 @@
 A time with a zone is written in UTC, so that such texts sort as the times do. Its zone
 follows in brackets, as in RFC 9557: `2026-07-01T10:00:00.000000Z[Europe/Berlin]`.
 
-Operators type these texts too. So more forms are read than written, but none that has two
-meanings.
+Operators type these texts too. So more formats are read than written, but no ambiguous one.
 """
 
 from __future__ import annotations
@@ -53,9 +52,8 @@ def _text_of_datetime(moment: datetime) -> str:
     except OverflowError:
         raise Misfit(f"{moment} is out of range in UTC; give it that zone") from None
     text = _text_of_datetime(in_utc)
-    if (
-        back != moment
-    ):  # the clocks of the zone skip this time; adding a day can give one
+    # The zone's clocks may skip this time; adding a day can give such a time.
+    if back != moment:
         return f"{text}[{name}][{_text_of_offset(moment.utcoffset())}]"
     return text if name == _UTC_OFFSET else f"{text}[{name}]"
 

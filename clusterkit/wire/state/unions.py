@@ -1,7 +1,7 @@
-"""The forms of unions and aliases.
+"""The schemas of unions and aliases.
 
-A row does not name types, so the members of a union must differ in JSON: by their kind
-of plain data, or as classes with a `Literal` field that has other values in each.
+A row does not name types, so the members of a union must differ in JSON: by their JSON
+type, or as classes with a *tag*: a `Literal` field that has different values in each class.
 
 The object of a tagged dataclass names its class in `$class` if it is of a subclass, or if
 the union also has a `dict` or `Any`.
@@ -14,7 +14,7 @@ from dataclasses import is_dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.wire.state.containers import ANY, SEQUENCES
-from clusterkit.wire.state.form import Form, Misfit, Reading, Unsupported, shown
+from clusterkit.wire.state.form import Misfit, Reading, Schema, Unsupported, shown
 from clusterkit.wire.state.leaves import DECIMAL, FLOAT, STR, Constants, Float
 from clusterkit.wire.state.objects import Object, RootModel
 from clusterkit.wire.subclasses import as_base
@@ -27,45 +27,45 @@ if TYPE_CHECKING:
 CLASS: Final = "$class"
 
 
-class Alias(Form):
-    """Stands for a form that is not built yet, because the annotation contains itself."""
+class Alias(Schema):
+    """Stands for a schema that is not built yet, because the annotation contains itself."""
 
-    target: Form
+    target: Schema
 
     def __init__(self, name: str) -> None:
         self.name = name
 
-    def resolved(self) -> Form:
+    def resolved(self) -> Schema:
         return self.target.resolved()
 
-    def write(self, value: Any, room: int, unknown: Unknown) -> str:
-        return self.target.write(value, room, unknown)
+    def write(self, value: Any, levels: int, unknown: Unknown) -> str:
+        return self.target.write(value, levels, unknown)
 
-    def read(self, plain: Any, reading: Reading) -> Any:
-        return self.target.read(plain, reading)
+    def read(self, plain: Any, context: Reading) -> Any:
+        return self.target.read(plain, context)
 
 
-class Union(Form):
+class Union(Schema):
     """One of several types.
 
     Args:
-        members: Their forms.
-        form_of: Returns the form of a subclass that no annotation names.
+        members: The schema of each type.
+        form_of: Returns the schema of a subclass that no annotation names.
     """
 
-    def __init__(self, *members: Form, form_of: Callable[[type], Form]) -> None:
-        self._form_of = form_of
+    def __init__(self, *members: Schema, form_of: Callable[[type], Schema]) -> None:
+        self._schema_of = form_of
         self._tagged: _Tagged | None = None
         self.name = " | ".join(member.name for member in members)
-        self.types = self.kinds = ()
+        self.types = self.json_types = ()
         self._members = members
         self._constants = Constants("", [])
-        self._by_type: dict[type, Form] = {}
-        self._by_kind: dict[type, Form] = {}
-        self._others: list[Form] = []
+        self._by_type: dict[type, Schema] = {}
+        self._by_json: dict[type, Schema] = {}
+        self._others: list[Schema] = []
 
     def finish(self) -> None:
-        if self.kinds:
+        if self.json_types:
             return
         members = self.choices()
         for member in members:
@@ -75,11 +75,11 @@ class Union(Form):
         others = self._with_tags([m for m in members if not isinstance(m, Constants)])
         if FLOAT in others:
             others.remove(FLOAT)
-            others.append(Float(taken=[k for member in others for k in member.kinds]))
+            others.append(Float(taken=[t for m in others for t in m.json_types]))
         for member in sorted(others, key=lambda member: member is ANY):
             self._add(member)
         self._others = others
-        self.kinds = tuple({*self._by_kind, *self._constants.kinds})
+        self.json_types = tuple({*self._by_json, *self._constants.json_types})
         if DECIMAL in others:
             self._by_type.setdefault(int, DECIMAL)
         self._by_type = (
@@ -87,89 +87,90 @@ class Union(Form):
         )
         self.types = tuple(self._by_type)
 
-    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+    def write(self, value: Any, levels: int, unknown: Unknown) -> str:
         member = self._by_type.get(type(value))
         if (tagged := self._tagged) is not None:
             if isinstance(value, tagged.bases):
-                return tagged.write(value, room, unknown)
+                return tagged.write(value, levels, unknown)
             if tagged.is_named(value):
                 raise Misfit(f"the key {CLASS!r} would load as a class; rename it")
         member = member or self._by_type.get(type(as_base(value)))
         if member is not None:
-            return member.write(value, room, unknown)
+            return member.write(value, levels, unknown)
         for member in self._others:  # some take more types than they can list
             with suppress(Misfit):
-                return member.write(value, room, unknown)
-        raise self.misfit(value)
+                return member.write(value, levels, unknown)
+        raise self.mismatch(value)
 
-    def read(self, plain: Any, reading: Reading) -> Any:
+    def read(self, plain: Any, context: Reading) -> Any:
         if self._constants.has(plain):
-            return self._constants.read(plain, reading)
+            return self._constants.read(plain, context)
         member = self._member(plain)
         if member is None and (base := as_base(plain)) is not plain:
-            return self.read(base, reading)
+            return self.read(base, context)
         if member is None and isinstance(plain, SEQUENCES):
-            member = self._by_kind.get(list)
+            member = self._by_json.get(list)
         if member is None and len(self._others) == 1:
             member = self._others[0]
         if member is None:
-            raise self.misfit(plain)
-        return member.read(plain, reading)
+            raise self.mismatch(plain)
+        return member.read(plain, context)
 
-    def choices(self) -> list[Form]:
-        forms = (form for each in self._members for form in each.resolved().choices())
-        return list(dict.fromkeys(forms))
+    def choices(self) -> list[Schema]:
+        schemas = (s for each in self._members for s in each.resolved().choices())
+        return list(dict.fromkeys(schemas))
 
-    def _member(self, plain: Any) -> Form | None:
+    def _member(self, plain: Any) -> Schema | None:
         if self._tagged is not None and self._tagged.is_named(plain):
             return self._tagged
-        return self._by_kind.get(type(plain)) or self._by_type.get(type(plain))
+        return self._by_json.get(type(plain)) or self._by_type.get(type(plain))
 
-    def _with_tags(self, members: list[Form]) -> list[Form]:
-        """Return the members with one form in place of all classes with fields."""
+    def _with_tags(self, members: list[Schema]) -> list[Schema]:
+        """Return the members with one schema in place of all classes with fields."""
         classes = [
             m for m in members if isinstance(m, Object) and not isinstance(m, RootModel)
         ]
         if len(classes) < 2 and not any(map(has_tag, classes)):
             return members
         rest = [member for member in members if member not in classes]
-        tags = {tag: _told_apart(classes, tag) for tag in classes[0].forms}
+        tags = {tag: _tagged_by(classes, tag) for tag in classes[0].schemas}
         tag = max(tags, key=lambda tag: len(tags[tag]), default="")
         if not tags.get(tag):
-            raise _look_alike(classes[0].name, classes[1].name)
-        tagged = self._tagged = _Tagged(tag, tags[tag], classes, self._form_of)
-        if all(map(has_tag, classes)) and any(dict in m.kinds for m in rest):
-            tagged.kinds = ()
+            raise _ambiguous(classes[0].name, classes[1].name)
+        tagged = self._tagged = _Tagged(tag, tags[tag], classes, self._schema_of)
+        if all(map(has_tag, classes)) and any(dict in m.json_types for m in rest):
+            tagged.json_types = ()
         return [tagged, *rest]
 
-    def _add(self, member: Form) -> None:
-        for table, keys in (self._by_kind, member.kinds), (self._by_type, member.types):
+    def _add(self, member: Schema) -> None:
+        tables = (self._by_json, member.json_types), (self._by_type, member.types)
+        for table, keys in tables:
             for key in keys:
                 other = table.setdefault(key, member)
-                # `Any` leaves a type of JSON to a member that reads it as that type.
-                is_left = member is ANY and self._by_type.get(key) is other
-                if other is not member and not is_left:
-                    raise _look_alike(other.name, member.name)
+                # `Any` does not conflict with a member that reads a JSON type as that type.
+                is_shared = member is ANY and self._by_type.get(key) is other
+                if other is not member and not is_shared:
+                    raise _ambiguous(other.name, member.name)
         for value, plain in self._constants.pairs:
             with suppress(Misfit):
                 other_value = member.read(plain, Reading())
                 is_same = type(other_value) is type(value) and other_value == value
-                if not is_same and type(plain) in member.kinds:
-                    raise _look_alike(repr(value), member.name)
+                if not is_same and type(plain) in member.json_types:
+                    raise _ambiguous(repr(value), member.name)
 
 
-class _Tagged(Form):
-    """Classes that the value of one field tells apart.
+class _Tagged(Schema):
+    """The classes of a union that differ in the value of one field, their tag.
 
     Args:
-        tag: The field.
-        members: The classes that have values of their own in it.
+        tag: The name of that field.
+        members: The classes that have their own value of the tag.
         declared: These, and their subclasses in the union.
-        form_of: Returns the form of another subclass.
+        form_of: Returns the schema of another subclass.
 
     Attributes:
         bases: The classes whose subclasses it takes.
-        kinds: Empty if a `dict` or `Any` reads the objects without `$class`.
+        json_types: Empty if a `dict` or `Any` reads the objects without `$class`.
     """
 
     def __init__(
@@ -177,37 +178,37 @@ class _Tagged(Form):
         tag: str,
         members: list[Object],
         declared: list[Object],
-        form_of: Callable[[type], Form],
+        form_of: Callable[[type], Schema],
     ) -> None:
         self.name = " | ".join(member.name for member in declared)
         self.types = tuple({cls: 0 for member in declared for cls in member.types})
-        self.kinds = (dict,)
+        self.json_types = (dict,)
         self.bases = tuple(member.types[0] for member in members if has_tag(member))
         self._tag = tag
         self._members = [(_constants_of(member, tag), member) for member in members]
-        self._named: dict[str, Form] = {member.name: member for member in declared}
-        self._form_of = form_of
+        self._named: dict[str, Schema] = {member.name: member for member in declared}
+        self._schema_of = form_of
 
     def is_named(self, plain: Any) -> bool:
         """Return whether plain data is an object that names its class."""
         return isinstance(plain, dict) and CLASS in plain and bool(self.bases)
 
-    def write(self, value: Any, room: int, unknown: Unknown) -> str:
+    def write(self, value: Any, levels: int, unknown: Unknown) -> str:
         cls = type(value)
-        if not isinstance(value, self.bases) or (self.kinds and cls in self.bases):
-            return self._member(value).write(value, room, unknown)
-        text = self._subclass(cls.__name__).write(value, room, unknown)
-        return f'{{"{CLASS}":{STR.write(cls.__name__, room, unknown)},{text[1:]}'
+        if not isinstance(value, self.bases) or (self.json_types and cls in self.bases):
+            return self._member(value).write(value, levels, unknown)
+        text = self._subclass(cls.__name__).write(value, levels, unknown)
+        return f'{{"{CLASS}":{STR.write(cls.__name__, levels, unknown)},{text[1:]}'
 
-    def read(self, plain: Any, reading: Reading) -> Any:
+    def read(self, plain: Any, context: Reading) -> Any:
         if isinstance(plain, self.bases):
             return plain
         member = self._member(plain)
         if self.is_named(plain):
             plain = {name: item for name, item in plain.items() if name != CLASS}
-        return member.read(plain, reading)
+        return member.read(plain, context)
 
-    def _subclass(self, name: str) -> Form:
+    def _subclass(self, name: str) -> Schema:
         if name not in self._named:
             classes = list(self.bases)
             for cls in classes:  # the list grows meanwhile
@@ -219,10 +220,10 @@ class _Tagged(Form):
                     f"{len(found)} subclasses of {self.name} are named {shown(name)}; "
                     "import exactly one"
                 )
-            self._named[name] = self._form_of(*found.values())
+            self._named[name] = self._schema_of(*found.values())
         return self._named[name]
 
-    def _member(self, value: Any) -> Form:
+    def _member(self, value: Any) -> Schema:
         if self.is_named(value):
             return self._subclass(str(value[CLASS]))
         if len(self._members) == 1:
@@ -231,7 +232,7 @@ class _Tagged(Form):
         if not (self._tag in value if is_dict else hasattr(value, self._tag)):
             if is_dict:
                 raise Misfit("this field has no value").inside(f".{self._tag}")
-            raise self.misfit(value)
+            raise self.mismatch(value)
         tag = as_base(value[self._tag] if is_dict else getattr(value, self._tag))
         for constants, member in self._members:
             if constants.has(tag):
@@ -239,17 +240,17 @@ class _Tagged(Form):
         raise Misfit(f"{shown(tag)} fits none of {self.name}").inside(f".{self._tag}")
 
 
-def has_tag(form: Form) -> bool:
+def has_tag(schema: Schema) -> bool:
     """Return whether this is a dataclass with a field that can have only one text."""
-    if not (isinstance(form, Object) and is_dataclass(form.types[0])):
+    if not (isinstance(schema, Object) and is_dataclass(schema.types[0])):
         return False
     return any(
         isinstance(field, Constants) and field.types == (str,) and len(field.pairs) == 1
-        for field in form.forms.values()
+        for field in schema.schemas.values()
     )
 
 
-def _told_apart(classes: list[Object], tag: str) -> list[Object]:
+def _tagged_by(classes: list[Object], tag: str) -> list[Object]:
     """Return the classes that this field tells apart; empty if it is no tag."""
     plains = {
         member: {(type(plain), plain) for _, plain in _constants_of(member, tag).pairs}
@@ -270,14 +271,14 @@ def _told_apart(classes: list[Object], tag: str) -> list[Object]:
 
 
 def _constants_of(member: Object, name: str) -> Constants:
-    form = member.forms.get(name)
-    form = form and form.resolved()
-    if isinstance(form, Constants) and name not in member.optional:
-        return form
+    schema = member.schemas.get(name)
+    schema = schema and schema.resolved()
+    if isinstance(schema, Constants) and name not in member.optional:
+        return schema
     return Constants("", [])
 
 
-def _look_alike(one: str, other: str) -> Unsupported:
+def _ambiguous(one: str, other: str) -> Unsupported:
     return Unsupported(
         f"{one} and {other} look alike in JSON; use classes that have a field with "
         "another Literal each"

@@ -34,7 +34,7 @@ from clusterkit.wire import (
     messages as m,
 )
 from clusterkit.wire.class_codecs import FINGERPRINT, Findings
-from clusterkit.wire.plain_models import is_plain_model
+from clusterkit.wire.dataclass_and_model_codecs import is_plain_model
 from clusterkit.wire.registration import register
 from clusterkit.wire.stored_values import decode_stored
 from clusterkit.wire.stream_values import decode_value
