@@ -68,9 +68,8 @@ class _Compiler:
 
     def __init__(self) -> None:
         # Shared by all compilers: a class may be inside many others.
-        self._classes: dict[type, CompiledCodec] = registration.derived.setdefault(
-            None, {}
-        )
+        cache = registration.derived.setdefault(None, {})
+        self._classes: dict[type, CompiledCodec] = cache
 
     def of(self, annotation: Any, depth: int) -> CompiledCodec:  # noqa: PLR0911 - one for each kind
         if depth == 0:
@@ -89,25 +88,23 @@ class _Compiler:
         if cls in _LEAVES:
             return codecs.of_leaves(*((float, int) if cls is float else (cls,)))
         if cls in (list, dict, tuple, set, frozenset, *_CONCRETE):
-            return self._container(_CONCRETE.get(cls, cls), arguments, depth - 1)
+            return self._of_items(_CONCRETE.get(cls, cls), arguments, depth - 1)
         if not isinstance(cls, type):
             raise Declined
         cls = marked_type(cls) or cls
         return codecs.of_scalar(cls) if cls in ext.PARTS else self.of_class(cls, depth)
 
-    def _container(
-        self, cls: Any, arguments: tuple[Any, ...], depth: int
-    ) -> CompiledCodec:
+    def _of_items(self, cls: Any, args: tuple[Any, ...], depth: int) -> CompiledCodec:
         if cls is dict:
-            key, item = (self.of(each, depth) for each in arguments or (Any, Any))
+            key, item = (self.of(each, depth) for each in args or (Any, Any))
             keys = tuple(kind for kind in key.leaves if kind in KEYS)
             if not keys:
                 raise Declined
             return codecs.of_dict(keys, item)
-        if cls is tuple and arguments and arguments[1:] != (...,):
-            items = codecs.of_row([self.of(each, depth) for each in arguments])
+        if cls is tuple and args and args[1:] != (...,):
+            items = codecs.of_row([self.of(each, depth) for each in args])
         else:
-            items = codecs.of_list(self.of(arguments[0] if arguments else Any, depth))
+            items = codecs.of_list(self.of(args[0] if args else Any, depth))
         return items if cls is list else codecs.of_collection(cls, items)
 
     def of_class(self, cls: type, depth: int) -> CompiledCodec:
@@ -202,9 +199,8 @@ class _DataclassCode:
             exec(code, self._globals)  # noqa: S102 - as dataclasses do
         levels = 1 + max((each.levels for each in self._fields.values()), default=0)
         tags: dict[type, object] = {self._cls: self._name.encode()}
-        return CompiledCodec(
-            self._globals["pack"], self._globals["unpack"], tags, levels
-        )
+        functions = self._globals["pack"], self._globals["unpack"]
+        return CompiledCodec(*functions, tags, levels)
 
     def _constant(self, value: object) -> str:
         """Return a name by which the code reaches a value."""
@@ -239,10 +235,8 @@ class _DataclassCode:
     def _headers(self, count: int) -> tuple[bytes, bytes]:
         """Return what precedes so many entries on the wire, and in an array."""
         packer = msgpack.Packer()
-        start = (
-            array_header(2) + packer.pack(self._name) + packer.pack_map_header(count)
-        )
-        return start, array_header(2 * count)
+        start = array_header(2) + packer.pack(self._name)
+        return start + packer.pack_map_header(count), array_header(2 * count)
 
     def _packed(self, more: dict[str, str]) -> str:
         """Return an expression that packs the fields, and `more` entries."""

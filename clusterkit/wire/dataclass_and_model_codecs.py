@@ -334,16 +334,16 @@ class ModelFields(_Fields):
 
     def _take(self, instance: Any) -> dict[str, Any]:
         content = self._fields_of(instance)
-        clash: dict[str, Any] = {}
+        rest: dict[str, Any] = {}
         if extra := instance.__pydantic_extra__:
             for name, value in extra.items():
                 clashes = name in content or name.startswith(BESIDE)
-                (clash if clashes else content)[name] = value
+                (rest if clashes else content)[name] = value
         given = instance.__pydantic_fields_set__
         if not given.issuperset(content):
             content[BESIDE] = [name for name in content if name not in given]
-        if clash:
-            content[_CLASHES] = Aside(clash, f"{self._cls.__name__}.model_extra")
+        if rest:
+            content[_CLASHES] = Aside(rest, f"{self._cls.__name__}.model_extra")
         if private := instance.__pydantic_private__:
             for name, value in private.items():
                 content[BESIDE + name] = Aside(value, f"{self._cls.__name__}.{name}")
@@ -374,10 +374,10 @@ class ModelFields(_Fields):
         sent = {k: v for k, v in content.items() if not k.startswith(BESIDE)}
         model = self._instance(sent, content, reader)
         if _CLASHES in content and model.model_extra is not None:
-            clash = _optional_value(content, BESIDE, reader)
-            if clash is not MISSING:
-                model.model_extra.update(clash)
-                model.model_fields_set.update(clash)
+            rest = _optional_value(content, BESIDE, reader)
+            if rest is not MISSING:
+                model.model_extra.update(rest)
+                model.model_fields_set.update(rest)
         model.model_fields_set.difference_update(content.get(BESIDE, ()))
         for name in self._cls.__private_attributes__:
             value = _optional_value(content, name, reader)
@@ -442,9 +442,7 @@ def _pydantic_version() -> list[int]:
 
 def _own_methods(cls: type) -> list[Any]:
     """Return the methods of the application that run when an instance is made."""
-    methods: list[Any] = [
-        vars(base).get(name) for base in cls.__mro__ for name in _HOOKS
-    ]
+    methods: list[Any] = [vars(base).get(n) for base in cls.__mro__ for n in _HOOKS]
     return [
         method
         for method in methods

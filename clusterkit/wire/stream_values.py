@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 CHUNK_ROOM: Final = 32
 """An upper limit for the bytes that a Chunk has beside its data."""
 
-_CALL_HEADER: Final = 2  # bytes: the length of the array and the kind
+_CALL_PREFIX: Final = 2  # bytes: the length of the array and the kind
 _BEFORE_DATA: Final = 1 + m.DATA  # bytes of a Chunk whose numbers are small
 
 
@@ -49,7 +49,7 @@ def encode_open(codec: Codec, record: Record, limit: int = MAX_FRAME) -> bytes:
     as_call = codec.encode([m.CALL, *record[1 : m.WINDOW]], room)
     head = array_header(len(record)) + bytes([m.OPEN])
     window: bytes = msgpack.packb(record[m.WINDOW])
-    return head + as_call[_CALL_HEADER:] + window + metadata
+    return head + as_call[_CALL_PREFIX:] + window + metadata
 
 
 def encode_value(codec: Codec, value: Any) -> bytes:

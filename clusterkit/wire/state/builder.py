@@ -215,7 +215,7 @@ class _Builder:
             self._add(key, schema)
             self._fill(schema, cls, fields, schemas, scope)
             return schema
-        self._add(key, schema or self._converted(annotation, cls, schemas))
+        self._add(key, schema or self._convert(annotation, cls, schemas))
         return self._known[key]
 
     def _fill(
@@ -243,17 +243,14 @@ class _Builder:
         if is_typed_dict(cls):  # it repeats the annotations of its bases
             scopes.reverse()
         for name, field in fields.items():
-            scope = next(
-                (s for s in scopes if name in annotations_of(s.owner)), scopes[0]
-            )
+            declaring = (s for s in scopes if name in annotations_of(s.owner))
+            scope = next(declaring, scopes[0])
             with self._in_field(f"{cls.__name__}.{name}"):
                 schema.schemas[name] = self._schema(field.annotation, scope)
-                _, qualifiers = qualifiers_of(scope.evaluate(field.annotation))
+                _, names = qualifiers_of(scope.evaluate(field.annotation))
             # With postponed annotations, `__optional_keys__` follows only `total`.
             is_optional = name in getattr(cls, "__optional_keys__", ())
-            if "NotRequired" in qualifiers or (
-                is_optional and "Required" not in qualifiers
-            ):
+            if "NotRequired" in names or (is_optional and "Required" not in names):
                 schema.optional.add(name)
         # A program cannot declare these fields on a library's class.
         if has_tag(schema):
@@ -283,9 +280,7 @@ class _Builder:
                 schemas = tuple(self._schema(each, scope) for each in get_args(base))
                 yield from self._scopes(origin, schemas, enum_values=enum_values)
 
-    def _converted(
-        self, annotation: Any, cls: type, args: tuple[Schema, ...]
-    ) -> Schema:
+    def _convert(self, annotation: Any, cls: type, args: tuple[Schema, ...]) -> Schema:
         if cls.__module__.startswith("pydantic."):
             if cls.__name__ == "Json":  # the field holds what was parsed
                 return ANY

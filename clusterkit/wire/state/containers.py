@@ -236,9 +236,8 @@ class _Anything(Schema):
         self._by_type = {schema.types[0]: schema for schema in schemas}
 
     def write(self, value: Any, levels: int, unknown: Unknown) -> str:
-        schema = self._by_type.get(type(value)) or self._by_type.get(
-            type(as_base(value))
-        )
+        known = self._by_type
+        schema = known.get(type(value)) or known.get(type(as_base(value)))
         if schema is None:
             raise Misfit(
                 f"{type(value).__name__} where Any is declared, which takes only the "

@@ -79,7 +79,8 @@ class Converted(Schema):
     def write(self, value: Any, levels: int, unknown: Unknown) -> str:
         try:
             text = self._content.write(self._take(value), levels, unknown)
-            back = self.read(flagged_plain_of(bytes_of(text)), Reading(has_flags=True))
+            plain = flagged_plain_of(bytes_of(text))
+            back = self.read(plain, Reading(has_flags=True))
             again = self._content.write(self._take(back), levels, unknown)
         except Misfit:
             raise

@@ -242,9 +242,7 @@ LEAVES: Final[dict[type, Schema]] = {
     for schema in (
         *(STR, BOOL, INT, FLOAT, DECIMAL, NONE),
         Text(bytes, _base64, lambda text: b64decode(text, validate=True)),
-        Text(
-            bytearray, _base64, lambda text: bytearray(b64decode(text, validate=True))
-        ),
+        Text(bytearray, _base64, lambda t: bytearray(b64decode(t, validate=True))),
         Text(UUID, str, UUID),
         Text(complex, str, complex),
         *(Text(*row) for row in times.TEXTS),

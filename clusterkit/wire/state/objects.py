@@ -88,9 +88,7 @@ class Object(Schema):
     def required(self) -> list[str]:
         """The fields without a default."""
         fields = self._fields.items()
-        return [
-            n for n, field in fields if field.is_required and n not in self.optional
-        ]
+        return [n for n, f in fields if f.is_required and n not in self.optional]
 
     def finish(self) -> None:
         general = partial(Object.write, self)
