@@ -44,7 +44,7 @@ AFTER_LEAVING: Final = 1.0
 """Seconds for which the other nodes come first after the client has left one, because
 that one shuts down, is cut off, or is alone in its ring."""
 
-SEARCH_INTERVAL: Final = 10.0
+RECHECK: Final = 10.0
 """Seconds between two searches for a stand-in, or for a better side of a partition."""
 
 SETTLE: Final = 0.5
@@ -57,7 +57,7 @@ LONGEST_PAUSE: Final = 300.0
 cluster whose members have really died costs next to nothing."""
 
 STAND_INS: Final = 3
-"""Members that are dialled at a time to find a stand-in, for `SEARCH_INTERVAL` seconds."""
+"""Members that are dialled at a time to find a stand-in, for `RECHECK` seconds."""
 
 RETRY: Final = 1.0
 """Seconds before a subscription that the node has refused is requested again."""
@@ -85,19 +85,16 @@ class Contact:
         self._lost_at = trio.current_time()
         self._hurried_at = -inf
         self._pauses = trio.lowlevel.ParkingLot()
-        self._connection_number = 0
+        self._generation = 0
         self._left: str | None = None
         self._changed = trio.lowlevel.ParkingLot()
         self._subscriptions: dict[trio.CancelScope, None] = {}
         self._seen: MemberSnapshot | None = None  # from the connected node
-        self._source: tuple[str, MemberSnapshot] | None = (
-            None  # its name and its members
-        )
+        self._source: tuple[str, MemberSnapshot] | None = None
         self._better: NodeInfo | None = None  # a node on a better side than the source
-        self._trusts_lone_source = False  # whether to trust a source that is alone
-        self._host_without_store = (
-            ""  # the last host that failed a call for lack of its store
-        )
+        self._is_trusted = False  # whether to trust a source that is alone
+        # The last host that has failed a call for lack of its store.
+        self._host_without_store = ""
         self._failed_tries = trio.lowlevel.ParkingLot()
         self._checking = trio.CancelScope()
         self._following = trio.CancelScope()
@@ -227,7 +224,7 @@ class Contact:
         while True:
             while self.node is None:
                 await self._changed.park()
-            node, number = self.node, self._connection_number
+            node, number = self.node, self._generation
             try:
                 with trio.CancelScope() as scope:
                     self._subscriptions[scope] = None
@@ -236,12 +233,12 @@ class Contact:
                     finally:
                         del self._subscriptions[scope]
             except ClusterError as error:
-                if self._connection_number == number and self.node is not None:
+                if self._generation == number and self.node is not None:
                     fields = {"peer": node, "error": error}
                     log(logger, logging.WARNING, "subscription_failed", **fields)
-            if self._connection_number == number:
+            if self._generation == number:
                 with trio.move_on_after(inf if self.is_older else RETRY):
-                    while self._connection_number == number:
+                    while self._generation == number:
                         await self._changed.park()
 
     async def _first_up(self, order: Sequence[NodeInfo]) -> str:
@@ -334,14 +331,8 @@ class Contact:
         if self._source == (name, seen):
             return
         self._source = name, seen
-        self._trusts_lone_source = seen.is_alone and (
-            self._trusts_lone_source or self._is_only(name)
-        )
-        if (
-            not seen.is_alone
-            or self._trusts_lone_source
-            or not self._view.ring.number_nodes()
-        ):
+        self._is_trusted = seen.is_alone and (self._is_trusted or self._is_only(name))
+        if not seen.is_alone or self._is_trusted or not self._view.ring.number_nodes():
             self._view.update(seen)
         self._checking.cancel()
         self.wake()
@@ -382,11 +373,9 @@ class Contact:
             if failed in seen.present:  # its store may be back by the next comparison
                 self._host_without_store = ""
             runtime.router.cut_off = cut_off if choice.is_cut_off else None
-            self._trusts_lone_source = seen.is_alone
+            self._is_trusted = seen.is_alone
             self._view.update(seen)
-            pause = min(
-                2 * pause, SEARCH_INTERVAL if choice.is_cut_off else LONGEST_PAUSE
-            )
+            pause = min(2 * pause, RECHECK if choice.is_cut_off else LONGEST_PAUSE)
             with trio.move_on_after(pause):
                 await trio.sleep(RETRY)
                 if self._host_without_store not in seen.present:
@@ -427,7 +416,7 @@ class Contact:
                     await self._changed.park()
                 else:
                     await trio.sleep(STAGGER * len(self._nodes))  # these come first
-                    with trio.move_on_after(SEARCH_INTERVAL) as search:
+                    with trio.move_on_after(RECHECK) as search:
                         name = await self._first_up(self._stand_ins())
                         search.deadline = inf
                         await self._follow_stand_in(name)
@@ -456,7 +445,7 @@ class Contact:
             self._drop_source()
 
     def _drop_source(self) -> None:
-        self._source, self._trusts_lone_source = None, False
+        self._source, self._is_trusted = None, False
         self._checking.cancel()
 
     def _set(self, node: str | None) -> None:
@@ -470,7 +459,7 @@ class Contact:
             for scope in self._subscriptions:
                 scope.cancel()
         else:
-            self._connection_number += 1
+            self._generation += 1
             self._left = None
             log(logger, logging.INFO, "contact", peer=node)
         self.wake()

@@ -44,7 +44,7 @@ class Contention:
             name: The entity, as `kind/key`.
             rival_seconds: How long the other host needs for its turn. It is added.
         """
-        if self.left(name):  # all turns of one failed commit count as one failure
+        if self.left(name):  # the turns of one commit count as one failure
             return
         last = self._pauses.get(name)
         failures = 1 if last is None else last.failures + 1

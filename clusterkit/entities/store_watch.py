@@ -45,7 +45,7 @@ ANSWER_WITHIN: Final = 2.0
 """Seconds that another host has for its probe."""
 
 FIRST_HOLD: Final = 10.0
-LONGEST_PROBATION: Final = 160.0
+MAX_PROBATION: Final = 160.0
 FLAP_WINDOW: Final = 300.0
 """Seconds for which all probes must succeed before the host takes its kinds back. The
 time doubles whenever it gives them up again within `FLAP_WINDOW` seconds."""
@@ -166,7 +166,7 @@ class StoreWatch:
         if not self.given_up:
             is_stable = self._runtime.now() - self._taken_back_at > FLAP_WINDOW
             self._probation = (
-                FIRST_HOLD if is_stable else min(2 * self._probation, LONGEST_PROBATION)
+                FIRST_HOLD if is_stable else min(2 * self._probation, MAX_PROBATION)
             )
         self._announce(self.given_up | kinds)
         log(
