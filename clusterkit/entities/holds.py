@@ -87,10 +87,8 @@ class Holds:
             return
         tasks, since = activation.tasks, min(hold.since, self._latest_start)
         if tasks is not None and tasks.in_grace(since):
-            hold.is_granted, activation.heir = (
-                True,
-                None,
-            )  # that host may be gone by then
+            # The host that has asked for the key may be gone when the hold ends.
+            hold.is_granted, activation.heir = True, None
             activation.runtime.spawn(self._wait, activation, hold, tasks, since)
         elif activation.is_foreign():
             activation.close("moved")

@@ -176,9 +176,8 @@ class FeedHost:
 
     def new_epoch(self) -> EpochBuffer:
         """Return the buffer for a new epoch."""
-        return EpochBuffer(
-            self.budget, f"{self.runtime.kernel.rng.getrandbits(64):016x}"
-        )
+        epoch = f"{self.runtime.kernel.rng.getrandbits(64):016x}"
+        return EpochBuffer(self.budget, epoch)
 
     def report_failure(self, process: Process, feed: str, error: BaseException) -> None:
         """Log that the method of a feed has raised."""
@@ -232,9 +231,7 @@ class FeedHost:
             for index, source in enumerate(list(self.sources.values()), 1):
                 before = self.runtime.now() - age
                 for topic in list(source.topics.values()):
-                    if not (
-                        topic.cursors or topic.has_work or topic.last_left_at > before
-                    ):
+                    if not (topic.cursors or topic.has_work or topic.left_at > before):
                         del source.topics[topic.name]
                 if not source.topics:
                     del self.sources[source.name]

@@ -38,7 +38,7 @@ class Topic:
         buffer: The events of the current epoch, or None until its snapshot is taken.
         cursors: The watches.
         waiting: The watches that need a snapshot which is not taken yet.
-        last_left_at: The time at which the latest watch ended.
+        left_at: The time at which the latest watch ended.
     """
 
     __slots__ = (
@@ -47,7 +47,7 @@ class Topic:
         "_names",
         "buffer",
         "cursors",
-        "last_left_at",
+        "left_at",
         "name",
         "source",
         "waiting",
@@ -59,7 +59,7 @@ class Topic:
         self.buffer: EpochBuffer | None = None
         self.cursors: dict[WatchCursor, None] = {}
         self.waiting: dict[WatchCursor, None] = {}
-        self.last_left_at = 0.0
+        self.left_at = 0.0
         self._counts: dict[str, int] = {}  # how many watches have each name
         self._changed: dict[str, None] = {}  # names that the actor was not told of
         self._names: frozenset[str] | None = None
@@ -87,7 +87,7 @@ class Topic:
         """Forget a watch that has ended."""
         del self.cursors[cursor]
         self.waiting.pop(cursor, None)
-        self.last_left_at = self.source.host.runtime.now()
+        self.left_at = self.source.host.runtime.now()
         if cursor.is_counted:
             self.count((), cursor.names)
 

@@ -7,11 +7,7 @@ from typing import TYPE_CHECKING, Any
 from clusterkit.actors.turn import WAKE, current_turn
 from clusterkit.errors import ConfigError, NoSuchHandler, Rejected
 from clusterkit.inspection.ending import stop
-from clusterkit.inspection.exclusion import (
-    kept_from_starting,
-    renew_feeds,
-    wait_for_entity,
-)
+from clusterkit.inspection.exclusion import renew_feeds, start_blocked, wait_for_entity
 from clusterkit.inspection.search import name_of
 from clusterkit.inspection.sender import EarlierRelease, ask
 from clusterkit.names import check_timeout, entity_name
@@ -60,7 +56,7 @@ async def delete(request: InspectionRequest) -> dict[str, Any]:
         request.kind_or_retry()
     elif not store.is_configured:
         request.hosted_kind()
-    async with kept_from_starting(request):
+    async with start_blocked(request):
         existed = ran = False
         if (activation := request.activation) is not None:
             if ran := activation.is_running:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.actors.time_limits import application_coroutine, waiting_line
 from clusterkit.errors import CallTimeout
-from clusterkit.inspection.exclusion import kept_from_starting, poll_until, wait_budget
+from clusterkit.inspection.exclusion import poll_until, start_blocked, wait_budget
 from clusterkit.runtime.process.crash_log import handler_of
 from clusterkit.trio_internals import Interrupted, interrupt
 from clusterkit.wire.messages import EVENT
@@ -32,7 +32,7 @@ async def end(request: InspectionRequest) -> dict[str, Any]:
         interrupted, or None.
     """
     request.hosted_kind()
-    async with kept_from_starting(request):
+    async with start_blocked(request):
         activation, handler = request.activation, None
         is_running = activation is not None and activation.is_running
         if activation is not None and is_running:
@@ -44,7 +44,7 @@ async def end(request: InspectionRequest) -> dict[str, Any]:
 
 
 async def stop(activation: Activation, by: str) -> str | None:
-    """Stop an entity, inside `kept_from_starting`. Return the handler that was interrupted.
+    """Stop an entity, inside `start_blocked`. Return the handler that was interrupted.
 
     An interruption is a crash: a durable entity undoes the turn, and another one loses
     what it has not saved.

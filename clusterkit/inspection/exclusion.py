@@ -27,7 +27,7 @@ WAIT_SHARE: Final = 0.75
 
 
 @asynccontextmanager
-async def kept_from_starting(request: InspectionRequest) -> AsyncIterator[None]:
+async def start_blocked(request: InspectionRequest) -> AsyncIterator[None]:
     """Keep the entity from starting on this node, and make other repairs of it wait."""
     repairs, name = request.host.repairs if request.host else {}, request.name
     while (other := repairs.get(name)) is not None:
@@ -43,9 +43,8 @@ async def kept_from_starting(request: InspectionRequest) -> AsyncIterator[None]:
 
 def wait_budget() -> float:
     """Return the seconds for which the current request may wait for an entity."""
-    return WAIT_SHARE * max(
-        trio.current_effective_deadline() - trio.current_time(), 0.0
-    )
+    left = trio.current_effective_deadline() - trio.current_time()
+    return WAIT_SHARE * max(left, 0.0)
 
 
 async def poll_until(condition: Callable[[], bool], seconds: float) -> bool:

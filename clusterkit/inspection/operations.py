@@ -45,7 +45,7 @@ class Operation(NamedTuple):
 OPERATIONS: Final = {
     "admit": Operation("inspection.request:admit", "kind"),
     "show": Operation("inspection.report:show", "actor"),
-    "list_keys": Operation("inspection.key_list:list_keys", "kind"),
+    "list_keys": Operation("inspection.search_operations:list_keys", "kind"),
     "failed_posts": Operation("inspection.failed_posts:failed_posts", "kind"),
     "show_stored": Operation("inspection.stored_state:show_stored", "entity"),
     "edit_stored": Operation(

@@ -15,11 +15,7 @@ from typing import TYPE_CHECKING, Any, cast as typed
 
 from clusterkit.actors.durable import state_codec
 from clusterkit.errors import BadArguments, ConfigError, DecodeError, NewerState, Stale
-from clusterkit.inspection.exclusion import (
-    kept_from_starting,
-    renew_feeds,
-    wait_for_entity,
-)
+from clusterkit.inspection.exclusion import renew_feeds, start_blocked, wait_for_entity
 from clusterkit.wire.state.form import Misfit, errors_without_values
 from clusterkit.wire.state.json_text import plain_of
 from clusterkit.wire.state.row import MAX_ROW
@@ -123,7 +119,7 @@ async def rewrite(request: InspectionRequest) -> bool:
 async def _apply(request: InspectionRequest, edit: _Edit) -> tuple[str, int]:
     """Apply an edit to the row; return the outcome and the revision."""
     store, names = request.store, (request.kind_name, request.key)
-    async with kept_from_starting(request):
+    async with start_blocked(request):
         while True:
             revision, old = await store.load_encoded(*names)
             row, activation = edit.change(revision, old), request.activation

@@ -1,4 +1,4 @@
-"""The operations `find` and `keys`: a host reads one page from the store.
+"""The operations `find`, `keys` and `list_keys`: a host reads one page from the store.
 
 It starts no entity and decodes no row. So it also serves a caller whose class is newer.
 """
@@ -6,6 +6,7 @@ It starts no entity and decodes no row. So it also serves a caller whose class i
 from __future__ import annotations
 
 from contextlib import contextmanager
+from functools import partial
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, Final
 
@@ -20,10 +21,11 @@ from clusterkit.errors import (
     StoreDown,
     StoreError,
 )
-from clusterkit.inspection.key_list import list_keys
 from clusterkit.inspection.query import checked_limit, declaration, fitting
 from clusterkit.inspection.sender import EarlierRelease
 from clusterkit.runtime.send.entity_router import FIRST_PAUSE
+from clusterkit.store.pages import read_keys
+from clusterkit.store.rows import check_text
 from clusterkit.wire.state.form import Misfit, Reading
 from clusterkit.wire.state.json_text import plain_of
 
@@ -210,3 +212,30 @@ def _outdated(request: InspectionRequest, index: Index, key: str) -> StoreError:
         f"{declaration(index.names, None)}, so a page could miss keys; run `cluster-cli "
         f"entity rewrite {request.kind_name}`, which saves all rows in today's form"
     )
+
+
+async def list_keys(
+    request: InspectionRequest, prefix: object, after: object, limit: object
+) -> dict[str, Any]:
+    """Return the first keys after `after` that begin with `prefix`, with their sizes.
+
+    Raises:
+        NoSuchActor: The kind has neither a host nor a stored key.
+    """
+    if type(limit) is not int or limit < 1:
+        raise BadArguments("a number of keys is needed")
+    if not request.store.is_configured:
+        request.hosted_kind()  # a misspelt kind is the likelier cause
+    work = partial(
+        read_keys,
+        request.kind_name,
+        prefix=check_text(prefix, "prefix"),
+        after=None if after is None else check_text(after, "--after"),
+        limit=limit,
+    )
+    page = await request.store.database().read_in_background(work)
+    if not (page.rows or prefix or after):
+        request.hosted_kind()  # the kind is probably misspelt
+    request.admit(row.key for row in page.rows)
+    keys = [{"key": r.key, "revision": r.revision, "bytes": r.size} for r in page.rows]
+    return {"kind": request.kind_name, "keys": keys, "after": page.next}

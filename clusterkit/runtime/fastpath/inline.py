@@ -178,7 +178,7 @@ def _run_casts(
     server, runtime, mailbox = loop.server, loop.runtime, loop.mailbox
     run, event, is_unary = handler.function, first[EVENT], len(first[ARGS]) == 1
     passes = runtime.middleware.passes_for(loop)
-    stride, checked_at = 1, runtime.now()
+    stride, read_at = 1, runtime.now()
     while length_hint(rest):
         if runtime.spent_at_once >= TURN_SECONDS:
             runtime.spent_at_once = 0.0
@@ -198,9 +198,9 @@ def _run_casts(
                 or server._clusterkit_handlers[event] is not handler  # noqa: SLF001
             ):
                 return value
-        spent = (now := runtime.now()) - checked_at
+        spent = (now := runtime.now()) - read_at
         runtime.spent_at_once += spent
-        stride, checked_at = min(4 * stride, STRIDE) if spent < FAST else 1, now
+        stride, read_at = min(4 * stride, STRIDE) if spent < FAST else 1, now
     return None
 
 

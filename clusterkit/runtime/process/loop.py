@@ -73,10 +73,10 @@ STRIDE: Final = 32
 """Messages between two reads of the clock while they are fast. After a slow one the
 loop reads it each time. A read costs a tenth of a fast message."""
 
-CLOCK_READS: Final = 16
+READS: Final = 16
 """The least reads of the clock within `TURN_SECONDS`, if the messages are fast."""
 
-FAST: Final = TURN_SECONDS / CLOCK_READS
+FAST: Final = TURN_SECONDS / READS
 """Seconds that the messages between two reads may take to count as fast."""
 
 # The kinds of messages whose handlers the loop runs without `dispatch`.
@@ -294,7 +294,7 @@ class Loop:
         inlines = self.runtime.inlines and not self.needs_dispatch
         cast, call = _INLINED if inlines else _NONE
         turn, since, stride = 0, 0, 1
-        turn_began = checked_at = time()
+        turn_began = read_at = time()
         if self.runtime.inbound_calls.batch.peers:
             self.runtime.inbound_calls.batch.before_turn(self, turn_began)
         while self.exit_reason is None:
@@ -319,7 +319,7 @@ class Loop:
                 queue = mailbox.queue
                 passes = chain.passes_for(self) if chain.is_active else None
                 turn, since, stride = 0, 0, 1
-                turn_began = checked_at = time()
+                turn_began = read_at = time()
                 if self.runtime.inbound_calls.batch.peers:
                     self.runtime.inbound_calls.batch.before_turn(self, turn_began)
                 continue
@@ -376,11 +376,7 @@ class Loop:
                 turn, since, now = turn + since, 0, time()
                 shared = self.runtime.shared_turns
                 limit = TURN_SECONDS if shared is None else shared.seconds
-                stride = (
-                    min(4 * stride, STRIDE)
-                    if now - checked_at < limit / CLOCK_READS
-                    else 1
-                )
+                stride = min(4 * stride, STRIDE) if now - read_at < limit / READS else 1
                 self.open_nurseries = len(me.child_nurseries)
                 # Time stands still during a turn of a simulation: there only the
                 # number of messages ends it.
@@ -391,7 +387,7 @@ class Loop:
                     await (shared.give_way if shared else trio.lowlevel.checkpoint)()
                     passes = chain.passes_for(self) if chain.is_active else None
                     turn, stride, turn_began = 0, 1, (now := time())
-                checked_at = now
+                read_at = now
         self.handled += since
         return self.exit_reason
 
