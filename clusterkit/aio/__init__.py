@@ -11,6 +11,11 @@ Actors that inherit from `aio.GenServer`, `aio.Entity` or `aio.Supervisor` run a
 tasks, and their node runs in the program's loop. Other nodes get a thread of their own,
 unless `run_in` says otherwise. A program without actors of its own uses
 `aio.create_client`.
+
+The node itself always runs on trio. `handler_runner` runs the handlers of such actors on
+asyncio, and `from_trio` lets handlers on trio await asyncio code. `bridge` passes the
+program's calls to a node in another thread, and `same_thread_bridge` to a node in the
+program's loop, which `guest` runs.
 """
 
 from clusterkit.aio.actors import (

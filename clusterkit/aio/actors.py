@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, ClassVar, TypeVar
 
 from clusterkit.actors import durable, entity, server, supervisor
-from clusterkit.aio.runner import AioRunner, home_for
+from clusterkit.aio.runner import HandlerRunner, binding_for
 
 if TYPE_CHECKING:
     from clusterkit.actors.runner import Runner
@@ -42,12 +42,12 @@ class GenServer(server.GenServer):
         without it. Any other `CancelledError` that leaves a handler crashes the actor.
     """
 
-    _clusterkit_runner: ClassVar[Runner] = AioRunner()
+    _clusterkit_runner: ClassVar[Runner] = HandlerRunner()
 
     @property
     def node(self) -> AioNode:  # type: ignore[override]
         """The `AioNode` that this actor runs on."""
-        node: AioNode = home_for(self).front
+        node: AioNode = binding_for(self).facade
         return node
 
 

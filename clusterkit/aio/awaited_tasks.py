@@ -1,8 +1,10 @@
-"""Finds out which handler waits for an asyncio task.
+"""Finds out which handler waits for an asyncio task, so that deadlocks are detected.
 
-asyncio knows no parents, and a context variable would not tell a task that is awaited from
-one that was only started. So this follows whom the end of the task would wake. The names
-are private; without one of them no handler is found, and a deadlock ends in a timeout.
+An asyncio task does not know its parent. A context variable would not help, since it
+cannot distinguish a task that is awaited from one that was only started. So this module
+follows the task's done callbacks to the tasks that its end would wake. That needs
+private attributes of asyncio and anyio. If one of them is missing, no handler is found,
+and a deadlock ends in a timeout.
 """
 
 from __future__ import annotations
@@ -19,10 +21,10 @@ T = TypeVar("T")
 
 
 def waiter_of(task: object, waiters: Mapping[Any, T]) -> T | None:
-    """Return the value of the nearest key that is this task or waits for it.
+    """Return `waiters[t]` for the nearest task `t` that is `task` or waits for it.
 
-    That covers `await task`, task groups (anyio's too), `gather`, `shield`, `wait_for`,
-    and a `wait` for all tasks without a timeout.
+    This recognizes `await task`, task groups (anyio's too), `gather`, `shield`,
+    `wait_for`, and a `wait` for all tasks without a timeout.
     """
     futures = [task]
     for future in futures:  # the list grows meanwhile
@@ -36,7 +38,7 @@ def waiter_of(task: object, waiters: Mapping[Any, T]) -> T | None:
 
 
 def _woken_by(callback: Any) -> object:
-    """Return the task or future that a done callback of asyncio or anyio lets go on."""
+    """Return the task or future that a done callback of asyncio or anyio wakes."""
     owner = getattr(callback, "__self__", None)
     if isinstance(owner, asyncio.TaskGroup):
         return getattr(owner, "_parent_task", None)
@@ -48,23 +50,23 @@ def _woken_by(callback: Any) -> object:
 def _woken_by_function(callback: Any) -> object:
     function = callback.func if isinstance(callback, partial) else callback
     module = getattr(function, "__module__", None)
-    if module == "anyio._backends._asyncio":  # its task group
+    if module == "anyio._backends._asyncio":  # the callback of anyio's task group
         scope = getattr(_closure_of(function).get("self"), "cancel_scope", None)
         return getattr(scope, "_host_task", None)
     if module != "asyncio.tasks":
         return None
-    if function is not callback:  # of `wait_for`
+    if function is not callback:  # the callback of `wait_for`
         return next(iter(callback.args), None)
     names = _closure_of(function)
     waits_for_all = names.get("return_when") == asyncio.ALL_COMPLETED
     if waits_for_all and names.get("timeout_handle") is None:
         return names.get("waiter")
-    return names.get("outer")  # of `gather` and `shield`
+    return names.get("outer")  # the future of `gather` or `shield`
 
 
 def _closure_of(function: Any) -> dict[str, object]:
     names = {}
     for index, cell in enumerate(getattr(function, "__closure__", None) or ()):
-        with suppress(ValueError):  # it is empty
+        with suppress(ValueError):  # the cell is empty
             names[function.__code__.co_freevars[index]] = cell.cell_contents
     return names

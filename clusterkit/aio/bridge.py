@@ -1,4 +1,4 @@
-"""`Bridge`: takes what asyncio tasks ask of a node to the node's thread."""
+"""`Bridge`: passes requests from asyncio tasks to a node in another thread."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Literal
 
-from clusterkit.aio.loops import Mail, Waiter
+from clusterkit.aio.loops import CallbackQueue, Waiter
 from clusterkit.aio.streams import AioStream
 from clusterkit.aio.subscription import AioSubscription
 from clusterkit.bridge.bridge import BaseBridge
@@ -33,16 +33,16 @@ NO_LOOP = (
 
 
 class Bridge(BaseBridge[Literal[True]]):
-    """Takes requests from asyncio tasks, of any loop, to a node's thread."""
+    """Passes requests to a node's thread, for asyncio tasks of any loop."""
 
     is_async = True
 
     def __init__(self, thread: NodeThread) -> None:
         super().__init__(thread)
-        self._mails: dict[asyncio.AbstractEventLoop, Mail] = {}
+        self._queues: dict[asyncio.AbstractEventLoop, CallbackQueue] = {}
 
-    def mail(self) -> Mail:
-        """Return what leads back to the running loop.
+    def callbacks(self) -> CallbackQueue:
+        """Return the queue through which the node's thread reaches the running loop.
 
         Raises:
             ClusterError: No asyncio loop runs in this thread.
@@ -52,16 +52,16 @@ class Bridge(BaseBridge[Literal[True]]):
         except RuntimeError:
             text = IN_HANDLER if self.thread.is_current else NO_LOOP
             raise ClusterError(text) from None
-        mail = self._mails.get(loop)
-        if mail is None:
-            for old in tuple(self._mails):
+        callbacks = self._queues.get(loop)
+        if callbacks is None:
+            for old in tuple(self._queues):
                 if old.is_closed():
-                    self._mails.pop(old, None)
-            mail = self._mails[loop] = Mail(loop)
-        return mail
+                    self._queues.pop(old, None)
+            callbacks = self._queues[loop] = CallbackQueue(loop)
+        return callbacks
 
-    def _submit(self, request: Request, waiter: Waiter) -> None:
-        request.tell = waiter.tell
+    def _submit_for(self, request: Request, waiter: Waiter) -> None:
+        request.tell = waiter.notify
         self._thread.post(request)
 
     async def carry(
@@ -70,44 +70,45 @@ class Bridge(BaseBridge[Literal[True]]):
         timeout: float = inf,
         undo: Callable[[Any], Awaitable[object]] | None = None,
     ) -> Any:
-        """Post a request and wait for its outcome; see `BaseBridge.carry`."""
-        mail = self.mail()
-        waiter = Waiter(mail)
-        self._submit(request, waiter)
+        """Submit a request and wait for its outcome; see `BaseBridge.execute`."""
+        callbacks = self.callbacks()
+        waiter = Waiter(callbacks)
+        self._submit_for(request, waiter)
         if timeout != inf:
-            mail.limit(waiter, timeout + GRACE)
+            callbacks.set_timeout(waiter, timeout + GRACE)
         try:
             await waiter.wait()
         except asyncio.CancelledError:
             self._withdraw(request)
             if undo is not None:
-                await waiter.wait_through()
+                await waiter.wait_shielded()
                 if request.error is None:
-                    await self.through(partial(undo, request.value))
+                    await self.run_shielded(partial(undo, request.value))
             raise
         finally:
-            mail.deadlines.pop(waiter, None)
+            callbacks.deadlines.pop(waiter, None)
         if not request.is_over:
             raise self._give_up(request, timeout)
         return request.outcome()
 
-    async def through(self, function: Callable[[], Awaitable[object]]) -> None:
-        """Run an async function in the node's thread, to its end.
+    async def run_shielded(self, function: Callable[[], Awaitable[object]]) -> None:
+        """Run an async function in the node's thread, shielded from cancellation.
 
-        If this task is cancelled meanwhile, it learns that at the end.
+        If the calling task is cancelled meanwhile, this raises `CancelledError` after
+        the function has ended.
         """
-        waiter, request = Waiter(self.mail()), Task(function)
-        self._submit(request, waiter)
-        if await waiter.wait_through():
+        waiter, request = Waiter(self.callbacks()), Task(function)
+        self._submit_for(request, waiter)
+        if await waiter.wait_shielded():
             raise asyncio.CancelledError
         request.outcome()
 
-    # Not `async def`, so that they raise at once in a thread without a loop. There
-    # nobody would await the coroutine, and nothing would be sent.
+    # `call` and `cast` are not `async def`, so that they raise at once in a thread
+    # without a loop. There nobody would await the coroutine, and nothing would be sent.
 
     def call(self, *message: Any) -> Coroutine[Any, Any, Any]:
         """Call an actor; see `BaseBridge.call`."""
-        self.mail()
+        self.callbacks()
         return self._call(message)
 
     async def _call(self, message: tuple[Any, ...]) -> Any:
@@ -115,20 +116,16 @@ class Bridge(BaseBridge[Literal[True]]):
 
     def cast(self, *message: Any) -> Coroutine[Any, Any, None]:
         """Cast to an actor; see `BaseBridge.cast`."""
-        self.mail()
+        self.callbacks()
         return self._cast(message)
 
     async def _cast(self, message: tuple[Any, ...]) -> None:
-        if (carried := BaseBridge.cast(self, *message)) is not None:
-            await carried
+        if (sending := BaseBridge.cast(self, *message)) is not None:
+            await sending
 
 
-class OnAsyncio(ForeignThread):
-    """Makes references work in asyncio tasks.
-
-    Args:
-        bridge: Leads to the node's thread.
-    """
+class AsyncioReferences(ForeignThread):
+    """Implements the methods of `ActorRef` for asyncio tasks, by using the bridge."""
 
     def __init__(self, bridge: Bridge) -> None:
         super().__init__(bridge.thread.runtime.thread)
@@ -176,7 +173,7 @@ class OnAsyncio(ForeignThread):
     ) -> AioStream[Any]:
         """Return a stream; see `ActorRef.stream`."""
         bridge = self._bridge
-        bridge.mail()
+        bridge.callbacks()
         args, kwargs = bridge.copier.arguments(event, args, kwargs)
         stream = bridge.thread.runtime.stream
         return AioStream(
@@ -185,5 +182,5 @@ class OnAsyncio(ForeignThread):
 
     def subscribe(self, terms: WatchTerms) -> AioSubscription[Any]:
         """Return a subscription; see `ActorRef.subscribe`."""
-        self._bridge.mail()
+        self._bridge.callbacks()
         return AioSubscription(self._bridge, terms)

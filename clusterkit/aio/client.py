@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import cached_property
 
-from clusterkit.aio import facades as parts
+from clusterkit.aio import facades
 from clusterkit.aio.bridge import Bridge
 from clusterkit.aio.messaging import AioMessaging
 from clusterkit.blocking.bridge import Bridge as BlockingBridge
@@ -20,7 +20,7 @@ class AioClient(AioMessaging[ClusterClient], ClientFacade[Bridge]):
     `ref`, `entity`, `proxy`, `events` and `stream`.
 
     Args:
-        bridge: Leads to the client's thread.
+        bridge: The bridge to the client's thread.
 
     Attributes:
         kernel: Links to nodes.
@@ -30,7 +30,7 @@ class AioClient(AioMessaging[ClusterClient], ClientFacade[Bridge]):
 
     def __init__(self, bridge: Bridge) -> None:
         super().__init__(bridge)
-        self.channels = parts.AioClientChannels(bridge, lambda client: client.channels)
+        self.channels = facades.AioClientChannels(bridge, lambda c: c.channels)
 
     @cached_property
     def blocking(self) -> BlockingClient:

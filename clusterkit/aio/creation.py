@@ -3,25 +3,31 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Collection, Mapping
 from contextlib import asynccontextmanager
+from inspect import isroutine
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
-from clusterkit.aio.bridge import Bridge, OnAsyncio
+from clusterkit.actors import server
+from clusterkit.actors.runner import class_of
+from clusterkit.aio.actors import GenServer
+from clusterkit.aio.bridge import AsyncioReferences, Bridge
 from clusterkit.aio.client import AioClient
-from clusterkit.aio.guest import Guest, free_thread
-from clusterkit.aio.home import home_of
-from clusterkit.aio.loops import Mail, Waiter
+from clusterkit.aio.guest import Guest, prepare_thread
+from clusterkit.aio.home import binding_of
+from clusterkit.aio.loops import CallbackQueue, Waiter
 from clusterkit.aio.node import AioNode
-from clusterkit.aio.run_in import runs_in_loop
 from clusterkit.bridge.creation import make_thread
 from clusterkit.bridge.requests import Request
 from clusterkit.client import creation as client_creation
 from clusterkit.config import DEFAULT_PFACTOR, DEFAULT_WEIGHT
+from clusterkit.errors import ConfigError
+from clusterkit.introspection import returned_classes
 from clusterkit.node import creation
 
 if TYPE_CHECKING:
     import os
-    from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+    from collections.abc import AsyncIterator, Callable, Iterable, Sequence
     from contextlib import AbstractAsyncContextManager
 
     from clusterkit.actors.middleware import Middleware
@@ -120,59 +126,55 @@ def create_client(
 @asynccontextmanager
 async def _running(
     create: Callable[..., AbstractAsyncContextManager[Messaging]],
-    front: Callable[[Bridge], F],
+    facade: Callable[[Bridge], F],
     /,
     run_in: object,
     **options: Any,
 ) -> AsyncIterator[F]:
-    """Run a node or client during the block.
+    """Run a node or client for the length of an `async with` block.
 
     Args:
-        create: The function of trio.
-        front: Returns what the block gets from a node in a thread.
-        run_in: Where it runs.
+        create: The trio version of `create_cluster` or `create_client`.
+        facade: `AioNode` or `AioClient`. It wraps a node that has its own thread.
+        run_in: "loop", "thread" or None, as for `create_cluster`.
         options: The arguments of `create`.
     """
     thread: NodeThread
-    if runs_in_loop(run_in, options):
-        await free_thread()
+    if _runs_in_loop(run_in, options):
+        await prepare_thread()
         thread = Guest(create, options)
     else:
         thread = make_thread(create, **options)
     block = _Block(thread)
     await block.start()
     try:
-        if (home := home_of(thread.runtime)) is not None:
-            yield home.front
+        if (binding := binding_of(thread.runtime)) is not None:
+            yield binding.facade
         else:
             bridge = Bridge(thread)
-            thread.runtime.foreign = OnAsyncio(bridge)
-            yield front(bridge)
+            thread.runtime.foreign = AsyncioReferences(bridge)
+            yield facade(bridge)
     finally:
         await block.end()
     block.check()
 
 
 class _Block:
-    """The `async with` block of a node or client, and its thread.
-
-    Args:
-        thread: The thread, not yet started.
-    """
+    """Ties a node to its `async with` block, and cancels the block if the node dies."""
 
     def __init__(self, thread: NodeThread) -> None:
         self._thread = thread
-        self._mail = mail = Mail(asyncio.get_running_loop())
+        self._callbacks = callbacks = CallbackQueue(asyncio.get_running_loop())
         self._task = asyncio.current_task()
         self._is_open = self._was_cancelled = False
-        self._ended = Waiter(mail)
-        thread.loop = mail.loop
+        self._ended = Waiter(callbacks)
+        thread.loop = callbacks.loop
 
     async def start(self) -> None:
         """Start the node; return when it runs."""
-        started, ended, waiter = Request(), Request(), Waiter(self._mail)
-        started.tell = waiter.tell
-        ended.tell = self._tell_end
+        started, ended = Request(), Request()
+        waiter = Waiter(self._callbacks)
+        started.tell, ended.tell = waiter.notify, self._notify_end
         self._thread.start(started, ended)
         try:
             await waiter.wait()
@@ -181,12 +183,12 @@ class _Block:
             raise
         started.outcome()
         self._is_open = True
-        if self._ended.is_told:  # it has died at once
+        if self._ended.is_notified:  # the node died right after its start
             self.check()
 
-    def _tell_end(self) -> None:
-        self._ended.tell()
-        self._mail.post(self._on_end)
+    def _notify_end(self) -> None:
+        self._ended.notify()
+        self._callbacks.put(self._on_end)
 
     def _on_end(self) -> None:
         """Cancel the block if the node has died, since it can do nothing any more."""
@@ -198,14 +200,14 @@ class _Block:
         self._is_open = False
         if self._thread.is_copy:  # a forked child leaves the block; the node runs on
             return
-        if isinstance(self._thread, Guest) and self._mail.loop.is_closed():
+        if isinstance(self._thread, Guest) and self._callbacks.loop.is_closed():
             if not self._thread.is_over:
-                await free_thread()  # which ends it in the running loop
+                await prepare_thread()  # this ends the node in the running loop
             return
         self._thread.leave()
-        is_cancelled = await self._ended.wait_through(self._thread.patience)
-        if not self._ended.is_told:
-            self._thread.log_held()
+        is_cancelled = await self._ended.wait_shielded(self._thread.patience)
+        if not self._ended.is_notified:
+            self._thread.log_not_ended()
         if self._was_cancelled and self._task is not None:
             self._task.uncancel()
             self.check()
@@ -216,3 +218,43 @@ class _Block:
         """Raise the error that has ended the node, if one has."""
         if self._thread.cause is not None:
             raise self._thread.cause
+
+
+def _runs_in_loop(run_in: object, options: Mapping[str, Any]) -> bool:
+    """Return whether a node or client is to run in the program's loop.
+
+    Raises:
+        ConfigError: `run_in` is invalid, or does not suit the actors.
+    """
+    if run_in not in ("loop", "thread", None):
+        raise ConfigError(f'run_in must be "loop" or "thread", not {run_in!r:.100}')
+    for option in ("actors", "entities"):
+        for name, factory in _items(options.get(option)):
+            if not _needs_loop(factory):
+                continue
+            if run_in == "thread":
+                raise ConfigError(
+                    f"{option}[{name!r}] runs on asyncio, which a node with "
+                    'run_in="thread" cannot do: pass run_in="loop", or leave it out'
+                )
+            return True
+    return run_in == "loop"
+
+
+def _items(given: object) -> Iterable[tuple[object, object]]:
+    if isinstance(given, Mapping):
+        return given.items()
+    return enumerate(given) if isinstance(given, Collection) else ()
+
+
+def _needs_loop(factory: object) -> bool:
+    """Return whether the actor that a factory would create runs on asyncio.
+
+    If the factory is a function, its return annotation decides.
+    """
+    factory = class_of(factory)
+    if isroutine(factory):
+        factory = next(iter(returned_classes(factory, server.GenServer)), None)
+    return issubclass(
+        factory if isinstance(factory, type) else type(factory), GenServer
+    )

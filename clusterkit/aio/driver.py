@@ -1,15 +1,20 @@
-"""Drivers, which run trio as a guest of an asyncio loop.
+"""Drivers, which run trio's scheduler inside an asyncio loop (trio's "guest mode").
 
-`Driver` is trio's own guest mode. It waits for sockets in a thread, so each wait costs two
-switches between threads. `EpollDriver` lets the loop watch trio's epoll descriptor instead,
-which needs private parts of trio. `best_driver` tries it once, in a loop of its own.
+A *pass* is one iteration of that scheduler: it handles I/O events, expires deadlines,
+and runs the tasks that are ready.
 
-That is the shortcut `guest`. Without it a single call takes 5 times the CPU time within
-a process, and 1.8 times to another one (`tests/bench/fronts.py`).
+`Driver` uses trio's public guest mode. That waits for sockets in a helper thread, so
+each wait costs two switches between threads. `EpollDriver` lets the asyncio loop watch
+trio's epoll descriptor instead, which needs private parts of trio. `best_driver` tests
+once, in a separate loop, whether that works.
 
-`EpollDriver` looks at trio's sockets if the descriptor is readable, or if its last look
-is a millisecond old. So after a blocked loop, answers are read before their deadlines
-pass.
+`EpollDriver` is the optimization that `clusterkit.shortcuts` calls `guest`. Without it
+a single call takes 5 times the CPU time within a process, and 1.8 times to another one
+(`tests/bench/fronts.py`).
+
+`EpollDriver` polls trio's sockets if the descriptor is readable, or if its last poll is
+a millisecond old. So after the loop was blocked, replies that have arrived are read
+before their calls time out.
 """
 
 from __future__ import annotations
@@ -37,40 +42,43 @@ if TYPE_CHECKING:
 
 PASSES: Final = 9
 TICK_SECONDS: Final = 0.001
-"""The loop gets its turn after so many passes of trio, or after so many seconds."""
+"""trio yields to the asyncio loop after `PASSES` passes, or after `TICK_SECONDS`."""
 
 POLL_SECONDS: Final = 0.001
-"""Age up to which the last look at trio's sockets is good enough. After a longer delay,
-answers that have arrived must be read before their deadlines are."""
+"""Seconds after which trio's sockets are polled again. After a longer delay, replies
+that have arrived must be read before any deadline is checked."""
 
 _NO_EVENTS: Final = ()
 
 
-class _StepClock(trio.abc.Clock):
-    """The clock for trio's own guest mode, which looks at its sockets before it is queued.
+class _PollClock(trio.abc.Clock):
+    """The clock of `Driver`, which keeps a blocked loop from causing false timeouts.
 
-    A step begins by expiring deadlines, and is told the time of that look. So what has
-    arrived while the loop was blocked is read first, in the next step.
+    trio's guest mode polls its sockets first, and then queues the next pass in the
+    asyncio loop. That pass begins by expiring deadlines. This clock gives it the time
+    of the poll instead of the current time. So replies that arrived while the loop was
+    blocked are read, in the following pass, before their deadlines expire.
 
     Attributes:
-        offset: As in trio's own clock, it keeps the time from passing for another clock's.
-        looked: The time of the last look.
-        stepping: The thread that begins a step, until it has asked for the time.
+        offset: Added to the time, as in trio's own clock, so that code which mixes it
+            up with another clock fails early.
+        polled_at: The time of the last poll.
+        pass_thread: The id of the thread that begins a pass, until it reads the time.
     """
 
     def __init__(self) -> None:
         self.offset = 100_000.0
-        self.looked = 0.0
-        self.stepping: int | None = None
+        self.polled_at = 0.0
+        self.pass_thread: int | None = None
 
     def start_clock(self) -> None:
-        """Do nothing; it runs already."""
+        """Do nothing, since this clock is always running."""
 
     def current_time(self) -> float:
         """Return the time, in any thread."""
-        if self.stepping is not None and self.stepping == get_ident():
-            self.stepping = None
-            return self.looked
+        if self.pass_thread is not None and self.pass_thread == get_ident():
+            self.pass_thread = None
+            return self.polled_at
         return self.offset + perf_counter()
 
     def deadline_to_sleep_time(self, deadline: float) -> float:
@@ -81,12 +89,7 @@ class _StepClock(trio.abc.Clock):
 class Driver:
     """Runs trio in an asyncio loop of this thread.
 
-    Args:
-        loop: The loop.
-        on_end: Called after trio's end, with the error that has ended it or None.
-
-    Attributes:
-        loop: The loop.
+    `on_end` is called after trio has ended, with the error that ended it or None.
     """
 
     def __init__(
@@ -96,10 +99,10 @@ class Driver:
     ) -> None:
         self.loop = loop
         self._on_end = on_end
-        self._context = Context()  # that of the first block would outlive the block
-        self._step: Callable[[], object] | None = None
+        self._context = Context()  # a copy of the caller's would outlive the caller
+        self._next_pass: Callable[[], object] | None = None
         self._is_over = False
-        self._clock = _StepClock()
+        self._clock = _PollClock()
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} in {self.loop!r}>"
@@ -111,29 +114,30 @@ class Driver:
         self._context.run(
             trio.lowlevel.start_guest_run,
             main,
-            run_sync_soon_threadsafe=self._step_from_thread,
-            run_sync_soon_not_threadsafe=self._step_soon,
+            run_sync_soon_threadsafe=self._queue_pass_threadsafe,
+            run_sync_soon_not_threadsafe=self._queue_pass,
             done_callback=self._on_done,
             host_uses_signal_set_wakeup_fd=True,
             clock=self._trio_clock(),
         )
         self._hooks = sys.get_asyncgen_hooks()
-        # Signals are the program's. trio's handler would end the nodes, and not it.
+        # Restore the program's handler. trio's would end the nodes, but not the program.
         if signal.getsignal(signal.SIGINT) is not on_interrupt:
             signal.signal(signal.SIGINT, on_interrupt)
 
     def move_to(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Go on in another loop of this thread, since the last one is closed."""
+        """Continue in another loop of this thread, since the previous one is closed."""
         self.loop = loop
-        loop.call_soon(self._take_step, context=self._context)
+        loop.call_soon(self._run_queued_pass, context=self._context)
 
-    def hurry(self) -> None:
-        """Run trio's woken tasks now, in the caller's turn, if this driver can."""
+    def run_trio_now(self) -> None:
+        """Run trio's ready tasks before returning, if this driver is able to."""
 
     def disown(self) -> None:
-        """Never run again, and free the thread for another trio: this is a forked child.
+        """Abandon this trio run in a forked child, so that the thread can start another.
 
-        The parent waits with the same epoll descriptor, and would miss what is read here.
+        The parent waits on the same epoll descriptor, and would miss the events that
+        the child reads.
         """
         self._is_over = True
         if sys.get_asyncgen_hooks() == self._hooks:
@@ -145,25 +149,25 @@ class Driver:
     def _trio_clock(self) -> trio.abc.Clock | None:
         return self._clock
 
-    def _step_soon(self, step: Callable[[], object]) -> None:
-        self._clock.looked, self._step = self._clock.current_time(), step
-        self.loop.call_soon(self._take_step, context=self._context)
+    def _queue_pass(self, next_pass: Callable[[], object]) -> None:
+        self._clock.polled_at, self._next_pass = self._clock.current_time(), next_pass
+        self.loop.call_soon(self._run_queued_pass, context=self._context)
 
-    def _step_from_thread(self, step: Callable[[], object]) -> None:
-        self._clock.looked, self._step = self._clock.current_time(), step
-        with suppress(RuntimeError):  # the loop is closed; `move_to` takes the step
-            self.loop.call_soon_threadsafe(self._take_step, context=self._context)
+    def _queue_pass_threadsafe(self, next_pass: Callable[[], object]) -> None:
+        self._clock.polled_at, self._next_pass = self._clock.current_time(), next_pass
+        with suppress(RuntimeError):  # the loop is closed; `move_to` runs the pass
+            self.loop.call_soon_threadsafe(self._run_queued_pass, context=self._context)
 
-    def _take_step(self) -> None:
-        step = self._step
-        if step is not None and not self._is_over:
-            self._step = None
+    def _run_queued_pass(self) -> None:
+        next_pass = self._next_pass
+        if next_pass is not None and not self._is_over:
+            self._next_pass = None
             self._keep_hooks()
-            self._clock.stepping = get_ident()
-            step()
+            self._clock.pass_thread = get_ident()
+            next_pass()
 
     def _keep_hooks(self) -> None:
-        """Let trio finalize its own generators; each run of the loop replaces its hooks."""
+        """Restore trio's hooks for async generators, which each run of the loop replaces."""
         if sys.get_asyncgen_hooks() != self._hooks:
             sys.set_asyncgen_hooks(*self._hooks)
 
@@ -180,17 +184,22 @@ class Driver:
 
 
 class EpollDriver(Driver):
-    """Runs trio's passes from a reader, a timer and `call_soon` of the loop."""
+    """Runs trio's passes from asyncio callbacks, without a helper thread.
+
+    The callbacks are a reader on trio's epoll descriptor, a timer and `call_soon`. Each
+    of them runs one *tick*, which is a batch of passes.
+    """
 
     def start(self, main: Callable[[], Awaitable[object]]) -> None:
-        """Start trio's guest mode, and take the place of its first step.
+        """Start trio's guest mode, and take over its scheduler before the first pass.
 
-        If a private name is missing, this raises, and trio's own mode goes on.
+        If a private name of trio is missing, this raises, and the public guest mode
+        continues.
         """
         super().start(main)
-        step: Any = self._step
-        self._runner = runner = step.__self__.runner
-        self._send = step.__self__.unrolled_run_gen.send
+        next_pass: Any = self._next_pass
+        self._runner = runner = next_pass.__self__.runner
+        self._send = next_pass.__self__.unrolled_run_gen.send
         self._poll = runner.io_manager.get_events
         self._library = sys.modules["trio._core._run"].sniffio_library
         epoll = runner.io_manager._epoll.fileno()  # noqa: SLF001
@@ -198,42 +207,46 @@ class EpollDriver(Driver):
         # runner has slots, so only a subclass can replace a method.
         members = {"__slots__": (), "force_guest_tick_asap": self._wake}
         runner.__class__ = type("Runner", (type(runner),), members)
-        # A copy, since trio closes its own before the reader can be removed.
+        # A duplicate, since trio closes its descriptor before the reader can be removed.
         self._descriptor = os.dup(epoll)
-        self._step = None
+        self._next_pass = None
         self._watch()
 
     def move_to(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Go on in another loop of this thread, since the last one is closed."""
+        """Continue in another loop of this thread, since the previous one is closed."""
         self.loop = loop
         self._watch()
 
     def _trio_clock(self) -> None:
-        """Leave trio its own clock: this driver looks at the sockets as a pass begins."""
+        """Keep trio's default clock, since this driver polls at the start of a pass."""
 
     def _watch(self) -> None:
         self._timer: asyncio.TimerHandle | None = None
         self._timer_due = inf
         self._polled = -inf
         self._is_awake = self._is_queued = self._has_work = False
-        self._hurries_until: float | None = None
+        self._eager_until: float | None = None
         self._context.copy().run(self.loop.add_reader, self._descriptor, self._on_ready)
         self._wake()
 
-    def hurry(self) -> None:
-        """Take the queued turn now, for `TICK_SECONDS` until the loop has had its own.
+    def run_trio_now(self) -> None:
+        """Run the queued tick now, which saves a local call two iterations of the loop.
 
-        That saves a local call both of its iterations of the loop.
+        After `TICK_SECONDS` this does nothing until the asyncio loop has run again, so
+        that the loop's other tasks do not starve.
         """
         if self._has_work and not self._is_awake and self.loop.is_running():
             now = monotonic()
-            if self._hurries_until is None:
-                self._hurries_until = now + TICK_SECONDS
-            if now < self._hurries_until:
+            if self._eager_until is None:
+                self._eager_until = now + TICK_SECONDS
+            if now < self._eager_until:
                 self._tick_for_caller()
 
     def _tick_for_caller(self) -> None:
-        """Hide the caller's task, or `asyncio.timeout` in a trio actor would cancel it."""
+        """Run a tick while the caller's asyncio task is hidden.
+
+        Otherwise `asyncio.timeout` in an actor on trio would cancel that task.
+        """
         loop, context = self.loop, self._context.copy()
         task = asyncio.current_task(loop)
         if task is None:
@@ -250,13 +263,13 @@ class EpollDriver(Driver):
         if not (self._is_awake or self._is_queued):
             self._is_queued = True
             try:
-                self.loop.call_soon(self._on_turn, context=self._context)
+                self.loop.call_soon(self._on_queued, context=self._context)
             except RuntimeError:  # trio is in the middle of waking a task
                 if not self.loop.is_closed():
                     raise
 
-    def _on_turn(self) -> None:
-        self._is_queued, self._hurries_until = False, None
+    def _on_queued(self) -> None:
+        self._is_queued, self._eager_until = False, None
         if self._has_work:
             self._tick()
 
@@ -271,7 +284,7 @@ class EpollDriver(Driver):
             self._tick()
 
     def _tick(self) -> None:
-        """Run trio until it has to wait, or has had its share of time."""
+        """Run trio until it has to wait, or has used up its time slice."""
         if self._is_over:
             return
         self._keep_hooks()
@@ -300,7 +313,7 @@ class EpollDriver(Driver):
             library.name = before
 
     def _run_passes(self) -> float:
-        """Return the seconds after which trio needs its next pass."""
+        """Run a batch of passes; return the seconds until trio needs the next one."""
         now = monotonic()
         until = now + TICK_SECONDS
         for _ in range(PASSES):
@@ -314,7 +327,7 @@ class EpollDriver(Driver):
         return timeout
 
     def _wake_after(self, seconds: float) -> None:
-        """Set the timer. One that is early stays: most deadlines never pass."""
+        """Set the timer, unless an earlier one is set: most deadlines never expire."""
         due = monotonic() + seconds
         if due < self._timer_due:
             if self._timer is not None:
@@ -333,33 +346,33 @@ class EpollDriver(Driver):
 
 
 async def _probe() -> None:
-    """Wake trio in each way that there is, always while it has nothing to do."""
+    """Test that `EpollDriver` wakes an idle trio for an event, a deadline and a socket."""
     import sniffio  # noqa: PLC0415 - it comes with trio, which may do without it one day
 
     loop = asyncio.get_running_loop()
-    steps: asyncio.Queue[object] = asyncio.Queue()
+    stages: asyncio.Queue[object] = asyncio.Queue()
     ended: asyncio.Future[BaseException | None] = loop.create_future()
     woken, scope, whole = trio.Event(), trio.CancelScope(), trio.CancelScope()
-    near, far = socket.socketpair()
+    reader, writer = socket.socketpair()
 
     async def main() -> None:
         with whole:
-            steps.put_nowait(sniffio.current_async_library())
+            stages.put_nowait(sniffio.current_async_library())
             await woken.wait()
             with scope:
-                steps.put_nowait("event")
+                stages.put_nowait("event")
                 await trio.sleep_forever()
-            steps.put_nowait("deadline")
-            await trio.lowlevel.wait_readable(near)
-            steps.put_nowait("socket")
+            stages.put_nowait("deadline")
+            await trio.lowlevel.wait_readable(reader)
+            stages.put_nowait("socket")
 
-    async def reach(step: str) -> None:
-        found = await asyncio.wait_for(steps.get(), PROBE_SECONDS / 4)
-        expect(f"the next step is {step!r}, not {found!r}", holds=found == step)
+    async def reach(stage: str) -> None:
+        found = await asyncio.wait_for(stages.get(), PROBE_SECONDS / 4)
+        expect(f"the next stage is {stage!r}, not {found!r}", holds=found == stage)
         for _ in range(3):
             await asyncio.sleep(0)
 
-    with near, far:
+    with reader, writer:
         try:
             EpollDriver(loop, ended.set_result).start(main)
             await reach("trio")
@@ -367,7 +380,7 @@ async def _probe() -> None:
             await reach("event")
             scope.deadline = trio.current_time() + 0.001
             await reach("deadline")
-            far.send(b".")
+            writer.send(b".")
             await reach("socket")
         finally:  # a run that is left behind would end within another one
             whole.cancel()
@@ -386,7 +399,7 @@ def _failure() -> str | None:
 
 
 def best_driver() -> type[Driver]:
-    """Return `EpollDriver` if it works with this trio, and note in `FAILED` if not."""
+    """Return `EpollDriver` if it works with this trio, else note why in `FAILED`."""
     if not is_on("guest"):
         return Driver
     if (failure := _failure()) is not None:

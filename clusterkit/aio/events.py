@@ -6,14 +6,12 @@ import asyncio
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
-from clusterkit.bridge.events import EventBuffer, cancel
+from clusterkit.bridge.events import EventQueue, cancel
 from clusterkit.bridge.requests import Ask, Task
 from clusterkit.events import Event
 
 if TYPE_CHECKING:
     from typing import Self
-
-    import trio
 
     from clusterkit.aio.bridge import Bridge
     from clusterkit.events import EventsLost
@@ -27,24 +25,24 @@ class AioEvents(Generic[E_co]):
     The events wait in the asyncio task's own thread, so a cancelled task loses none.
 
     Args:
-        bridge: Leads to the node's thread.
+        bridge: The bridge to the node's thread.
         kinds: The classes of events.
     """
 
     def __init__(self, bridge: Bridge, kinds: tuple[type[E_co], ...]) -> None:
         self._bridge = bridge
         self._kinds = kinds
-        self._news = asyncio.Event()
+        self._changed = asyncio.Event()
 
     def __repr__(self) -> str:
         return f"<AioEvents {[kind.__name__ for kind in self._kinds]}>"
 
     async def __aenter__(self) -> Self:
-        bridge, mail = self._bridge, self._bridge.mail()
+        bridge, callbacks = self._bridge, self._bridge.callbacks()
         size = bridge.thread.runtime.config.event_buffer
-        self._buffer = EventBuffer(size, partial(mail.post, self._news.set))
+        self._buffer = EventQueue(size, partial(callbacks.put, self._changed.set))
         fill = partial(bridge.thread.spawn, self._buffer.fill, bridge.node, self._kinds)
-        self._scope: trio.CancelScope = await bridge.carry(Task(fill), undo=cancel)
+        self._scope = await bridge.carry(Task(fill), undo=cancel)
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -55,11 +53,11 @@ class AioEvents(Generic[E_co]):
 
     async def __anext__(self) -> E_co | EventsLost:
         while True:
-            self._news.clear()  # first: an event that comes from now on sets it
+            self._changed.clear()  # before reading, so that a later event sets it again
             is_closed = self._buffer.is_closed
             event = self._buffer.take()
             if event is not None:
                 return cast("Any", event)  # type: ignore[no-any-return]
             if is_closed:
                 raise StopAsyncIteration
-            await self._news.wait()
+            await self._changed.wait()

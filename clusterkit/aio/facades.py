@@ -1,7 +1,7 @@
-"""The parts of a node or client, such as `node.gossip`, for asyncio tasks.
+"""The asyncio facades for the components of a node or client, such as `node.gossip`.
 
-Every method is awaited, also those that are plain functions on trio: a handler may hold
-the node's thread, and asyncio's loop must not wait for it.
+Every method is awaited, including those that are plain functions on trio. A handler may
+block the node's thread, and the asyncio loop must not block with it.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class AioGossip(GossipFacade[Bridge]):
 
         See `GossipRing.on_process`.
         """
-        loop = self._bridge.mail().loop
+        loop = self._bridge.callbacks().loop
         await self._bridge.ask(self._itself.on_process, on_loop(loop, hook))
         return hook
 
@@ -65,7 +65,7 @@ class AioServices(ServicesFacade[Bridge]):
 
         See `Services.setup`.
         """
-        loop = self._bridge.mail().loop
+        loop = self._bridge.callbacks().loop
         await self._bridge.ask(self._itself.setup, name, on_loop(loop, hook))
 
 
@@ -74,15 +74,15 @@ class AioMasters(MastersFacade[Bridge]):
 
 
 class AioJoining(Part[Bridge, C]):
-    """How channels are joined, by a node or by a client."""
+    """The method `join`, which the channels of a node and of a client share."""
 
     async def join(self, pattern: str, handler: Handler, *, kept: bool = False) -> None:
         """Handle the messages of a channel one after another, in this asyncio loop.
 
         See `Channels.join`.
         """
-        here = on_loop(self._bridge.mail().loop, handler)
-        await self._bridge.ask(self._itself.join, pattern, here, kept=kept)
+        wrapped = on_loop(self._bridge.callbacks().loop, handler)
+        await self._bridge.ask(self._itself.join, pattern, wrapped, kept=kept)
 
 
 class AioChannels(AioJoining[Channels], ChannelsFacade[Bridge]):

@@ -1,11 +1,14 @@
-"""`Guest`: a node or client that runs in the program's asyncio loop.
+"""`Guest`: a node or client that runs in the program's asyncio loop (`run_in="loop"`).
 
-trio allows one run in a thread, so all guests of a loop share one. It starts with the
-first guest, and the last one ends only after it: then the thread is free for `trio.run`.
+The name comes from trio's "guest mode", in which another event loop drives trio. trio
+allows only one run in a thread, so all guests of a loop share one. That run starts with
+the first guest. The last guest reports its end only after the run has ended, so the
+thread is then free for `trio.run`.
 
-A guest never polls, and leaves signals to the program. If Python exits while a guest's
-block is open, the guest runs the loop once more to end the node. If that loop is
-closed, a new one takes its place, and only actors on trio can run `terminate`.
+A guest never busy-polls its sockets, and leaves signals to the program. If Python exits
+while a guest's `async with` block is open, the guest runs the loop once more to end the
+node. If that loop is closed, a new one takes its place, and only actors on trio can run
+`terminate`.
 """
 
 from __future__ import annotations
@@ -38,7 +41,7 @@ if TYPE_CHECKING:
 
 PAUSE: Final = 30
 """Seconds for which the loop of a client may be blocked before nodes close its sessions.
-A member asks for none: the others must take over its work."""
+A node gets no such allowance, since the other members must take over its work."""
 
 OTHER_LOOP: Final = (
     'another asyncio loop of this thread has a node or client with run_in="loop", and a '
@@ -52,13 +55,10 @@ OTHER_TRIO: Final = (
 
 
 class Guest(NodeThread):
-    """A node or client whose thread is that of the running loop.
+    """A node or client that runs in the thread of the current asyncio loop.
 
-    Await `free_thread` before `start`.
-
-    Args:
-        create: `create_cluster` or `create_client`.
-        options: Its arguments, by name.
+    `create` is `create_cluster` or `create_client`, and `options` are its arguments.
+    Await `prepare_thread` before calling `start`.
     """
 
     def __init__(
@@ -69,9 +69,7 @@ class Guest(NodeThread):
         refuse_gevent()
         self._given: Platform = options["platform"] or Platform()
         # Polling would keep the program's loop from ever sleeping.
-        platform = replace(
-            self._given, may_poll=False, observe=self._settle, pause=PAUSE
-        )
+        platform = replace(self._given, may_poll=False, observe=self._bind, pause=PAUSE)
         options = {**options, "platform": platform}
         super().__init__(partial(create, **options), options["config"])
         self.loop = self._loop = asyncio.get_running_loop()
@@ -80,11 +78,12 @@ class Guest(NodeThread):
 
     @cached_property
     def node(self) -> Any:
-        """The node, which its actors use before it has started."""
+        """The node. Its actors need it while it is still starting."""
         return self.runtime.node
 
-    def _settle(self, runtime: Runtime) -> None:
-        attach(runtime, self._loop, self).bridge.hurry = self._shared.driver.hurry
+    def _bind(self, runtime: Runtime) -> None:
+        binding = attach(runtime, self._loop, self)
+        binding.bridge.run_trio_now = self._shared.driver.run_trio_now
         if self._given.observe is not None:
             self._given.observe(runtime)
 
@@ -92,21 +91,21 @@ class Guest(NodeThread):
         self.node = node
 
     def _launch(self) -> None:
-        self._shared = _here.run or _SharedRun(self._loop)
+        self._shared = _thread_state.run or _SharedRun(self._loop)
         self._shared.guests.append(self)
-        trio.lowlevel.spawn_system_task(self._visit, context=copy_context())
+        trio.lowlevel.spawn_system_task(self._run_as_guest, context=copy_context())
 
-    async def _visit(self) -> None:
+    async def _run_as_guest(self) -> None:
         try:
-            await self._live()
-        except GeneratorExit:  # Python ends, and trio has not
+            await self._main()
+        except GeneratorExit:  # Python exits while trio is still running
             raise
         except BaseException as error:  # noqa: BLE001 - the program gets it
             self.cause = error
         self._shared.release(self)
 
     def finish(self, error: BaseException | None = None) -> None:
-        """Tell the program that the node has ended; `error` has ended trio."""
+        """Report the node's end to the program. `error` is the one that ended trio."""
         self.cause = error or self.cause
         self._finish()
         self._finished.set()
@@ -125,15 +124,12 @@ class Guest(NodeThread):
 
 
 class _SharedRun:
-    """The trio run of this thread's guests.
-
-    Args:
-        loop: The running loop.
+    """The trio run that all guests of this thread share.
 
     Attributes:
-        driver: Runs it.
-        guests: Those that have not finished.
-        no_guests: Set when the last guest has ended; the run then takes no new one.
+        driver: Runs trio in the asyncio loop.
+        guests: The guests that have not finished.
+        no_guests: Set when the last guest has ended. The run then accepts no new one.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -143,7 +139,7 @@ class _SharedRun:
         self.driver = best_driver()(loop, self._on_end)
         self.driver.start(self.no_guests.wait)
         SHARED_TURNS.set(SharedTurns())
-        _here.run = self
+        _thread_state.run = self
         _runs.add(self)
 
     def release(self, guest: Guest) -> None:
@@ -155,7 +151,7 @@ class _SharedRun:
             guest.finish()
 
     def _on_end(self, error: BaseException | None) -> None:
-        _here.run = None
+        _thread_state.run = None
         _runs.discard(self)
         for guest in self.guests:
             guest.finish(error)
@@ -164,30 +160,30 @@ class _SharedRun:
                 waiter.set_result(None)
 
     async def end(self) -> None:
-        """End all guests, and wait for the run's end as long as they may take."""
+        """End all guests, and wait for trio to end, up to their shutdown timeout."""
         loop = asyncio.get_running_loop()
         if self.driver.loop is not loop:
             self.driver.move_to(loop)
         for guest in self.guests:
             guest.leave()
         self._waiters.append(ended := loop.create_future())
-        with suppress(TimeoutError):  # the callers look at what has ended
-            await asyncio.wait_for(ended, max(guest.patience for guest in self.guests))
+        with suppress(TimeoutError):  # the callers check what has ended
+            await asyncio.wait_for(ended, max(g.patience for g in self.guests))
 
 
-class _Here(threading.local):
+class _ThreadState(threading.local):
     run: _SharedRun | None = None
 
 
-_here: Final = _Here()
+_thread_state: Final = _ThreadState()
 
 _runs: Final[set[_SharedRun]] = set()
-"""Those of all threads. A forked child keeps them: the garbage collector would run the
-`finally` blocks of their tasks, on sockets that the parent still uses."""
+"""The runs of all threads. This keeps them alive in a forked child. Otherwise the garbage
+collector would run their tasks' `finally` blocks, on sockets that the parent still uses."""
 
 
-async def free_thread() -> None:
-    """Wait until the running loop can take a guest.
+async def prepare_thread() -> None:
+    """Wait until the running loop can run a guest.
 
     Guests that a closed loop has left behind are ended first.
 
@@ -195,7 +191,7 @@ async def free_thread() -> None:
         ConfigError: trio runs in this thread, and not as a guest of this loop.
     """
     loop = asyncio.get_running_loop()
-    while (run := _here.run) is not None:
+    while (run := _thread_state.run) is not None:
         if run.driver.loop is not loop and not run.driver.loop.is_closed():
             raise ConfigError(OTHER_LOOP)
         if run.driver.loop is loop and not run.no_guests.is_set():
@@ -207,7 +203,7 @@ async def free_thread() -> None:
 
 def refuse_guests() -> None:
     """Raise a `ConfigError` if a guest keeps `trio.run` from starting in this thread."""
-    if _here.run is not None:
+    if _thread_state.run is not None:
         raise ConfigError(
             'a node or client with run_in="loop" is open in this thread, so trio cannot '
             "start here: end its block first; in pytest, give its fixture a scope that "
@@ -216,9 +212,9 @@ def refuse_guests() -> None:
 
 
 def _disown() -> None:
-    if _here.run is not None:
-        _here.run.driver.disown()
-        _here.run = None
+    if _thread_state.run is not None:
+        _thread_state.run.driver.disown()
+        _thread_state.run = None
 
 
 if hasattr(os, "register_at_fork"):

@@ -8,39 +8,34 @@ from typing import TYPE_CHECKING, Any
 import trio
 
 from clusterkit.actors.stream import COLLECT_LIMIT, Stream
-from clusterkit.aio.method_task import on_trio
 from clusterkit.runtime.streams.end import YIELD_EVERY
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from clusterkit.aio.home import Home
+    from clusterkit.aio.home import LoopBinding
 
 
 class HandlerStream(Stream):
-    """The end of a stream for a handler on asyncio.
+    """Wraps the `Stream` of a handler, so that an asyncio task can use it.
 
-    Only its waits run on trio. The asyncio task itself sends and takes each chunk, so a
-    cancellation loses none.
-
-    Args:
-        stream: The same end, for trio.
-        home: The node's.
+    Only the waiting happens on trio. The asyncio task itself sends and takes each
+    chunk, so a cancellation loses no chunk.
     """
 
-    __slots__ = ("_home", "_messages", "_turn")
+    __slots__ = ("_binding", "_messages", "_send_lock")
 
-    def __init__(self, stream: Stream, home: Home) -> None:
+    def __init__(self, stream: Stream, binding: LoopBinding) -> None:
         super().__init__(stream._end)  # noqa: SLF001
-        self._home = home
-        self._turn = asyncio.Lock()
+        self._binding = binding
+        self._send_lock = asyncio.Lock()
         self._messages = 0
 
     async def send(self, message: Any) -> None:
         """Send bytes or a message; see `Stream.send`."""
         end = self._end
         end.thread.require()
-        async with self._turn:
+        async with self._send_lock:
             await self._yield_at_times()
             await self._check_sending()
             for chunk in end.transport.split(message):
@@ -66,7 +61,7 @@ class HandlerStream(Stream):
 
     async def _wait(self, function: Callable[..., Awaitable[Any]], *args: Any) -> Any:
         try:
-            return await on_trio(self._home, function, *args)
+            return await self._binding.run_on_trio(function, *args)
         except Exception:
             await self._await_cancellation()
             raise
@@ -79,11 +74,12 @@ class HandlerStream(Stream):
             raise
 
     async def _await_cancellation(self) -> None:
-        """Let a cancellation come before an error of the stream, as it does on trio.
+        """Deliver a pending cancellation before an error of the stream, as trio does.
 
-        What closes a stream often cancels its handler too, and that takes a step of trio.
+        Whatever closes a stream often cancels its handler too. That cancellation
+        reaches the asyncio task only after trio's scheduler has run.
         """
-        await on_trio(self._home, trio.lowlevel.checkpoint)
+        await self._binding.run_on_trio(trio.lowlevel.checkpoint)
 
     async def _yield_at_times(self) -> None:
         self._messages += 1

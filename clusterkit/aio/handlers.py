@@ -1,4 +1,9 @@
-"""`run`: asyncio's libraries for handlers that run on trio."""
+"""`run`: lets code on trio await asyncio code, such as a database driver.
+
+The coroutine runs in the program's asyncio loop, or in a `BackgroundLoop` if the
+program has none. `on_loop` does the same for the hooks that a program passes to its
+node. The handlers of an `aio.GenServer` do not pass through here; see `handler_runner`.
+"""
 
 from __future__ import annotations
 
@@ -21,10 +26,10 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 R = TypeVar("R")
 
-_own: trio.lowlevel.RunVar[OwnLoop | None] = trio.lowlevel.RunVar(
+_background: trio.lowlevel.RunVar[BackgroundLoop | None] = trio.lowlevel.RunVar(
     "asyncio for handlers"
 )
-"""The loop of a node whose program has none."""
+"""The background loop of this trio run, if one was needed."""
 
 
 async def run(
@@ -48,7 +53,7 @@ async def run(
 
     Raises:
         ClusterError: The loop does not run now, or the coroutine was cancelled there.
-        RuntimeError: This is no task of trio. On asyncio, await the function itself.
+        RuntimeError: The caller is no trio task. On asyncio, await the function itself.
         Exception: Whatever the function raised.
 
     Cancellation:
@@ -71,28 +76,29 @@ async def _loop() -> asyncio.AbstractEventLoop:
     thread = current.get(None)
     if thread is not None and isinstance(thread.loop, asyncio.AbstractEventLoop):
         return thread.loop
-    own = _own.get(None)
-    if own is None:
-        own = OwnLoop()
-        _own.set(own)
-    loop = await own.ready()
+    background = _background.get(None)
+    if background is None:
+        background = BackgroundLoop()
+        _background.set(background)
+    loop = await background.ready()
     if thread is not None:
         thread.loop = loop
     return loop
 
 
 def on_loop(loop: asyncio.AbstractEventLoop, function: Any) -> Any:
-    """Return an async function for trio that runs another one in an asyncio loop.
+    """Wrap a hook in an async function for trio, which runs it in an asyncio loop.
 
-    Anything that cannot be called is returned as it is, for the error of its user.
+    A value that is not callable is returned unchanged, so that the method that receives
+    it raises its usual error.
     """
     if not callable(function):
         return function
 
-    async def here(*args: Any) -> Any:
+    async def wrapped(*args: Any) -> Any:
         return await _run_in(loop, partial(_call, function, *args))
 
-    return here
+    return wrapped
 
 
 async def _call(function: Callable[..., Any], *args: Any) -> Any:
@@ -108,10 +114,10 @@ async def _run_in(
             "the asyncio loop that created this node does not run now, so nothing can "
             "run in it"
         )
-    return await _Visit(loop, function).outcome()
+    return await _AsyncioCall(loop, function).outcome()
 
 
-class _Visit:
+class _AsyncioCall:
     """One coroutine in an asyncio loop, for which a trio task waits."""
 
     def __init__(
@@ -135,7 +141,7 @@ class _Visit:
         if task is None or task.cancelled():
             if self._raise_cancel is not None:
                 self._raise_cancel()
-            # Never asyncio's own error: for trio it is none that a handler may raise.
+            # Not `asyncio.CancelledError`, which a handler on trio must not raise.
             raise ClusterError("the coroutine was cancelled in its asyncio loop")
         error = task.exception()
         if error is None:
@@ -177,7 +183,7 @@ class _Visit:
             self._token.run_sync_soon(trio.lowlevel.reschedule, self._waiting)
 
 
-class OwnLoop:
+class BackgroundLoop:
     """An asyncio loop for the handlers of a node whose program has none.
 
     It runs in a thread of its own until the node's trio run ends.
@@ -192,7 +198,7 @@ class OwnLoop:
         trio.lowlevel.spawn_system_task(self._end_with_trio)
 
     def __repr__(self) -> str:
-        return f"<OwnLoop {self._loop!r}>"
+        return f"<BackgroundLoop {self._loop!r}>"
 
     async def ready(self) -> asyncio.AbstractEventLoop:
         """Return the loop, as soon as it runs."""
@@ -212,14 +218,14 @@ class OwnLoop:
 
     def _run(self) -> None:
         asyncio.run(self._serve())
-        self._tell(self._ended)
+        self._notify(self._ended)
 
     async def _serve(self) -> None:
         self._stop = asyncio.Event()
         self._loop = asyncio.get_running_loop()
-        self._tell(self._started)
+        self._notify(self._started)
         await self._stop.wait()
 
-    def _tell(self, event: trio.Event) -> None:
+    def _notify(self, event: trio.Event) -> None:
         with suppress(trio.RunFinishedError):  # then nobody waits
             self._token.run_sync_soon(event.set)

@@ -1,9 +1,13 @@
-"""`InnerLoop`: an asyncio loop for the actors of a node that runs on trio alone.
+"""`InnerLoop`: an asyncio loop that trio drives, for a node that started without one.
 
-`cluster-cli run` and `clusterkit.blocking` learn only from the first such actor that they
-need a loop: a function or a supervisor may make it, at any time. trio runs by then, so
-it stays the host, and keeps its signals and its speed. It watches the loop's selector,
-and runs the loop between two of its own passes, where no trio task is current.
+`cluster-cli run` and `clusterkit.blocking` find out that they need a loop only when the
+first `aio.GenServer` starts. A factory or a supervisor may create one at any time. trio
+is already running by then, so it stays the outer loop, and keeps its signal handling
+and its speed.
+
+trio watches the selector of the asyncio loop. When that loop has work, trio runs it for
+a few iterations, which is called a *time slice* here. That happens between two
+iterations of trio's scheduler, where no trio task is current.
 
 Only public names of asyncio and trio are used.
 """
@@ -28,19 +32,19 @@ if TYPE_CHECKING:
 
     from clusterkit.runtime.runtime import Runtime
 
-MAX_PASSES: Final = 4
-"""Passes of the loop after which trio has its turn."""
+MAX_ITERATIONS: Final = 4
+"""The most iterations of the asyncio loop in one time slice."""
 
 CLEAN_UP: Final = 1.0
 """Seconds in which the tasks that actors have left behind may end."""
 
 _open: Final[set[InnerLoop]] = set()
-"""A forked child keeps them: the garbage collector would run the `finally` blocks of
-their tasks, on sockets that the parent still uses."""
+"""Keeps the open loops alive in a forked child. Otherwise the garbage collector would run
+the `finally` blocks of their tasks, on sockets that the parent still uses."""
 
 
 def start_loop(runtime: Runtime) -> bool:
-    """Give a running node a loop, if its host allows that; return whether it has."""
+    """Bind a running node to an asyncio loop; return False if it may not have one."""
     if runtime.nursery is None or not may_start_loop(runtime):
         return False
     attach(runtime, given_loop(runtime) or InnerLoop(), runtime.nursery)
@@ -48,31 +52,33 @@ def start_loop(runtime: Runtime) -> bool:
 
 
 class _Selector(selectors.DefaultSelector):
-    """Never waits. It ends the loop's turn when that would wait, or has run enough.
+    """A selector that never blocks.
+
+    It ends the time slice when the loop would have to wait, or after `MAX_ITERATIONS`.
 
     Attributes:
         is_readable: Whether trio has seen that a socket is ready.
-        passes: Those of this turn.
+        iterations: How many iterations the loop has made in this time slice.
         wait: Seconds for which the loop has nothing to do, unless a socket is ready.
     """
 
-    def __init__(self, on_pass: Callable[[bool], None]) -> None:
+    def __init__(self, on_iteration: Callable[[bool], None]) -> None:
         super().__init__()
-        self._on_pass = on_pass
-        self.is_readable, self.passes, self.wait = False, 0, 0.0
+        self._on_iteration = on_iteration
+        self.is_readable, self.iterations, self.wait = False, 0, 0.0
 
     def select(self, timeout: float | None = None) -> list[Any]:
-        """Return what is ready now."""
+        """Return the sockets that are ready now."""
         ready = super().select(0) if self.is_readable else []
         self.is_readable = False
-        self.passes += 1
+        self.iterations += 1
         self.wait = 0.0 if ready else inf if timeout is None else timeout
-        self._on_pass(self.wait > 0 or self.passes >= MAX_PASSES)
+        self._on_iteration(self.wait > 0 or self.iterations >= MAX_ITERATIONS)
         return ready
 
 
 class InnerLoop(asyncio.SelectorEventLoop, trio.abc.Instrument):
-    """A real asyncio loop that the current trio run drives, until that ends."""
+    """A real asyncio loop that the current trio run drives until the run ends."""
 
     def __init__(self) -> None:
         self._has_work = True
@@ -80,18 +86,21 @@ class InnerLoop(asyncio.SelectorEventLoop, trio.abc.Instrument):
         self._timer = trio.CancelScope()
         self._due = inf
         self._entering: int | None = get_ident()
-        self._watched = _Selector(self._on_pass)
+        self._watched = _Selector(self._on_iteration)
         super().__init__(self._watched)
         self._entering = None
         _open.add(self)
         trio.lowlevel.add_instrument(self)
         # Not in the node's nursery: its actors need the loop until they have ended.
-        trio.lowlevel.spawn_system_task(self._live, name="asyncio")
+        trio.lowlevel.spawn_system_task(self._main, name="asyncio")
 
-    # What asyncio asks:
+    # Overrides of the asyncio loop:
 
     def is_running(self) -> bool:
-        """Return True between two turns, too, except to the base class as it starts or ends."""
+        """Return True, even between two time slices.
+
+        The base class refuses to start or close a running loop, so it gets False then.
+        """
         return not self.is_closed() and self._entering != get_ident()
 
     def call_soon(self, *args: Any, **options: Any) -> asyncio.Handle:  # type: ignore[override]
@@ -104,7 +113,7 @@ class InnerLoop(asyncio.SelectorEventLoop, trio.abc.Instrument):
         self._wake()
         return super().call_at(*args, **options)
 
-    def _on_pass(self, is_last: bool) -> None:  # noqa: FBT001
+    def _on_iteration(self, is_last: bool) -> None:  # noqa: FBT001
         self._entering, self._has_work = None, False
         if is_last:
             self.stop()
@@ -112,13 +121,13 @@ class InnerLoop(asyncio.SelectorEventLoop, trio.abc.Instrument):
     def _wake(self) -> None:
         if not self._has_work:
             self._has_work = True
-            if not self._watched.passes:  # otherwise the end of the turn sees to it
+            if not self._watched.iterations:  # else the end of the slice does this
                 self._idle.unpark()
 
     # On trio:
 
     def after_io_wait(self, timeout: float) -> None:
-        """Give the loop a turn if it has work; trio calls this before each pass."""
+        """Run a time slice if there is work; trio calls this before it runs its tasks."""
         if not self._has_work:
             return
         self._entering = get_ident()
@@ -129,7 +138,7 @@ class InnerLoop(asyncio.SelectorEventLoop, trio.abc.Instrument):
             message = "a task or callback that belongs to no actor cannot end the node"
             self.call_exception_handler({"message": message, "exception": error})
             self._has_work = True
-        self._watched.passes = 0
+        self._watched.iterations = 0
         if self._has_work or not self._watched.wait:
             self._has_work = True
             self._idle.unpark()
@@ -137,7 +146,7 @@ class InnerLoop(asyncio.SelectorEventLoop, trio.abc.Instrument):
             self._due = self._timer.deadline = trio.current_time() + self._watched.wait
 
     async def _watch(self) -> None:
-        """Ask for a turn whenever a socket is ready, a timer is due or work is left."""
+        """Request a time slice whenever a socket is ready, a timer is due or work is left."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch_sockets)
             while True:
@@ -149,7 +158,7 @@ class InnerLoop(asyncio.SelectorEventLoop, trio.abc.Instrument):
         while True:
             await trio.lowlevel.wait_readable(self._watched)
             self._watched.is_readable = self._has_work = True
-            await trio.lowlevel.checkpoint()  # the turn comes before the next step
+            await trio.lowlevel.checkpoint()  # the time slice runs before this returns
 
     async def _keep_awake(self) -> None:
         """Keep trio from sleeping while the loop has work."""
@@ -159,7 +168,7 @@ class InnerLoop(asyncio.SelectorEventLoop, trio.abc.Instrument):
             else:
                 await self._idle.park()
 
-    async def _live(self) -> None:
+    async def _main(self) -> None:
         try:
             await self._watch()
         finally:
@@ -173,7 +182,7 @@ class InnerLoop(asyncio.SelectorEventLoop, trio.abc.Instrument):
 
 
 async def _clean_up(loop: asyncio.AbstractEventLoop, scope: trio.CancelScope) -> None:
-    """End what is left in a loop, as `asyncio.run` does; then cancel the scope."""
+    """Cancel the loop's remaining tasks, as `asyncio.run` does; then cancel `scope`."""
     left = asyncio.all_tasks() - {asyncio.current_task()}
     for task in left:
         task.cancel()
@@ -185,7 +194,7 @@ async def _clean_up(loop: asyncio.AbstractEventLoop, scope: trio.CancelScope) ->
 
 @contextmanager
 def _named_asyncio() -> Iterator[None]:
-    """Let sniffio name asyncio: anyio and httpx ask it, and trio has told it "trio"."""
+    """Make sniffio report "asyncio" instead of "trio", since anyio and httpx ask it."""
     names = getattr(sys.modules.get("sniffio"), "thread_local", None)
     if names is None:
         yield

@@ -10,7 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
 from clusterkit.aio.creation import create_cluster
-from clusterkit.bridge.creation import arrive
+from clusterkit.bridge.creation import wait_for_cluster
 from clusterkit.logs import log
 
 if TYPE_CHECKING:
@@ -31,14 +31,14 @@ F = TypeVar("F", bound="AioMessaging[Any]")
 
 
 @asynccontextmanager
-async def arrived(running: AbstractAsyncContextManager[F]) -> AsyncIterator[F]:
-    """Run a node or client, and begin the block when it knows its cluster.
+async def when_connected(running: AbstractAsyncContextManager[F]) -> AsyncIterator[F]:
+    """Run a node or client, and enter the block only when it knows its cluster.
 
-    An application has no place of its own to wait for that.
+    A web application has no other place in which it could wait for that.
     """
-    async with running as front:
-        await front._bridge.run(arrive, front._bridge.node)  # noqa: SLF001
-        yield front
+    async with running as facade:
+        await facade._bridge.run(wait_for_cluster, facade._bridge.node)  # noqa: SLF001
+        yield facade
 
 
 def _made_with(
@@ -67,11 +67,11 @@ def _made_with(
             args: The arguments of `create_cluster`.
             options: Its options.
         """
-        host = _Host(application, partial(create, *args, **options))
+        host = _NodeMiddleware(application, partial(create, *args, **options))
 
-        # A function, since servers tell the version of ASGI by its kind.
+        # A function, since servers guess the ASGI version from the type of the callable.
         async def served(scope: Any, receive: Any, send: Any) -> None:
-            serve = host.live if scope["type"] == "lifespan" else host.answer
+            serve = host.lifespan if scope["type"] == "lifespan" else host.request
             await serve(scope, receive, send)
 
         return served
@@ -79,56 +79,56 @@ def _made_with(
     return with_node
 
 
-class _Host:
+class _NodeMiddleware:
     """Runs the node of one application, and hands it to each request."""
 
     def __init__(self, application: Application, create: Create) -> None:
         self._application = application
         self._create = create
-        self._of_lifespan: AioNode | None = None
-        self._of_loops: dict[asyncio.AbstractEventLoop, _Keeper] = {}
+        self._lifespan_node: AioNode | None = None
+        self._by_loop: dict[asyncio.AbstractEventLoop, _NodeTask] = {}
 
     def _node(self) -> AbstractAsyncContextManager[AioNode]:
-        return arrived(self._create())
+        return when_connected(self._create())
 
-    async def live(self, scope: Any, receive: Any, send: Any) -> None:
-        """Run the node around the application's lifespan."""
+    async def lifespan(self, scope: Any, receive: Any, send: Any) -> None:
+        """Handle the lifespan protocol, and run the node around the application's own."""
         lifespan = _Lifespan(await receive(), receive, send)
         try:
             async with self._node() as node:
-                self._of_lifespan = scope.setdefault("state", {})["node"] = node
+                self._lifespan_node = scope.setdefault("state", {})["node"] = node
                 await lifespan.run(self._application, scope)
                 # After a failure the node stays, so that requests get `NodeDown`.
-                self._of_lifespan = None
+                self._lifespan_node = None
         except Exception as error:
             await lifespan.report(error)
             raise
         await lifespan.report(None)
 
-    async def answer(self, scope: Any, receive: Any, send: Any) -> None:
+    async def request(self, scope: Any, receive: Any, send: Any) -> None:
         """Pass a request on, with the node in its state."""
         state = scope.get("state", {})
         if "node" not in state:
-            node = self._of_lifespan or await self._keeper().node()
+            node = self._lifespan_node or await self._node_task().node()
             scope = {**scope, "state": {**state, "node": node}}
         await self._application(scope, receive, send)
 
-    def _keeper(self) -> _Keeper:
-        """Return what runs the node of this loop; try again after a failed start."""
+    def _node_task(self) -> _NodeTask:
+        """Return the task that runs this loop's node; replace it after a failed start."""
         loop = asyncio.get_running_loop()
-        keeper = self._of_loops.get(loop)
-        if keeper is None or keeper.has_failed:
-            keeper = _Keeper(self._node)
-            running = {k: v for k, v in self._of_loops.items() if not k.is_closed()}
-            self._of_loops = running | {loop: keeper}
-        return keeper
+        node_task = self._by_loop.get(loop)
+        if node_task is None or node_task.has_failed:
+            node_task = _NodeTask(self._node)
+            running = {k: v for k, v in self._by_loop.items() if not k.is_closed()}
+            self._by_loop = running | {loop: node_task}
+        return node_task
 
 
 class _Lifespan:
-    """Stands between the server and the application's lifespan, if it has one.
+    """Relays messages between the server and the application's lifespan, if it has one.
 
-    It holds the application's last message back: a server may exit as soon as it has
-    that, and the node has to end first.
+    It holds back the application's last message. A server may exit as soon as it
+    receives that message, and the node has to end first.
     """
 
     def __init__(self, startup: Any, receive: Any, send: Any) -> None:
@@ -142,10 +142,10 @@ class _Lifespan:
         """Return when the server has asked for the end, or the application has failed."""
         try:
             await application(scope, self._pass_in, self._pass_out)
-        except Exception as error:  # ASGI takes any error at the start for a refusal
+        except Exception as error:  # in ASGI, an error at startup means "no lifespan"
             if self._last is not None or self._stage != "startup":
                 raise
-            # Django refuses before it reads, which needs no warning.
+            # Django raises before it reads a message, which needs no warning.
             if not self._unread:
                 log(logger, logging.WARNING, "lifespan_skipped", error, error=error)
         if self._last is None:
@@ -174,15 +174,15 @@ class _Lifespan:
         """Send the last message, now that the node has ended."""
         last = self._last or {"type": "lifespan.shutdown.complete"}
         if error is not None:
-            told = filter(None, (last.get("message"), repr(error)))
+            texts = filter(None, (last.get("message"), repr(error)))
             last = {
                 "type": f"lifespan.{self._stage}.failed",
-                "message": "\n".join(told),
+                "message": "\n".join(texts),
             }
         await self._send(last)
 
 
-class _Keeper:
+class _NodeTask:
     """A task that runs a node until its loop cancels it, for servers without lifespan.
 
     Attributes:
@@ -193,13 +193,13 @@ class _Keeper:
         self.has_failed = False
         self._started: asyncio.Future[AioNode] = asyncio.Future()
         # Without the context variables of the request that happens to come first.
-        self._task = asyncio.create_task(self._keep(create), context=Context())
+        self._task = asyncio.create_task(self._run(create), context=Context())
 
     async def node(self) -> AioNode:
-        """Return the node as soon as it runs; raise what has kept it from that."""
+        """Return the node as soon as it runs, or raise the error of its start."""
         return await asyncio.shield(self._started)
 
-    async def _keep(self, create: Create) -> None:
+    async def _run(self, create: Create) -> None:
         try:
             async with create() as node:
                 self._started.set_result(node)

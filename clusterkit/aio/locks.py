@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
     from datetime import time, timedelta, tzinfo
 
-    from clusterkit.aio.loops import Mail
+    from clusterkit.aio.loops import CallbackQueue
     from clusterkit.locks.claim import Claim
     from clusterkit.locks.lease import Lease
     from clusterkit.locks.status import LockStatus
@@ -35,7 +35,7 @@ class AioLock:
     """A lock or semaphore for asyncio tasks; see `Lock`.
 
     The asyncio task holds it. That task is cancelled before the lease expires, even if the
-    node's thread is held up, and the block raises `LockLost`.
+    node's thread is blocked, and the block raises `LockLost`.
     """
 
     def __init__(self, bridge: Bridge, terms: Terms) -> None:
@@ -47,7 +47,7 @@ class AioLock:
         return f"<AioLock {self._terms.key!r}>"
 
     async def __aenter__(self) -> Grant:
-        block = self._block(self._bridge.mail())
+        block = self._block(self._bridge.callbacks())
         grant = await block.__aenter__()
         self._open.push(asyncio.current_task(), block)
         return grant
@@ -62,27 +62,27 @@ class AioLock:
         return status
 
     @asynccontextmanager
-    async def _block(self, mail: Mail) -> AsyncIterator[Grant]:
+    async def _block(self, callbacks: CallbackQueue) -> AsyncIterator[Grant]:
         bridge, waits = self._bridge, False
-        there = ClaimHandle(bridge.node, self._terms, asyncio.current_task())
+        handle = ClaimHandle(bridge.node, self._terms, asyncio.current_task())
         try:
-            claim: Claim = await bridge.carry(Task(there.acquire))
+            claim: Claim = await bridge.carry(Task(handle.acquire))
             waits = True
-            async with _guard(claim.lease, mail):
+            async with _guard(claim.lease, callbacks):
                 yield Grant(claim.lease)
             claim.lease.check()  # a block without an await is not cancelled
         except BaseException as error:
             waits = waits and claim.is_worth_settling(error)
             raise
         finally:
-            bridge.post(Ask(there.release))
+            bridge.post(Ask(handle.release))
             if waits:
                 with suppress(NodeDown):  # the block has ended within its lease
                     await bridge.run(claim.settle)
 
 
 class AioJob(JobFacade[Bridge]):
-    """This node's part in a job; see `Job`."""
+    """This node's handle for a job; see `Job`."""
 
 
 class AioCoordination(LocksFacade[AioLock]):
@@ -104,10 +104,10 @@ class AioCoordination(LocksFacade[AioLock]):
     ) -> AioJob:
         """Take part in a job, whose task runs in this loop; see `ClusterNode.once`."""
         check_task(task)
-        bridge, mail = self._bridge, self._bridge.mail()
+        bridge, callbacks = self._bridge, self._bridge.callbacks()
 
         async def guarded(run: JobRun) -> None:
-            async with _guard(lease_of(run), mail):
+            async with _guard(lease_of(run), callbacks):
                 if isawaitable(result := task(run)):
                     call_soon = asyncio.get_running_loop().call_soon_threadsafe
                     locate(run, coroutine_probe(result, call_soon))
@@ -116,7 +116,7 @@ class AioCoordination(LocksFacade[AioLock]):
         start = partial(
             bridge.node.once,
             name,
-            on_loop(mail.loop, guarded),
+            on_loop(callbacks.loop, guarded),
             every=every,
             zone=zone,
             ttl=ttl,
@@ -128,26 +128,29 @@ class AioCoordination(LocksFacade[AioLock]):
 
 
 @asynccontextmanager
-async def _guard(lease: Lease, mail: Mail) -> AsyncIterator[None]:
-    """Cancel a block when its lease is over, by this loop's timer; raise `LockLost`."""
+async def _guard(lease: Lease, callbacks: CallbackQueue) -> AsyncIterator[None]:
+    """Cancel the block and raise `LockLost` when the lease expires.
+
+    The timer runs in the asyncio loop, so it works while the node's thread is blocked.
+    """
     lease.check()
-    loop, limit, is_open = mail.loop, asyncio.timeout(None), True
+    loop, limit, is_open = callbacks.loop, asyncio.timeout(None), True
     timer: asyncio.Handle
 
     # The timer reads the lease again: a busy loop may not have heard of a renewal yet.
-    def look() -> None:
+    def check_lease() -> None:
         nonlocal timer
         timer.cancel()
         if is_open and limit.when() is None:
             if remaining := lease.remaining:
-                timer = loop.call_later(remaining, look)
+                timer = loop.call_later(remaining, check_lease)
             else:
                 limit.reschedule(loop.time())
 
-    timer = loop.call_soon(look)
+    timer = loop.call_soon(check_lease)
     try:
         async with limit:
-            with lease.watched(partial(mail.post, look)):
+            with lease.watched(partial(callbacks.put, check_lease)):
                 yield
     except TimeoutError as error:
         if limit.expired():

@@ -1,4 +1,4 @@
-"""How the node's thread reaches the tasks of an asyncio loop."""
+"""`CallbackQueue` and `Waiter`: how the node's thread wakes asyncio tasks."""
 
 from __future__ import annotations
 
@@ -11,50 +11,47 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-MIN_PAUSE: Final = 0.05
-"""Seconds between two searches for overdue waiters, since each looks at all of them."""
+MIN_SCAN_INTERVAL: Final = 0.05
+"""The least seconds between two scans for overdue waiters. Each scan visits them all."""
 
 
-class Mail:
-    """Runs functions in an asyncio loop for other threads, many with one wake-up.
-
-    Args:
-        loop: The loop.
+class CallbackQueue:
+    """Runs callbacks from other threads in an asyncio loop, many with one wake-up.
 
     Attributes:
-        loop: The same.
-        deadlines: When each waiter gives up. One timer serves all: a timer for each
-            would cost a sixth of a call, and nearly none of them fires.
+        loop: The asyncio loop.
+        deadlines: The time at which each waiter gives up. One timer serves them all. A
+            timer for each would cost a sixth of a call, and would almost never fire.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.loop = loop
-        self._posted: deque[Callable[[], object]] = deque()
+        self._queue: deque[Callable[[], object]] = deque()
         self._is_awake = False
         self.deadlines: dict[Waiter, float] = {}
         self._timer: asyncio.TimerHandle | None = None
         self._timer_due = inf
 
     def __repr__(self) -> str:
-        return f"<Mail waiting={len(self._posted)}>"
+        return f"<CallbackQueue waiting={len(self._queue)}>"
 
-    def post(self, function: Callable[[], object]) -> None:
-        """Call a function in the loop, from any thread. It must not raise."""
-        self._posted.append(function)
+    def put(self, function: Callable[[], object]) -> None:
+        """Queue a callback for the loop, from any thread. The callback must not raise."""
+        self._queue.append(function)
         if not self._is_awake:
             self._is_awake = True
             try:
                 self.loop.call_soon_threadsafe(self._run_all)
             except RuntimeError:  # the loop is closed, and its tasks with it
-                self._posted.clear()
+                self._queue.clear()
 
     def _run_all(self) -> None:
-        self._is_awake = False  # first: what is posted from now on wakes it again
-        while self._posted:
-            self._posted.popleft()()
+        self._is_awake = False  # first, so that a later `put` wakes the loop again
+        while self._queue:
+            self._queue.popleft()()
 
-    def limit(self, waiter: Waiter, seconds: float) -> None:
-        """Let a waiter give up after some time. Remove it from `deadlines` afterwards."""
+    def set_timeout(self, waiter: Waiter, seconds: float) -> None:
+        """Set a waiter's timeout. The caller must remove it from `deadlines` afterwards."""
         deadline = self.deadlines[waiter] = self.loop.time() + seconds
         if deadline < self._timer_due:
             self._set_timer(deadline)
@@ -75,34 +72,31 @@ class Mail:
             else:
                 earliest = min(earliest, deadline)
         if earliest < inf:
-            self._set_timer(max(earliest, now + MIN_PAUSE))
+            self._set_timer(max(earliest, now + MIN_SCAN_INTERVAL))
 
 
 class Waiter:
     """Lets an asyncio task wait for the end of a request.
 
-    Args:
-        mail: Leads to the task's loop.
-
     Attributes:
-        is_told: Whether the end is known in the loop.
+        is_notified: Whether the notification of that end has reached the loop.
     """
 
-    __slots__ = ("_future", "_mail", "is_told")
+    __slots__ = ("_callbacks", "_future", "is_notified")
 
-    def __init__(self, mail: Mail) -> None:
-        self._mail = mail
-        self._future: asyncio.Future[None] = mail.loop.create_future()
-        self.is_told = False
+    def __init__(self, callbacks: CallbackQueue) -> None:
+        self._callbacks = callbacks
+        self._future: asyncio.Future[None] = callbacks.loop.create_future()
+        self.is_notified = False
 
-    def tell(self) -> None:
-        """Tell the task that the request has ended, from any thread."""
-        self._mail.post(self.tell_here)
+    def notify(self) -> None:
+        """Notify the task that the request has ended, from any thread."""
+        self._callbacks.put(self.notify_here)
 
-    def tell_here(self) -> None:
-        """Do the same in the thread of the task."""
-        self.is_told = True
-        try:  # noqa: SIM105 - quicker
+    def notify_here(self) -> None:
+        """Notify the task directly. Call this only in the task's own thread."""
+        self.is_notified = True
+        try:  # noqa: SIM105 - faster than `suppress`
             self.give_up()
         except RuntimeError:  # the loop is closed, and its tasks with it
             pass
@@ -116,16 +110,13 @@ class Waiter:
         """Wait for the end, or until `give_up` or a cancellation."""
         return self._future
 
-    async def wait_through(self, seconds: float | None = None) -> bool:
-        """Wait for the end even if the task is cancelled.
-
-        Args:
-            seconds: How long to wait at most; None for no limit.
+    async def wait_shielded(self, seconds: float | None = None) -> bool:
+        """Wait for the end even if the task is cancelled, for `seconds` at most.
 
         Returns:
             Whether the task was cancelled meanwhile. The caller has to raise that.
         """
-        loop, was_cancelled, is_late = self._mail.loop, False, False
+        loop, was_cancelled, is_late = self._callbacks.loop, False, False
 
         def end() -> None:
             nonlocal is_late
@@ -133,7 +124,7 @@ class Waiter:
             self.give_up()
 
         timer = None if seconds is None else loop.call_later(seconds, end)
-        while not (self.is_told or is_late):
+        while not (self.is_notified or is_late):
             self._future = loop.create_future()
             try:
                 await self._future

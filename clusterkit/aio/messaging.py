@@ -7,12 +7,11 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.server import GenServer
-from clusterkit.aio import facades as parts
+from clusterkit.aio import facades
 from clusterkit.aio.bridge import Bridge
 from clusterkit.aio.events import AioEvents
 from clusterkit.aio.streams import AioStream
 from clusterkit.bridge.facades import MessagingFacade
-from clusterkit.bridge.multi_call import multi_call
 from clusterkit.events import Event
 from clusterkit.node.messaging import Messaging, check_event
 
@@ -38,7 +37,7 @@ class AioMessaging(MessagingFacade[Bridge, M]):
     """Calls, casts, streams and events of a node or client, for asyncio tasks.
 
     Args:
-        bridge: Leads to its thread.
+        bridge: The bridge to its thread.
 
     Attributes:
         kernel: Links to nodes.
@@ -46,9 +45,9 @@ class AioMessaging(MessagingFacade[Bridge, M]):
     """
 
     def __init__(self, bridge: Bridge) -> None:
-        super().__init__(bridge, lambda itself: itself)
-        self.kernel = parts.AioKernel(bridge, lambda itself: itself.kernel)
-        self.cookies = parts.AioCookies(bridge, lambda itself: itself.cookies)
+        super().__init__(bridge, lambda node: node)
+        self.kernel = facades.AioKernel(bridge, lambda node: node.kernel)
+        self.cookies = facades.AioCookies(bridge, lambda node: node.cookies)
 
     @overload
     def ref(
@@ -127,7 +126,7 @@ class AioMessaging(MessagingFacade[Bridge, M]):
         """Open a stream to an actor by name; see `ClusterNode.stream`."""
         check_event(event)
         bridge = self._bridge
-        bridge.mail()
+        bridge.callbacks()
         copies, named = bridge.copier.arguments(event, args, kwargs)
         stream = partial(self._itself.stream, target, event, *copies, timeout=timeout)
         return AioStream(bridge, partial(stream, **named))
@@ -238,7 +237,7 @@ class AioMessaging(MessagingFacade[Bridge, M]):
 
         See `ClusterNode.multi_call`.
         """
-        answers: list[Answer[Any]] = await multi_call(
-            self._bridge, nodes, name, handler, args, kwargs, timeout
+        answers: list[Answer[Any]] = await self._bridge.multi_call(
+            nodes, name, handler, args, kwargs, timeout
         )
         return answers

@@ -1,7 +1,12 @@
-"""`NearBridge`: takes what asyncio tasks ask to a node in their own thread.
+"""`SameThreadBridge`: passes requests from asyncio tasks to a node in their own thread.
 
-A request begins in the turn of its task. A call that need not wait for room takes the
-shortcut that it takes on trio, and its answer sets a future.
+No request is queued for another thread: the calling task begins it directly. A call
+that need not wait for room in a mailbox or outbox takes the same fast path as on trio
+(`runtime.fastpath.send`), and its reply resolves a future.
+
+Any other call, such as a durable one, becomes a `bridge.requests.Call`, as it does from
+another thread. That class sends a call and retries it from callbacks, so that no trio
+task has to wait for the reply.
 """
 
 from __future__ import annotations
@@ -17,7 +22,7 @@ from clusterkit.actors.addressing import parse_target
 from clusterkit.actors.durable_terms import checked_timeout
 from clusterkit.actors.turn import current_turn
 from clusterkit.aio.awaited_tasks import waiter_of
-from clusterkit.aio.bridge import IN_HANDLER, Bridge, OnAsyncio
+from clusterkit.aio.bridge import IN_HANDLER, AsyncioReferences, Bridge
 from clusterkit.bridge.copies import Copier
 from clusterkit.bridge.requests import ENDED, Call, Request, Task
 from clusterkit.errors import ClusterError, NodeDown
@@ -30,47 +35,44 @@ from clusterkit.wire.messages import CALL, CAST
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 
-    from clusterkit.aio.loops import Mail, Waiter
+    from clusterkit.aio.loops import CallbackQueue, Waiter
     from clusterkit.bridge.requests import Target
     from clusterkit.bridge.thread import NodeThread
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.runtime.send.envelope import Envelope
 
 in_actor: Final[ContextVar[Runtime | None]] = ContextVar("in_actor", default=None)
-"""In a handler on asyncio and the tasks that it starts, the runtime of its node."""
+"""The node's runtime in a handler on asyncio and the tasks it starts; otherwise None."""
 
 
-class NearBridge(Bridge):
-    """The bridge to a node that shares its thread with asyncio; make it in a trio task.
+class SameThreadBridge(Bridge):
+    """The bridge to a node that shares its thread with an asyncio loop.
 
-    Other threads use it as they use a `Bridge`.
-
-    Args:
-        thread: Takes the requests.
-        acts_for: As in `Home`.
+    Create it in a trio task. For callers in other threads it behaves like a `Bridge`.
+    `handler_tasks` is the mapping of the `LoopBinding`.
 
     Attributes:
-        guard: The guard for the node's thread from now on.
-        hurry: Runs trio's woken tasks at once, where that is possible; a guest sets it.
+        guard: The `ThreadGuard` that replaces the runtime's, and accepts asyncio tasks.
+        run_trio_now: Runs trio's ready tasks at once, if possible. `Guest` sets it.
     """
 
     def __init__(
-        self, thread: NodeThread, acts_for: Mapping[Any, trio.lowlevel.Task]
+        self, thread: NodeThread, handler_tasks: Mapping[Any, trio.lowlevel.Task]
     ) -> None:
         super().__init__(thread)
         runtime = self._runtime = thread.runtime
-        self._acts_for = acts_for
-        self._stand_ins: dict[trio.lowlevel.Task, trio.lowlevel.Task] = {}
-        self._nobody = cast("trio.lowlevel.Task", trio.lowlevel.current_root_task())
+        self._handler_tasks = handler_tasks
+        self._senders: dict[trio.lowlevel.Task, trio.lowlevel.Task] = {}
+        self._root_task = cast("trio.lowlevel.Task", trio.lowlevel.current_root_task())
         self.guard = runtime.thread.shared(self._sender)
         self._no_copies = _NoCopies(runtime)
         self._is_open = self._is_alone = True
-        self.hurry: Callable[[], None] = lambda: None
-        self._quick_call = runtime.call_for(self)
+        self.run_trio_now: Callable[[], None] = lambda: None
+        self._fast_call = runtime.call_for(self)
         thread.nursery.start_soon(self._watch_end)
 
     async def _watch_end(self) -> None:
-        """Fail the open calls with the node, since nothing times them out any more."""
+        """Fail the pending calls when the node ends, since nothing times them out then."""
         try:
             await trio.sleep_forever()
         finally:
@@ -81,79 +83,85 @@ class NearBridge(Bridge):
                     calls.fail(pending.id, pending.peer, NodeDown(ENDED))
 
     @property
-    def _is_near(self) -> bool:
-        """Whether a request from here can begin at once."""
+    def _is_direct(self) -> bool:
+        """Whether the caller is in the node's thread, and the node still runs."""
         return self._is_open and self.guard.is_here
 
     @property
     def copier(self) -> Copier:
-        """What copies for the current task: actors of one node share their values."""
+        """The copier for the current task. An actor of this node needs no copies."""
         if in_actor.get() is self._runtime and self.guard.is_here:
             return self._no_copies
         return self._thread.copier
 
-    # For whom a task acts
+    # The runtime identifies a sender by its trio task, for example to detect deadlocks.
 
     def _owner(self) -> trio.lowlevel.Task:
-        """Return the trio task that waits for the current asyncio task, or a neutral one."""
-        if not self._acts_for:
-            return self._nobody
+        """Return the trio task of the handler that the current asyncio task works for.
+
+        Outside of handlers this is trio's root task, which belongs to no actor.
+        """
+        if not self._handler_tasks:
+            return self._root_task
         task = asyncio.current_task(self._loop)
-        owner = self._acts_for.get(task)
+        owner = self._handler_tasks.get(task)
         if owner is None and in_actor.get() is self._runtime:
-            owner = waiter_of(task, self._acts_for)
-        return owner or self._nobody
+            owner = waiter_of(task, self._handler_tasks)
+        return owner or self._root_task
 
     @property
     def _loop(self) -> asyncio.AbstractEventLoop:
         return cast("asyncio.AbstractEventLoop", self._thread.loop)
 
     def _sender(self) -> trio.lowlevel.Task:
-        """Return the trio task in whose name the current code asks; see `ThreadGuard`."""
+        """Return the trio task that counts as the current sender; see `ThreadGuard`."""
         if not trio.lowlevel.in_trio_task():
             return self._owner()
         task = above = trio.lowlevel.current_task()
-        while self._stand_ins and (nursery := above.parent_nursery) is not None:
-            if above in self._stand_ins:
-                return self._stand_ins[above]
+        while self._senders and (nursery := above.parent_nursery) is not None:
+            if above in self._senders:
+                return self._senders[above]
             above = nursery.parent_task
         return task
 
     def _nursery(self) -> trio.Nursery:
-        """Return what starts the trio tasks for a request of the current task."""
+        """Return the nursery for the trio tasks of the current task's request."""
         nursery, owner = self._thread.nursery, self._owner()
-        if owner is self._nobody:
+        if owner is self._root_task:
             return nursery
-        return cast("trio.Nursery", _StandIns(nursery, self._stand_ins, owner))
+        return cast("trio.Nursery", _AttributingNursery(nursery, self._senders, owner))
 
     # Requests
 
-    def mail(self) -> Mail:
-        """Return what leads back to the running loop, which trio's tasks see, too."""
+    def callbacks(self) -> CallbackQueue:
+        """Return the callback queue of the running loop; see `Bridge.callbacks`.
+
+        The node's trio tasks also see that loop as running, so this refuses them first.
+        """
         if self.guard.ours:
             raise ClusterError(IN_HANDLER)
-        return super().mail()
+        return super().callbacks()
 
-    def _submit(self, request: Request, waiter: Waiter) -> None:
-        if not self._is_near:
-            super()._submit(request, waiter)
+    def _submit_for(self, request: Request, waiter: Waiter) -> None:
+        if not self._is_direct:
+            super()._submit_for(request, waiter)
             return
         self.post(request)
-        if request.is_over:  # a task that asks again and again must let the node run
-            asyncio.get_running_loop().call_soon(waiter.tell_here)
+        if request.is_over:  # yield anyway, or a loop of requests would starve the node
+            asyncio.get_running_loop().call_soon(waiter.notify_here)
         else:
-            request.tell = waiter.tell_here
+            request.tell = waiter.notify_here
 
     def post(self, request: Request) -> None:
-        """Begin a request whose outcome does not matter."""
-        if self._is_near:
+        """Begin a request without waiting for its outcome."""
+        if self._is_direct:
             request.tell = lambda: None
             request.take_turn(self._nursery())
         else:
             super().post(request)
 
     def _withdraw(self, request: Request) -> None:
-        if self._is_near:
+        if self._is_direct:
             request.is_withdrawn = True
             request.take_turn(self._thread.nursery)
         else:
@@ -163,7 +171,7 @@ class NearBridge(Bridge):
 
     def call(self, *message: Any) -> Coroutine[Any, Any, Any]:
         """Call an actor; see `BaseBridge.call`."""
-        self.mail()
+        self.callbacks()
         return self._call_copying(*message)
 
     def call_actor(
@@ -175,12 +183,12 @@ class NearBridge(Bridge):
         kwargs: Mapping[str, Any],
         timeout: float | None,
     ) -> Coroutine[Any, Any, Any]:
-        """Call an actor for a reference, which has seen that this is no task of trio."""
+        """Call an actor for an `ActorRef`, which has checked that no trio task calls."""
         if asyncio._get_running_loop() is None:  # noqa: SLF001 - for authors of loops
-            self.mail()  # raises
+            self.callbacks()  # raises
         if kwargs or not are_immutable(args):
             return self._call_copying((node, actor), event, args, kwargs, timeout)
-        return self._quick_call(node, actor, event, args, kwargs, timeout)
+        return self._fast_call(node, actor, event, args, kwargs, timeout)
 
     async def _call_copying(
         self,
@@ -190,12 +198,12 @@ class NearBridge(Bridge):
         kwargs: Mapping[str, Any],
         timeout: float | None,
     ) -> Any:
-        if not self._is_near:
+        if not self._is_direct:
             return await super().call(target, event, args, kwargs, timeout)
         node, actor = self._address(target)
         if self._is_local(node, actor):
             args, kwargs = self.copier.arguments(event, args, kwargs)
-        return await self._quick_call(node, actor, event, args, kwargs, timeout)
+        return await self._fast_call(node, actor, event, args, kwargs, timeout)
 
     def _address(self, target: Target) -> tuple[str, str]:
         if isinstance(target, tuple):
@@ -204,43 +212,44 @@ class NearBridge(Bridge):
         return node, actor
 
     def _is_local(self, node: str, actor: str) -> bool:
-        """Return whether the shortcut would pass a call to an actor of this node."""
+        """Return whether the fast path would pass a call to an actor of this node."""
         runtime = self._runtime
         if node == OWNER:
             return runtime.resolver.known_node(node, actor) == runtime.name
         return node == runtime.name
 
-    # The next four are the `Callers` of the shortcut.
+    # The next four methods implement `Callers`, the interface that the fast path uses.
 
     def ready_task(self) -> trio.lowlevel.Task | None:
-        """Return for whom a call is made; None if it must not take the shortcut."""
+        """Return the sender's trio task; None if the call must not take the fast path."""
         if (
             self._is_open
             and self.guard.is_here
             and not self._runtime.outbound.observers
             and current_turn.get() is None
         ):
-            return self._owner() if self._acts_for else self._nobody
+            return self._owner() if self._handler_tasks else self._root_task
         return None
 
     def make(self) -> Pending:
         """Return an empty entry for the pending calls."""
-        pending = _Awaited()
+        pending = _AwaitedCall()
         pending.future = None
         pending.runtime = runtime = self._runtime
         pending.copier = None if in_actor.get() is runtime else self._thread.copier
         return pending
 
     def park(self, task: trio.lowlevel.Task, pending: Any) -> Awaitable[None]:
-        """Return what the caller awaits until the call has ended."""
+        """Return the future that the caller awaits until the call has ended."""
         pending.task, pending.owner = None, task
         future: Awaitable[None] = asyncio.get_running_loop().create_future()
         pending.future = future
-        if pending.peer is pending.runtime.here and task is self._nobody:
-            # Calls of many tasks are cheaper in one pass of trio.
+        if pending.peer is pending.runtime.here and task is self._root_task:
+            # Run trio at once only for a lone caller. Concurrent calls are cheaper when
+            # trio handles them in one batch.
             was_alone, self._is_alone = self._is_alone, pending.peer.dependents == 1
             if was_alone and self._is_alone:
-                self.hurry()
+                self.run_trio_now()
         return future
 
     async def call_generally(
@@ -253,16 +262,19 @@ class NearBridge(Bridge):
         timeout: float | None,
         sent: tuple[Pending, float] | None = None,
     ) -> Any:
-        """Make a call that the shortcut has declined, or end one that has failed."""
-        if sent is not None and not (node == OWNER and self._is_near):
+        """Make a call that the fast path has declined, or finish one that failed there.
+
+        In the second case, `sent` has the failed call and the time when it was sent.
+        """
+        if sent is not None and not (node == OWNER and self._is_direct):
             sent[0].peer.dependents -= 1
             raise sent[0].take_error()
-        if not self._is_near:
+        if not self._is_direct:
             return await super().call((node, actor), event, args, kwargs, timeout)
         runtime, copier = self._runtime, self.copier
         seconds = None if timeout is None else checked_timeout(timeout)
-        is_copy = sent is None and self._is_local(node, actor)
-        values = (args, kwargs) if is_copy else copier.message(event, args, kwargs)
+        copied = sent is None and self._is_local(node, actor)
+        values = (args, kwargs) if copied else copier.message(event, args, kwargs)
         call = _Call(runtime, (node, actor), event, *values, seconds, copier)
         call.owner, call.sent = self._owner(), sent
         return await self.carry(call)
@@ -270,7 +282,7 @@ class NearBridge(Bridge):
     # Casts
 
     async def _cast(self, message: tuple[Any, ...]) -> None:
-        if not self._is_near:
+        if not self._is_direct:
             return await super()._cast(message)
         outbound, envelope = self._runtime.outbound, self._envelope(*message)
         if outbound.try_send(envelope) is not None:
@@ -298,27 +310,23 @@ class NearBridge(Bridge):
         return envelope
 
 
-class NearReferences(OnAsyncio):
-    """Makes references work in the asyncio code of a node's own thread, too.
+class SameThreadReferences(AsyncioReferences):
+    """Implements the methods of `ActorRef` for asyncio code in the node's own thread."""
 
-    Args:
-        bridge: Leads to the node.
-    """
-
-    def __init__(self, bridge: NearBridge) -> None:
+    def __init__(self, bridge: SameThreadBridge) -> None:
         super().__init__(bridge)
-        self._near = bridge
+        self._same_thread = bridge
         self.call = bridge.call_actor  # type: ignore[method-assign]
 
     def cast_nowait(self, node: str, actor: str, *message: Any) -> None:
         """Cast without waiting; see `ActorRef.cast_nowait`."""
-        if not self._near.guard.is_here:
+        if not self._same_thread.guard.is_here:
             raise self.error()
-        self._near.cast_nowait((node, actor), *message)
+        self._same_thread.cast_nowait((node, actor), *message)
 
 
-class _Awaited(Pending):
-    """A call that has taken the shortcut, and for which an asyncio task waits."""
+class _AwaitedCall(Pending):
+    """A call that has taken the fast path, and for which an asyncio task waits."""
 
     __slots__ = ("copier", "future", "runtime")
 
@@ -335,18 +343,18 @@ class _Awaited(Pending):
                 self.error = error
         future = self.future
         if future is not None and not future.done():
-            try:  # noqa: SIM105 - quicker
+            try:  # noqa: SIM105 - faster than `suppress`
                 future.set_result(None)
             except RuntimeError:  # the loop is closed, and its tasks with it
                 pass
 
 
 class _Call(Call):
-    """A call from the node's own thread.
+    """A call from the node's own thread that the fast path could not complete.
 
     Attributes:
-        owner: As in `Pending`.
-        sent: A first try that has failed, and its time; as for `Outbound.call`.
+        owner: The trio task that counts as the caller.
+        sent: The attempt that failed on the fast path and its start time, or None.
     """
 
     __slots__ = ("owner", "sent")
@@ -355,7 +363,7 @@ class _Call(Call):
     sent: tuple[Pending, float] | None
 
     def begin(self, nursery: trio.Nursery) -> None:
-        """Send the call, or go on after its first try."""
+        """Send the call, or handle the failure of its first attempt."""
         if self.sent is None:
             super().begin(nursery)
             return
@@ -373,8 +381,8 @@ class _Call(Call):
         return pending
 
 
-class _StandIns:
-    """Starts trio tasks that act for another one."""
+class _AttributingNursery:
+    """Wraps a nursery, so that what its tasks send is attributed to the task `owner`."""
 
     def __init__(
         self,

@@ -6,7 +6,7 @@ from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, overload
 
 from clusterkit.actors.server import GenServer
-from clusterkit.aio import facades as parts
+from clusterkit.aio import facades
 from clusterkit.aio.bridge import Bridge
 from clusterkit.aio.locks import AioCoordination
 from clusterkit.aio.messaging import AioMessaging
@@ -44,7 +44,7 @@ class AioNode(AioMessaging[ClusterNode], NodeFacade[Bridge], AioCoordination):
         stops the actor first. Otherwise as for `ClusterNode`.
 
     Args:
-        bridge: Leads to the node's thread.
+        bridge: The bridge to the node's thread.
 
     Attributes:
         kernel: Links to other nodes.
@@ -61,14 +61,14 @@ class AioNode(AioMessaging[ClusterNode], NodeFacade[Bridge], AioCoordination):
 
     def __init__(self, bridge: Bridge) -> None:
         super().__init__(bridge)
-        self.gossip = parts.AioGossip(bridge, lambda node: node.gossip)
-        self.state = parts.AioState(bridge, lambda node: node.state)
-        self.members = parts.AioMembers(bridge, lambda node: node.members)
-        self.services = parts.AioServices(bridge, lambda node: node.services)
-        self.masters = parts.AioMasters(bridge, lambda node: node.masters)
-        self.channels = parts.AioChannels(bridge, lambda node: node.channels)
+        self.gossip = facades.AioGossip(bridge, lambda node: node.gossip)
+        self.state = facades.AioState(bridge, lambda node: node.state)
+        self.members = facades.AioMembers(bridge, lambda node: node.members)
+        self.services = facades.AioServices(bridge, lambda node: node.services)
+        self.masters = facades.AioMasters(bridge, lambda node: node.masters)
+        self.channels = facades.AioChannels(bridge, lambda node: node.channels)
         self.store = AioStore(bridge, lambda node: node.store)
-        self.discovery = parts.AioDiscovery(bridge, lambda node: node.discovery)
+        self.discovery = facades.AioDiscovery(bridge, lambda node: node.discovery)
 
     @overload
     async def start(self, name: str | None, server: S, /) -> ActorRef[S]: ...
@@ -112,7 +112,7 @@ class AioNode(AioMessaging[ClusterNode], NodeFacade[Bridge], AioCoordination):
         Cancellation:
             Removes the signal handlers. The node runs on.
         """
-        loop = self._bridge.mail().loop
+        loop = self._bridge.callbacks().loop
         foreground = Foreground(self._bridge.thread)
         try:
             for number in SIGNALS:

@@ -52,16 +52,16 @@ class AioTable(TableFacade[Bridge]):
 
 
 class _Scan(Generic[T]):
-    """An iterator that loses no item if it is interrupted."""
+    """Iterates over keys or values of the store. A cancellation loses no item."""
 
-    def __init__(self, bridge: Bridge, there: ScanHandle[T]) -> None:
+    def __init__(self, bridge: Bridge, handle: ScanHandle[T]) -> None:
         self._bridge = bridge
-        self._there = there
+        self._handle = handle
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> T:
-        there = self._there
-        item: T = await self._bridge.carry(Task(there.next), undo=there.keep)
+        handle = self._handle
+        item: T = await self._bridge.carry(Task(handle.next), undo=handle.keep)
         return item

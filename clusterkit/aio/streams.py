@@ -22,51 +22,51 @@ class AioStream(Generic[R]):
     """The end of a stream that an asyncio task has opened; see `OpenStream`.
 
     Args:
-        bridge: Leads to the node's thread.
-        make: Returns the stream there.
+        bridge: The bridge to the node's thread.
+        make: Creates the stream, in the node's thread.
     """
 
     def __init__(self, bridge: Bridge, make: Callable[[], OpenStream[R]]) -> None:
         self._bridge = bridge
-        self._there = StreamHandle(make, bridge.copier)
+        self._handle = StreamHandle(make, bridge.copier)
 
     def __repr__(self) -> str:
-        return f"<AioStream {self._there!r}>"
+        return f"<AioStream {self._handle!r}>"
 
     async def __aenter__(self) -> Self:
-        await self._bridge.carry(Task(self._there.open), undo=self._there.leave)
+        await self._bridge.carry(Task(self._handle.open), undo=self._handle.leave)
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await self._bridge.through(self._there.leave)
+        await self._bridge.run_shielded(self._handle.leave)
 
     async def send(self, message: Any) -> None:
         """Send bytes or a message; see `Stream.send`."""
-        await self._bridge.carry(Task(self._there.sending(message)))
+        await self._bridge.carry(Task(self._handle.sending(message)))
 
     def end(self) -> None:
         """Send no more; receiving is still possible."""
-        self._bridge.post(Ask(self._there.ending()))
+        self._bridge.post(Ask(self._handle.ending()))
 
     def fail(self, error: Exception) -> None:
         """Send no more because of an error; see `Stream.fail`."""
-        self._bridge.post(Ask(self._there.failing(error)))
+        self._bridge.post(Ask(self._handle.failing(error)))
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> Any:
-        """Return the next piece or message; see `Stream`. Cancelled, it loses none."""
-        there = self._there
-        return await self._bridge.carry(Task(there.next), undo=there.keep)
+        """Return the next piece or message; see `Stream`. A cancellation loses none."""
+        handle = self._handle
+        return await self._bridge.carry(Task(handle.next), undo=handle.keep)
 
     async def collect(self, limit: int = COLLECT_LIMIT) -> Any:
         """Receive everything; see `Stream.collect`."""
-        return await self._bridge.run(self._there.collect, limit)
+        return await self._bridge.run(self._handle.collect, limit)
 
     async def result(self) -> R:
         """Wait for the handler's value; see `OpenStream.result`."""
-        value: R = await self._bridge.run(self._there.result)
+        value: R = await self._bridge.run(self._handle.result)
         return value
 
     async def finish(self) -> R:

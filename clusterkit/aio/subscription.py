@@ -21,11 +21,8 @@ E_co = TypeVar("E_co", covariant=True)
 class AioSubscription(Subscription[E_co]):
     """A subscription that an asyncio task has made.
 
-    It reads the buffer in its own thread, and needs the node's only after a gap.
-
-    Args:
-        bridge: Leads to the node's thread.
-        terms: What it watches.
+    It reads the buffered updates in the task's own thread. It needs the node's thread
+    only to catch up after it has missed updates.
     """
 
     __slots__ = ("_bridge",)
@@ -35,7 +32,8 @@ class AioSubscription(Subscription[E_co]):
         self._bridge = bridge
 
     async def __aenter__(self) -> Self:
-        await self._bridge.carry(Task(self._cursor.open), undo=self._cursor.undo_open)
+        cursor = self._cursor
+        await self._bridge.carry(Task(cursor.open), undo=cursor.undo_open)
         return self
 
     async def __anext__(self) -> Update[E_co]:
@@ -46,8 +44,8 @@ class AioSubscription(Subscription[E_co]):
         while (update := cursor.take()) is None:
             if cursor.has_ended:
                 raise StopAsyncIteration
-            waiter = Waiter(self._bridge.mail())
-            if cursor.may_sleep(waiter.tell):
+            waiter = Waiter(self._bridge.callbacks())
+            if cursor.may_sleep(waiter.notify):
                 try:
                     await waiter.wait()
                 finally:

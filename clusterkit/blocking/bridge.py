@@ -1,4 +1,4 @@
-"""`Bridge`: takes what other threads ask of a node to the node's thread."""
+"""`Bridge`: passes requests to a node's thread, and blocks the caller until they end."""
 
 from __future__ import annotations
 
@@ -25,18 +25,18 @@ if TYPE_CHECKING:
 Limit: TypeAlias = Literal[
     "call_timeout", "durable_timeout", "busy_wait", "stream_timeout"
 ]
-"""The field of `Config` that has the timeout of a use."""
+"""The field of `Config` that has the default timeout of an operation."""
 
 SIGNAL_CHECK: Final = 1.0
 """Seconds after which a wait without a timeout lets Python run signal handlers. A signal
-does not end a wait that it just precedes, or if another thread receives it."""
+does not interrupt a wait if it arrives just before it, or in another thread."""
 
 
 class Bridge(BaseBridge[Literal[False]]):
-    """Takes requests from any thread to a node's thread, and blocks until they end.
+    """Passes requests from any thread to a node's thread, and blocks until they end.
 
     Attributes:
-        setups: What a forked process repeats; None if it cannot use this node.
+        setups: The calls that a forked process repeats; None if it cannot use the node.
     """
 
     is_async = False
@@ -45,21 +45,20 @@ class Bridge(BaseBridge[Literal[False]]):
     def within(
         self, timeout: Duration | None, default: Limit = "call_timeout"
     ) -> tuple[Bridge, Duration | None]:
-        """Return the bridge for a use with a timeout, and the time that is left for it.
+        """Return the bridge for an operation, and the time that is left of its timeout.
 
-        Args:
-            timeout: The timeout; None for the default.
-            default: Which default that is.
+        Only `LazyBridge` uses up time here, to start its node. If `timeout` is None,
+        the field of `Config` that `default` names applies.
 
         Raises:
-            NodeDown: The node starts with this use, and that takes longer.
+            NodeDown: This operation starts the node, and the start outlasts the timeout.
         """
         return self, timeout
 
     def within_call(
         self, actor: str, timeout: Duration | None
     ) -> tuple[Bridge, Duration | None]:
-        """Do as `within` for a call whose actor may turn out to be a durable entity."""
+        """Like `within`, for a call whose actor may turn out to be a durable entity."""
         bridge, left = self.within(timeout)
         has_default = timeout is None and left is not None  # the node has just started
         if has_default and bridge.thread.runtime.durable.is_durable(str(actor)):
@@ -91,7 +90,7 @@ class Bridge(BaseBridge[Literal[False]]):
         timeout: float = inf,
         undo: Callable[[Any], Awaitable[object]] | None = None,
     ) -> Any:
-        """Post a request and wait for its outcome; see `BaseBridge.carry`."""
+        """Submit a request and wait for its outcome; see `BaseBridge.execute`."""
         thread = self.thread
         self.check_caller(thread)
         waiting = Lock()
@@ -99,8 +98,8 @@ class Bridge(BaseBridge[Literal[False]]):
         request.tell = waiting.release
         thread.post(request)
         try:
-            patience = SIGNAL_CHECK if timeout == inf else timeout + GRACE
-            while not waiting.acquire(timeout=min(patience, TIMEOUT_MAX)):
+            seconds = SIGNAL_CHECK if timeout == inf else timeout + GRACE
+            while not waiting.acquire(timeout=min(seconds, TIMEOUT_MAX)):
                 if timeout != inf:
                     break
         except BaseException:
@@ -123,7 +122,7 @@ def _running_loop() -> asyncio.AbstractEventLoop | None:
 
 
 class OnThreads(ForeignThread):
-    """Tells other threads how to use a reference that an actor has sent."""
+    """Refuses an `ActorRef` in other threads, with an error that says what to use."""
 
     def error(self) -> ClusterError:
         """Return the error for a use in this thread."""

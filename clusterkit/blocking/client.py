@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from clusterkit.blocking import facades as parts
+from clusterkit.blocking import facades
 from clusterkit.blocking.bridge import Bridge
 from clusterkit.blocking.messaging import BlockingMessaging
 from clusterkit.bridge.facades import ClientFacade
@@ -16,7 +16,7 @@ class BlockingClient(BlockingMessaging[ClusterClient], ClientFacade[Bridge]):
     it is done.
 
     Args:
-        bridge: Leads to the client's thread.
+        bridge: The bridge to the client's thread.
 
     Attributes:
         kernel: Links to nodes.
@@ -26,4 +26,4 @@ class BlockingClient(BlockingMessaging[ClusterClient], ClientFacade[Bridge]):
 
     def __init__(self, bridge: Bridge) -> None:
         super().__init__(bridge)
-        self.channels = parts.BlockingClientChannels(bridge, lambda c: c.channels)
+        self.channels = facades.BlockingClientChannels(bridge, lambda c: c.channels)

@@ -31,7 +31,7 @@ def start(thread: NodeThread) -> Callable[[], None]:
     """Start a node's thread.
 
     Returns:
-        A function that waits until the node runs, or raises what has kept it from that.
+        A function that waits until the node runs, or raises the error of its start.
     """
     started, ended, waiting = Request(), Request(), Lock()
     waiting.acquire()
@@ -58,14 +58,9 @@ def start(thread: NodeThread) -> Callable[[], None]:
 
 def _blocking(
     create: Callable[P, AbstractAsyncContextManager[Messaging]],
-    front: Callable[[Bridge], F],
+    facade: Callable[[Bridge], F],
 ) -> Callable[P, AbstractContextManager[F]]:
-    """Return a plain context manager with the signature of trio's.
-
-    Args:
-        create: That of trio.
-        front: Returns what the block gets.
-    """
+    """Turn trio's `create` into a plain context manager that yields a `facade`."""
 
     @wraps(create)
     @contextmanager
@@ -74,7 +69,7 @@ def _blocking(
         wait = start(thread)
         wait()
         try:
-            yield front(Bridge(thread))
+            yield facade(Bridge(thread))
         finally:
             thread.close()
         if thread.cause is not None:

@@ -30,9 +30,9 @@ def includes_start(forwarded: Method) -> Method:
     default = method.__kwdefaults__["timeout"]
 
     @wraps(method)
-    def timed(part: Any, /, *args: Any, **kwargs: Any) -> Any:
-        bridge, left = part._bridge.within(kwargs.get("timeout", default))  # noqa: SLF001
-        itself = part._find(bridge.node)  # noqa: SLF001
-        return bridge.run(method, itself, *args, **kwargs | {"timeout": left})
+    def timed(facade: Any, /, *args: Any, **kwargs: Any) -> Any:
+        bridge, left = facade._bridge.within(kwargs.get("timeout", default))  # noqa: SLF001
+        wrapped = facade._find(bridge.node)  # noqa: SLF001
+        return bridge.run(method, wrapped, *args, **kwargs | {"timeout": left})
 
     return timed

@@ -6,14 +6,12 @@ import threading
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
-from clusterkit.bridge.events import EventBuffer, cancel
+from clusterkit.bridge.events import EventQueue, cancel
 from clusterkit.bridge.requests import Ask, Task
 from clusterkit.events import Event
 
 if TYPE_CHECKING:
     from typing import Self
-
-    import trio
 
     from clusterkit.blocking.bridge import Bridge
     from clusterkit.events import EventsLost
@@ -29,23 +27,23 @@ class BlockingEvents(Generic[E_co]):
                 print(event)
 
     Args:
-        bridge: Leads to the node's thread.
+        bridge: The bridge to the node's thread.
         kinds: The classes of events.
     """
 
     def __init__(self, bridge: Bridge, kinds: tuple[type[E_co], ...]) -> None:
         self._bridge = bridge
         self._kinds = kinds
-        self._news = threading.Event()
+        self._changed = threading.Event()
 
     def __repr__(self) -> str:
         return f"<BlockingEvents {[kind.__name__ for kind in self._kinds]}>"
 
     def __enter__(self) -> Self:
         thread = self._thread = self._bridge.thread
-        self._buffer = EventBuffer(thread.runtime.config.event_buffer, self._news.set)
+        self._buffer = EventQueue(thread.runtime.config.event_buffer, self._changed.set)
         fill = partial(thread.spawn, self._buffer.fill, thread.node, self._kinds)
-        self._scope: trio.CancelScope = self._bridge.carry(Task(fill), undo=cancel)
+        self._scope = self._bridge.carry(Task(fill), undo=cancel)
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -57,14 +55,14 @@ class BlockingEvents(Generic[E_co]):
 
     def __next__(self) -> E_co | EventsLost:
         if self._thread.is_copy:  # nothing fills the buffer in a forked process
-            self._news = threading.Event()
+            self._changed = threading.Event()
             self.__enter__()
         while True:
-            self._news.clear()  # first: an event that comes from now on sets it
+            self._changed.clear()  # before reading, so that a later event sets it again
             is_closed = self._buffer.is_closed
             event = self._buffer.take()
             if event is not None:
                 return cast("Any", event)  # type: ignore[no-any-return]
             if is_closed:
                 raise StopIteration
-            self._news.wait()
+            self._changed.wait()

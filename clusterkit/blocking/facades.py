@@ -1,4 +1,4 @@
-"""The parts of a node or client, such as `node.gossip`, for any thread."""
+"""The blocking facades for the components of a node or client, such as `node.gossip`."""
 
 from __future__ import annotations
 
@@ -61,14 +61,14 @@ def _kept_for_ttl(method: Method) -> Method:
 
     @wraps(method)
     def kept(
-        part: Any, key: str, value: object, *, ttl: Duration | None = None
+        facade: Any, key: str, value: object, *, ttl: Duration | None = None
     ) -> None:
-        bridge = part._bridge  # noqa: SLF001
+        bridge = facade._bridge  # noqa: SLF001
         if bridge.setups is None:
-            method(part, key, value, ttl=ttl)
+            method(facade, key, value, ttl=ttl)
             return
         (copy,), _ = bridge.thread.copier.for_method((value,), {})
-        call = partial(method, part, key, copy, ttl=ttl)
+        call = partial(method, facade, key, copy, ttl=ttl)
         call()
         ends = inf if ttl is None else monotonic() + to_seconds(ttl)
         bridge.setups.add(("state", key), call, lasts=lambda _: monotonic() < ends)
@@ -109,9 +109,9 @@ class BlockingMasters(MastersFacade[Bridge]):
 
 
 class BlockingJoining(Part[Bridge, C]):
-    """How channels are joined, by a node or by a client."""
+    """The method `join`, which the channels of a node and of a client share."""
 
-    @sets_up("channel", undo=lambda part, pattern: part.leave(pattern))
+    @sets_up("channel", undo=lambda facade, pattern: facade.leave(pattern))
     def join(
         self,
         pattern: str,
@@ -123,8 +123,8 @@ class BlockingJoining(Part[Bridge, C]):
 
         See `Channels.join`.
         """
-        here = in_thread(handler)
-        self._bridge.ask(self._itself.join, pattern, here, kept=kept)
+        wrapped = in_thread(handler)
+        self._bridge.ask(self._itself.join, pattern, wrapped, kept=kept)
 
 
 @decorated(leave=undoes("channel"))

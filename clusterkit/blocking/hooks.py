@@ -9,14 +9,15 @@ import trio
 
 
 def in_thread(function: Any) -> Any:
-    """Return an async function for trio that runs a plain one in a thread.
+    """Wrap a plain hook in an async function for trio, which runs it in a thread.
 
-    Anything that cannot be called is returned as it is, for the error of its user.
+    A value that is not callable is returned unchanged, so that the method that receives
+    it raises its usual error.
     """
     if not callable(function):
         return function
 
-    async def here(*args: Any) -> Any:
+    async def wrapped(*args: Any) -> Any:
         return await trio.to_thread.run_sync(partial(function, *args))
 
-    return here
+    return wrapped

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 from clusterkit.blocking.bridge import Bridge
 from clusterkit.blocking.creation import start
 from clusterkit.blocking.setups import Setups
-from clusterkit.bridge.creation import arrive
+from clusterkit.bridge.creation import wait_for_cluster
 from clusterkit.bridge.thread import GRACE
 from clusterkit.errors import ClusterError, NodeDown
 from clusterkit.logs import log
@@ -50,7 +50,7 @@ class _Start:
     """One attempt to start a node. It has a thread, since its callers may give up.
 
     Attributes:
-        bridge: Leads to the node.
+        bridge: The bridge to the node.
         started: Set when the node runs with all its setups, or has failed.
         arrived: Set when it also knows its cluster, or has failed.
         error: Why it has failed.
@@ -76,8 +76,8 @@ class _Start:
             self._wait_for_node()
             self._setups.repeat()
             self.started.set()
-            self.bridge.run(arrive, thread.node)
-        except BaseException as error:  # noqa: BLE001 - those who wait raise it
+            self.bridge.run(wait_for_cluster, thread.node)
+        except BaseException as error:  # noqa: BLE001 - `wait` raises it
             thread.close()
             self.error = thread.cause or error
             if not self.is_closed:  # perhaps nobody waits any more
@@ -92,12 +92,11 @@ class _Start:
         has_failed = self.error is not None and not self.is_closed
         return not has_failed and not self.bridge.thread.is_copy
 
-    def wait(self, must: float = inf, may: float = inf) -> bool:
+    def wait(self, start_by: float = inf, cluster_by: float = inf) -> bool:
         """Wait for the node; return whether it runs.
 
-        Args:
-            must: Until when to wait for its start, by `time.monotonic`.
-            may: Until when to wait for it to know its cluster.
+        It waits until `start_by` for the start, and until `cluster_by` for the node to
+        know its cluster. Both are times of `time.monotonic`.
 
         Raises:
             Exception: Whatever has kept the node from starting.
@@ -108,9 +107,9 @@ class _Start:
                 raise ClusterError(TOO_EARLY)
             if thread.is_current or threading.current_thread() is self._starter:
                 return True  # the start waits for this thread
-            if not _wait(self.started, must):
+            if not _wait(self.started, start_by):
                 return False
-            _wait(self.arrived, may)
+            _wait(self.arrived, cluster_by)
         if self.error is not None:
             raise self.error
         return True
@@ -123,10 +122,8 @@ def _wait(event: threading.Event, deadline: float) -> bool:
 class LazyBridge(Bridge):
     """Starts the node or client at its first use in a process.
 
-    After a start has failed, the next use tries again.
-
-    Args:
-        make: Returns the thread of a new node.
+    `make` returns the thread of a new node. After a failed start, the next use tries
+    again.
     """
 
     def __init__(self, make: Callable[[], NodeThread]) -> None:
@@ -156,7 +153,7 @@ class LazyBridge(Bridge):
         seconds = check_timeout(timeout)
         # Even a start without any delay may outlast a short timeout.
         deadline = monotonic() + max(seconds, GRACE)
-        # The use keeps half of its time: it may not need the nodes that are silent.
+        # Leave the operation half of its time: it may not need the silent nodes.
         if not running.wait(deadline, deadline - seconds / 2 if seconds < inf else inf):
             raise NodeDown(
                 f"this node or client has not started within {seconds:g} s, and goes on "

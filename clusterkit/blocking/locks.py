@@ -75,9 +75,9 @@ class BlockingLock:
         bridge, left = self._bridge.within(terms.timeout or inf)
         if terms.timeout and left != terms.timeout:
             terms = replace(terms, timeout=check_timeout(left))
-        there = ClaimHandle(bridge.node, terms, current_thread())
+        handle = ClaimHandle(bridge.node, terms, current_thread())
         try:
-            claim: Claim = bridge.carry(Task(there.acquire))
+            claim: Claim = bridge.carry(Task(handle.acquire))
             waits = True
             claim.lease.check()
             yield Grant(claim.lease)
@@ -86,14 +86,14 @@ class BlockingLock:
             waits = waits and claim.is_worth_settling(error)
             raise
         finally:
-            bridge.post(Ask(there.release))
+            bridge.post(Ask(handle.release))
             if waits:
                 with suppress(NodeDown):  # the block has ended within its lease
                     bridge.run(claim.settle)
 
 
 class BlockingJob(JobFacade[Bridge]):
-    """This node's part in a job; see `Job`."""
+    """This node's handle for a job; see `Job`."""
 
 
 class BlockingCoordination(LocksFacade[BlockingLock]):

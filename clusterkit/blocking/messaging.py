@@ -10,14 +10,13 @@ from clusterkit.actors.entity import Entity
 from clusterkit.actors.proxy import check_alone
 from clusterkit.actors.ref import ActorRef
 from clusterkit.actors.server import GenServer
-from clusterkit.blocking import facades as parts
+from clusterkit.blocking import facades
 from clusterkit.blocking.bridge import Bridge
 from clusterkit.blocking.decorators import decorated, includes_start
 from clusterkit.blocking.events import BlockingEvents
 from clusterkit.blocking.ref import BlockingRef, proxy_for
 from clusterkit.blocking.streams import BlockingStream
 from clusterkit.bridge.facades import MessagingFacade
-from clusterkit.bridge.multi_call import multi_call
 from clusterkit.events import Event
 from clusterkit.node.messaging import Messaging, check_event
 
@@ -43,7 +42,7 @@ class BlockingMessaging(MessagingFacade[Bridge, M]):
     """Calls, casts, streams and events of a node or client, for any thread.
 
     Args:
-        bridge: Leads to its thread.
+        bridge: The bridge to its thread.
 
     Attributes:
         kernel: Links to nodes.
@@ -51,9 +50,9 @@ class BlockingMessaging(MessagingFacade[Bridge, M]):
     """
 
     def __init__(self, bridge: Bridge) -> None:
-        super().__init__(bridge, lambda itself: itself)
-        self.kernel = parts.BlockingKernel(bridge, lambda itself: itself.kernel)
-        self.cookies = parts.BlockingCookies(bridge, lambda itself: itself.cookies)
+        super().__init__(bridge, lambda node: node)
+        self.kernel = facades.BlockingKernel(bridge, lambda node: node.kernel)
+        self.cookies = facades.BlockingCookies(bridge, lambda node: node.cookies)
 
     @overload
     def ref(
@@ -251,7 +250,7 @@ class BlockingMessaging(MessagingFacade[Bridge, M]):
         See `ClusterNode.multi_call`.
         """
         bridge, left = self._bridge.within(timeout)
-        answers: list[Answer[Any]] = multi_call(
-            bridge, nodes, name, handler, args, kwargs, left
+        answers: list[Answer[Any]] = bridge.multi_call(
+            nodes, name, handler, args, kwargs, left
         )
         return answers

@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, overload
 
 from clusterkit.actors.server import GenServer
-from clusterkit.blocking import facades as parts
+from clusterkit.blocking import facades
 from clusterkit.blocking.bridge import Bridge
 from clusterkit.blocking.decorators import decorated, includes_start
 from clusterkit.blocking.locks import BlockingCoordination
@@ -57,7 +57,7 @@ class BlockingNode(
     do not overtake it.
 
     Args:
-        bridge: Leads to the node's thread.
+        bridge: The bridge to the node's thread.
 
     Attributes:
         kernel: Links to other nodes.
@@ -74,14 +74,14 @@ class BlockingNode(
 
     def __init__(self, bridge: Bridge) -> None:
         super().__init__(bridge)
-        self.gossip = parts.BlockingGossip(bridge, lambda node: node.gossip)
-        self.state = parts.BlockingState(bridge, lambda node: node.state)
-        self.members = parts.BlockingMembers(bridge, lambda node: node.members)
-        self.services = parts.BlockingServices(bridge, lambda node: node.services)
-        self.masters = parts.BlockingMasters(bridge, lambda node: node.masters)
-        self.channels = parts.BlockingChannels(bridge, lambda node: node.channels)
+        self.gossip = facades.BlockingGossip(bridge, lambda node: node.gossip)
+        self.state = facades.BlockingState(bridge, lambda node: node.state)
+        self.members = facades.BlockingMembers(bridge, lambda node: node.members)
+        self.services = facades.BlockingServices(bridge, lambda node: node.services)
+        self.masters = facades.BlockingMasters(bridge, lambda node: node.masters)
+        self.channels = facades.BlockingChannels(bridge, lambda node: node.channels)
         self.store = BlockingStore(bridge, lambda node: node.store)
-        self.discovery = parts.BlockingDiscovery(bridge, lambda node: node.discovery)
+        self.discovery = facades.BlockingDiscovery(bridge, lambda node: node.discovery)
 
     @overload
     def start(self, name: str | None, server: S, /) -> BlockingRef[S]: ...

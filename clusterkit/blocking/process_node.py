@@ -39,14 +39,14 @@ _latest: dict[LazyBridge, Mapping[str, Any]] = {}
 
 
 def _after_fork() -> None:
-    caller = sys._getframe().f_back  # noqa: SLF001 - only it tells who has forked
+    caller = sys._getframe().f_back  # noqa: SLF001 - only the frame shows who forked
     module = "" if caller is None else caller.f_globals.get("__name__", "")
     for bridge, arguments in list(_latest.items()):
-        bridge.after_fork(starts=_starts_unasked(arguments, module))
+        bridge.after_fork(starts=_starts_eagerly(arguments, module))
 
 
-def _starts_unasked(arguments: Mapping[str, Any], module: str) -> bool:
-    """Return whether a process that `module` has forked may start this before a use."""
+def _starts_eagerly(arguments: Mapping[str, Any], module: str) -> bool:
+    """Return whether a child that `module` forked may start its node before any use."""
     if module == "subprocess":  # it is about to run another program
         return False
     if "nodes" in arguments:
@@ -84,8 +84,8 @@ def _addresses(nodes: object) -> set[NodeInfo]:
         return set()
 
 
-class _EndsByHand:
-    """Has `close`, since no block ends it."""
+class _Closable:
+    """Adds `close` to a node or client that no `with` block ends."""
 
     _bridge: Any  # a `LazyBridge`
 
@@ -122,27 +122,27 @@ def _is_active(job: BlockingJob) -> bool:
     return not job._itself._runner.stopped  # noqa: SLF001
 
 
-class ProcessNode(_EndsByHand, BlockingNode):
+class ProcessNode(_Closable, BlockingNode):
     """A node that each process starts when it first uses it; see `process_node`."""
 
     once = _in_each_process(BlockingNode.once)
 
 
-class ProcessClient(_EndsByHand, BlockingClient):
+class ProcessClient(_Closable, BlockingClient):
     """A client that each process starts when it first uses it; see `process_client`."""
 
 
 def _once_a_process(
     create: Callable[P, AbstractAsyncContextManager[Messaging]],
     run: Callable[..., AbstractAsyncContextManager[Messaging]],
-    front: Callable[[Bridge], F],
+    facade: Callable[[Bridge], F],
 ) -> Callable[P, F]:
     """Return a function with the arguments of `create` that returns at once.
 
     Args:
         create: `create_cluster` or `create_client`.
-        run: The same, but it waits for no other node.
-        front: Returns what the program gets.
+        run: Like `create`, but it waits for no other node.
+        facade: `ProcessNode` or `ProcessClient`.
     """
 
     @wraps(create)
@@ -157,7 +157,7 @@ def _once_a_process(
                 former.close()
         bridge = LazyBridge(partial(make_thread, run, **with_loop_on_demand(arguments)))
         _latest[bridge] = arguments
-        return front(bridge)
+        return facade(bridge)
 
     return made
 

@@ -27,7 +27,7 @@ Key: TypeAlias = tuple[object, ...]
 """The kind of a setup, then what tells it from others: `("channel", "news")`."""
 
 FEW: Final = 64
-"""Setups that may gather before those that have ended by themselves are dropped."""
+"""How many setups may accumulate before those that have ended are dropped."""
 
 
 class Setup:
@@ -128,7 +128,7 @@ def sets_up(
     undo: Callable[..., object] | None = None,
     adds: bool = False,
 ) -> Callable[[M], M]:
-    """Return a decorator for a method of a front whose calls a forked process repeats.
+    """Return a decorator for a facade's method whose calls a forked process repeats.
 
     Args:
         kind: What it sets up.
@@ -140,22 +140,22 @@ def sets_up(
 
     def decorate(method: M) -> M:
         @wraps(method)
-        def kept(part: Any, /, *given: Any, **options: Any) -> Any:
-            bridge = part._bridge  # noqa: SLF001
+        def kept(facade: Any, /, *given: Any, **options: Any) -> Any:
+            bridge = facade._bridge  # noqa: SLF001
             setups = bridge.setups
             if setups is None:
-                return method(part, *given, **options)
+                return method(facade, *given, **options)
             args, kwargs = reusable(given, options)
-            which = _first(method, by, part, args, kwargs)
+            which = _first(method, by, facade, args, kwargs)
             key = _key(kind, which)
-            former = bridge.inherited(key) if undo or adds else None
-            if former is not None and undo is not None:
-                undo(part, *which)
-            result = former.result if former and adds else method(part, *args, **kwargs)
+            old = bridge.inherited(key) if undo or adds else None
+            if old is not None and undo is not None:
+                undo(facade, *which)
+            result = old.result if old and adds else method(facade, *args, **kwargs)
             if not any(map(callable, (*args, *kwargs.values()))):
                 # The program may change a value after the call.
                 args, kwargs = bridge.thread.copier.for_method(args, kwargs)
-            setups.add(key, partial(again or method, part, *args, **kwargs), result)
+            setups.add(key, partial(again or method, facade, *args, **kwargs), result)
             return result
 
         return cast("M", kept)
@@ -168,11 +168,11 @@ def undoes(kind: str, *, by: int = 1) -> Callable[[M], M]:
 
     def decorate(method: M) -> M:
         @wraps(method)
-        def dropped(part: Any, /, *args: Any, **kwargs: Any) -> Any:
-            result = method(part, *args, **kwargs)
-            setups = part._bridge.setups  # noqa: SLF001
+        def dropped(facade: Any, /, *args: Any, **kwargs: Any) -> Any:
+            result = method(facade, *args, **kwargs)
+            setups = facade._bridge.setups  # noqa: SLF001
             if setups is not None:
-                setups.drop(_key(kind, _first(method, by, part, args, kwargs)))
+                setups.drop(_key(kind, _first(method, by, facade, args, kwargs)))
             return result
 
         return cast("M", dropped)
@@ -192,10 +192,10 @@ def reusable(
 
 
 def _first(
-    method: Callable[..., object], n: int | None, part: object, args: Any, kwargs: Any
+    method: Callable[..., object], n: int | None, facade: object, args: Any, kwargs: Any
 ) -> tuple[Any, ...]:
     """Return the first arguments of a call, also if they were given by keyword."""
-    return signature_of(method).bind(part, *args, **kwargs).args[1:][:n]
+    return signature_of(method).bind(facade, *args, **kwargs).args[1:][:n]
 
 
 def _key(kind: str, values: tuple[Any, ...]) -> Key:

@@ -52,19 +52,19 @@ class BlockingTable(TableFacade[Bridge]):
 
 
 class _Scan(Generic[T]):
-    """An iterator that loses no item if it is interrupted."""
+    """Iterates over keys or values of the store. An interruption loses no item."""
 
-    def __init__(self, bridge: Bridge, there: ScanHandle[T]) -> None:
+    def __init__(self, bridge: Bridge, handle: ScanHandle[T]) -> None:
         self._bridge = bridge
-        self._there = there
+        self._handle = handle
 
     def __iter__(self) -> Self:
         return self
 
     def __next__(self) -> T:
-        there = self._there
+        handle = self._handle
         try:
-            item: T = self._bridge.carry(Task(there.next), undo=there.keep)
+            item: T = self._bridge.carry(Task(handle.next), undo=handle.keep)
         except StopAsyncIteration:
             raise StopIteration from None
         return item

@@ -22,54 +22,54 @@ class BlockingStream(Generic[R]):
     """The end of a stream that a plain thread has opened; see `OpenStream`.
 
     Args:
-        bridge: Leads to the node's thread.
-        make: Returns the stream there.
+        bridge: The bridge to the node's thread.
+        make: Creates the stream, in the node's thread.
     """
 
     def __init__(self, bridge: Bridge, make: Callable[[], OpenStream[R]]) -> None:
         self._bridge = bridge
-        self._there = StreamHandle(make, bridge.thread.copier)
+        self._handle = StreamHandle(make, bridge.thread.copier)
 
     def __repr__(self) -> str:
-        return f"<BlockingStream {self._there!r}>"
+        return f"<BlockingStream {self._handle!r}>"
 
     def __enter__(self) -> Self:
-        self._bridge.carry(Task(self._there.open), undo=self._there.leave)
+        self._bridge.carry(Task(self._handle.open), undo=self._handle.leave)
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._bridge.run(self._there.leave)
+        self._bridge.run(self._handle.leave)
 
     def send(self, message: Any) -> None:
         """Send bytes or a message; see `Stream.send`."""
-        self._bridge.carry(Task(self._there.sending(message)))
+        self._bridge.carry(Task(self._handle.sending(message)))
 
     def end(self) -> None:
         """Send no more; receiving is still possible."""
-        self._bridge.carry(Ask(self._there.ending()))
+        self._bridge.carry(Ask(self._handle.ending()))
 
     def fail(self, error: Exception) -> None:
         """Send no more because of an error; see `Stream.fail`."""
-        self._bridge.carry(Ask(self._there.failing(error)))
+        self._bridge.carry(Ask(self._handle.failing(error)))
 
     def __iter__(self) -> Self:
         return self
 
     def __next__(self) -> Any:
         """Return the next piece or message; see `Stream`."""
-        there = self._there
+        handle = self._handle
         try:
-            return self._bridge.carry(Task(there.next), undo=there.keep)
+            return self._bridge.carry(Task(handle.next), undo=handle.keep)
         except StopAsyncIteration:
             raise StopIteration from None
 
     def collect(self, limit: int = COLLECT_LIMIT) -> Any:
         """Receive everything; see `Stream.collect`."""
-        return self._bridge.run(self._there.collect, limit)
+        return self._bridge.run(self._handle.collect, limit)
 
     def result(self) -> R:
         """Wait for the handler's value; see `OpenStream.result`."""
-        value: R = self._bridge.run(self._there.result)
+        value: R = self._bridge.run(self._handle.result)
         return value
 
     def finish(self) -> R:

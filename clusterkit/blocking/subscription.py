@@ -31,8 +31,8 @@ class BlockingSubscription(Generic[E_co]):
                 print(update.value)
 
     Args:
-        bridge: Leads to the node's thread.
-        terms: What it watches.
+        bridge: The bridge to the node's thread.
+        terms: The feed, and the options of the subscription.
     """
 
     __slots__ = ("_bridge", "_cursor")

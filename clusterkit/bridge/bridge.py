@@ -1,4 +1,4 @@
-"""`BaseBridge`: makes requests for a node's thread. Each front adds how callers wait."""
+"""`BaseBridge`: builds requests for a node's thread. Subclasses decide how to wait."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from clusterkit.actors.durable_terms import Terms, checked_timeout
 from clusterkit.bridge.credit import Credit
 from clusterkit.bridge.requests import Ask, Call, Cast, Request, Task
-from clusterkit.errors import CallTimeout
+from clusterkit.errors import CallTimeout, ClusterError
 from clusterkit.names import OWNER, split_target
 from clusterkit.wire.encoded import EncodedArguments
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Mapping, Sequence
+    from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
     from clusterkit.bridge.copies import Copier
     from clusterkit.bridge.requests import Target
@@ -27,15 +27,13 @@ IsAsync = TypeVar("IsAsync", bound=bool)
 
 
 class BaseBridge(ABC, Generic[IsAsync]):
-    """Takes requests from other threads to a node's thread.
+    """Passes requests from other threads to a node's thread.
 
-    `ask`, `run` and `call` return what `carry` does.
-
-    Args:
-        thread: The node's thread.
+    `run_sync`, `run` and `call` return the result of `execute`. That is a coroutine in
+    `aio`, and the value itself in `blocking`.
 
     Attributes:
-        is_async: Whether callers await `carry`; otherwise it blocks.
+        is_async: Whether callers await `execute`; otherwise it blocks.
     """
 
     is_async: IsAsync
@@ -54,7 +52,7 @@ class BaseBridge(ABC, Generic[IsAsync]):
 
     @property
     def copier(self) -> Copier:
-        """What copies the values of the caller's messages."""
+        """The copier for the values in the caller's messages."""
         return self.thread.copier
 
     @property
@@ -69,15 +67,14 @@ class BaseBridge(ABC, Generic[IsAsync]):
         timeout: float = inf,
         undo: Callable[[Any], Awaitable[object]] | None = None,
     ) -> Any:
-        """Post a request and wait for its outcome.
+        """Submit a request and wait for its outcome.
 
-        Args:
-            request: The request.
-            timeout: Seconds after which the node's thread ends it. If that thread is
-                held up, this raises `CallTimeout` soon after.
-            undo: Takes the result back, in the node's thread, if the caller is cancelled
-                or interrupted when there is one. Without it such a caller does not wait
-                for the node's thread.
+        The node's thread ends the request after `timeout` seconds. If that thread is
+        blocked, this raises `CallTimeout` soon afterwards.
+
+        `undo` reverts a request that succeeds although its caller was cancelled or
+        interrupted. It gets the result, and runs in the node's thread. Without `undo`,
+        such a caller does not wait for the node's thread.
         """
 
     def check_caller(self, thread: NodeThread) -> None:
@@ -94,7 +91,7 @@ class BaseBridge(ABC, Generic[IsAsync]):
         )
 
     def post(self, request: Request) -> None:
-        """Post a request whose outcome does not matter."""
+        """Submit a request without waiting for its outcome."""
         request.tell = lambda: None
         self.thread.post(request)
 
@@ -167,10 +164,35 @@ class BaseBridge(ABC, Generic[IsAsync]):
         kwargs: Mapping[str, Any],
         kind: type[Cast] = Cast,
     ) -> Any:
-        """Cast to an actor; return what `carry` does, or None if it went on credit."""
+        """Cast to an actor; return the result of `execute`, or None if it need not wait."""
         thread = self.thread
         self.check_caller(thread)
         sent = self._message(target, event, args, kwargs)
         if self._credit.cast(target, event, *sent):
             return None
         return self.carry(kind(thread.runtime, target, event, *sent))
+
+    def multi_call(
+        self,
+        nodes: Iterable[str] | None,
+        name: str,
+        handler: object,
+        args: tuple[Any, ...],
+        kwargs: dict[str, Any],
+        timeout: Duration | None,
+    ) -> Any:
+        """Run `ClusterNode.multi_call`, with the arguments encoded once for all nodes."""
+        runtime, copier = self.thread.runtime, self.copier
+        event: Any = getattr(handler, "event", handler)
+        sent: tuple[Arguments, Mapping[str, Any]]
+        try:
+            sent = copier.message(event, args, kwargs)
+        except ClusterError:  # the answer of each other node has the error
+            sent = copier.for_method(args, kwargs)
+
+        async def call(node: str, seconds: float | None) -> Any:
+            value = await runtime.outbound.call(node, name, event, *sent, seconds)
+            return copier.value(value) if node == runtime.name else value
+
+        call_all = partial(self.node._multi_call, call)  # noqa: SLF001
+        return self.run(call_all, nodes, name, event, timeout)

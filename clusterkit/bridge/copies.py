@@ -36,8 +36,9 @@ class _Coder:
     """A codec, which serves one thread at a time.
 
     Attributes:
-        is_final: Set to False by a client's reference to its connected node. Only the
-            client's thread knows which that is when the message leaves.
+        is_final: Whether the encoded bytes can be sent as they are. It is False if they
+            contain a client's reference to "the connected node". Only the client's
+            thread knows which node that is when the message is sent.
     """
 
     def __init__(self, runtime: Runtime) -> None:
@@ -56,15 +57,11 @@ class _Coder:
 
 
 class Copier:
-    """Copies values, in any thread.
-
-    Args:
-        runtime: The node's. References in the copies belong to it.
-    """
+    """Copies values, in any thread. References in the copies belong to `runtime`."""
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
-        # There are as many as threads that have copied something at the same time.
+        # A pool, which grows to the number of threads that copy at the same time.
         self._spare: list[_Coder] = []
 
     def __repr__(self) -> str:
@@ -106,11 +103,6 @@ class Copier:
         self, event: str, args: Sequence[Any], kwargs: Mapping[str, Any]
     ) -> tuple[Sequence[Any], Mapping[str, Any]]:
         """Return copies of the arguments of a call.
-
-        Args:
-            event: The event, for errors.
-            args: The arguments.
-            kwargs: The keyword arguments.
 
         Raises:
             EncodeError, MessageTooLarge: They could not be sent to another node.
@@ -154,14 +146,14 @@ class Copier:
     ) -> tuple[list[Any], dict[str, Any]]:
         """Return the arguments of a node's method, copied where that is possible.
 
-        Functions and names of nodes cannot be copied, and need not be. A value that the
-        method cannot use either gets its error there.
+        Functions and names of nodes cannot be copied, and need not be. The method itself
+        rejects any other value that cannot be copied.
         """
         copies = {key: self.if_possible(value) for key, value in kwargs.items()}
         return [self.if_possible(value) for value in args], copies
 
     def if_possible(self, value: Any) -> Any:
-        """Return a copy of a value, or the value itself if it has none."""
+        """Return a copy of a value, or the value itself if it cannot be copied."""
         try:
             return self.value(value)
         except ClusterError:

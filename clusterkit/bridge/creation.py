@@ -1,4 +1,4 @@
-"""What both fronts do with the options of `create_cluster` and `create_client`."""
+"""What `aio` and `blocking` share to create a node or client."""
 
 from __future__ import annotations
 
@@ -27,12 +27,7 @@ def make_thread(
     *args: Any,
     **options: Any,
 ) -> NodeThread:
-    """Return the thread for a node or client, not yet started.
-
-    Args:
-        create: `create_cluster` or `create_client`.
-        args: Its arguments.
-        options: Its options.
+    """Return the thread that will run `create(*args, **options)`, not yet started.
 
     Raises:
         ClusterError: gevent has replaced a module that the thread needs.
@@ -54,7 +49,7 @@ def refuse_gevent() -> None:
             )
 
 
-async def arrive(node: ClusterNode | ClusterClient) -> None:
+async def wait_for_cluster(node: ClusterNode | ClusterClient) -> None:
     """Wait until a node or client that has just started knows its cluster.
 
     That takes no longer than a call may, also if no node answers.

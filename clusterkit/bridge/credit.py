@@ -1,13 +1,15 @@
-"""Credit: when a cast need not wait for the node's thread.
+"""`Credit`: lets a cast return without waiting for the node's thread.
 
-The caller's thread looks at the mailbox or outbox itself, and changes nothing there. If
-the cast fits behind all requests that are still on their way, it is posted *on credit*,
-and its caller goes on. Any other cast waits for the node's thread, which raises all
-errors. No credit is stored, so none is out of date for longer than a cast is on its way.
+The caller's thread reads how full the mailbox or outbox is, and changes nothing there.
+If the cast fits behind all requests that are still queued for the node's thread, it is
+submitted *on credit*, and its caller continues. Any other cast waits for the node's
+thread, which raises all errors. The free room is computed anew for each cast, so the
+estimate is out of date only while that cast is queued.
 
-The node's thread takes all requests in order. It queues a cast on credit even if other
-senders have used the room meanwhile, as it does with casts that were sent before a
-Choke. If the actor, the link or the node has ended meanwhile, it counts the cast.
+The node's thread takes all requests in order. It delivers a cast on credit even if
+other senders have used the room meanwhile, as it does with remote casts that were sent
+before a `Choke` message. If the actor, the link or the node has ended meanwhile, it
+counts the cast as undelivered.
 """
 
 from __future__ import annotations
@@ -40,27 +42,24 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.actors")
 
 MAX_AHEAD: Final = 128
-"""Requests on their way from which on a cast waits. One in so many casts waits in any
+"""A cast waits if this many requests are queued. One in this many casts waits in any
 case, so that a loop of casts lets other tasks run, and can be cancelled."""
 
 _NAME_HEADER: Final = 4  # bytes that a name may take beyond its text and an empty one
 
 
 class Credit:
-    """Posts the casts that surely find room, in any thread.
-
-    Args:
-        thread: The node's thread.
+    """Submits the casts that are sure to find room, from any thread.
 
     Attributes:
-        taken_bytes: Bytes of all casts on credit that are no longer on their way.
+        taken_bytes: Bytes of all casts on credit that have left the request queue.
     """
 
     def __init__(self, thread: NodeThread) -> None:
         self._thread = thread
         # Keeps two callers from counting on the same room. Nobody waits for it, since a
         # signal handler or a forked child may find it held for ever.
-        self._looking = Lock()
+        self._checking = Lock()
         self._may_go_on = cycle([True] * (MAX_AHEAD - 1) + [False])
         self._posted_bytes = self.taken_bytes = 0  # each has one writer at a time
 
@@ -70,13 +69,9 @@ class Credit:
     def cast(
         self, target: Target, event: str, args: Arguments, kwargs: Mapping[str, Any]
     ) -> bool:
-        """Post a cast if it has credit; return whether it has.
+        """Submit a cast if there is room for it; return whether it was submitted.
 
-        Args:
-            target: The actor.
-            event: The event.
-            args: As `Copier.message` returns them, or copies.
-            kwargs: The keyword arguments.
+        `args` are the result of `Copier.message`, or copies.
 
         Raises:
             ConfigError: The target is not valid.
@@ -86,13 +81,13 @@ class Credit:
         thread, runtime = self._thread, self._thread.runtime
         if (
             runtime.outbound.observers  # middleware may refuse the cast
-            or runtime.home is not None  # its loop's messages could overtake this one
+            or runtime.home is not None  # messages of its loop could overtake it
             or current_turn.get() is not None  # it may have to wait for a commit
             or runtime.ending is not None
             or runtime.kernel.ended
             or thread.is_over
             or (names := _names(runtime, target)) is None
-            or not self._looking.acquire(blocking=False)
+            or not self._checking.acquire(blocking=False)
         ):
             return False
         try:
@@ -103,7 +98,7 @@ class Credit:
                 self._posted_bytes += cast.size
                 thread.post(cast)
         finally:
-            self._looking.release()
+            self._checking.release()
         return cast is not None
 
     def _if_it_fits(
@@ -115,7 +110,8 @@ class Credit:
         kwargs: Mapping[str, Any],
     ) -> _CastOnCredit | None:
         thread, runtime, size = self._thread, self._thread.runtime, 0
-        # These first: what moves on meanwhile then counts twice, rather than not at all.
+        # Read the queue first. A cast that leaves it meanwhile then counts twice, which
+        # is safer than not at all.
         ahead, ahead_bytes = thread.backlog, self._posted_bytes - self.taken_bytes
         if ahead >= MAX_AHEAD or (seen := _node_of(runtime, node, actor)) is None:
             return None
@@ -202,7 +198,7 @@ def _outbox_takes(
 
 
 class _CastOnCredit(Request):
-    """A cast whose caller has gone on. It is queued or counted, and never waits."""
+    """A cast whose caller has not waited. It is queued at once, or counted as lost."""
 
     __slots__ = ("_credit", "_message", "_node", "_runtime", "_seen", "size")
 
@@ -225,7 +221,7 @@ class _CastOnCredit(Request):
         self.size = size
 
     def begin(self, nursery: trio.Nursery) -> None:
-        """Queue the cast for the node that is meant now, or else was meant before."""
+        """Queue the cast for its current node, or else for the one the caller found."""
         runtime, outbound = self._runtime, self._runtime.outbound
         known = runtime.resolver.known_node(self._node, self._message[0])
         node = self._seen = known or self._seen
@@ -241,7 +237,7 @@ class _CastOnCredit(Request):
         """Give the credit back, and count the cast if it was not queued."""
         self.is_over = True
         self._credit.taken_bytes += self.size
-        if error is None or isinstance(error, NoSuchActor):  # that one is counted
+        if error is None or isinstance(error, NoSuchActor):  # which is counted already
             return
         runtime, node, actor = self._runtime, self._seen, self._message[0]
         if not self._begun:  # refused: no trio task runs this, and nobody gets events

@@ -1,4 +1,4 @@
-"""`EventBuffer`: a node's events on their way to another thread."""
+"""`EventQueue`: a node's events on their way to another thread."""
 
 from __future__ import annotations
 
@@ -17,27 +17,26 @@ if TYPE_CHECKING:
     from clusterkit.node.node import ClusterNode
 
 
-class EventBuffer:
-    """Keeps events until another thread takes them; drops the oldest if it is slow.
+class EventQueue:
+    """Keeps up to `size` events until another thread takes them; drops the oldest.
 
-    Args:
-        size: How many it keeps.
-        tell: Called in the node's thread when there is an event, or no more will come.
+    `notify` is called in the node's thread when there is an event, or no more will
+    come.
 
     Attributes:
         is_closed: Whether no more events will come.
     """
 
-    def __init__(self, size: int, tell: Callable[[], object]) -> None:
+    def __init__(self, size: int, notify: Callable[[], object]) -> None:
         self._size = size
-        self._tell = tell
+        self._notify = notify
         self._lock = Lock()
         self._waiting: deque[Event] = deque()
         self._lost: int | None = None  # 0 if nobody knows how many
         self.is_closed = False
 
     def __repr__(self) -> str:
-        return f"<EventBuffer waiting={len(self._waiting)} lost={self._lost}>"
+        return f"<EventQueue waiting={len(self._waiting)} lost={self._lost}>"
 
     async def fill(
         self,
@@ -46,12 +45,9 @@ class EventBuffer:
         *,
         task_status: trio.TaskStatus[trio.CancelScope],
     ) -> None:
-        """Take events from a node or client until its end, or until the scope is cancelled.
+        """Queue the events of a node or client until it ends, or this is cancelled.
 
-        Args:
-            node: The node or client.
-            kinds: As for `ClusterNode.events`.
-            task_status: Gets the scope when events are buffered.
+        `task_status` gets the cancel scope as soon as the subscription is open.
         """
         try:
             with trio.CancelScope() as scope:
@@ -61,7 +57,7 @@ class EventBuffer:
                         self._put(event)
         finally:
             self.is_closed = True
-            self._tell()
+            self._notify()
 
     def _put(self, event: Event) -> None:
         with self._lock:
@@ -72,7 +68,7 @@ class EventBuffer:
                     self._waiting.popleft()
                     self._lost = (self._lost or 0) + 1
                 self._waiting.append(event)
-        self._tell()
+        self._notify()
 
     def take(self) -> Event | None:
         """Return the next event; None if there is none now."""

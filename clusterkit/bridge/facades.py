@@ -1,13 +1,15 @@
-"""The methods of a node, a client and their parts that both fronts forward.
+"""The methods and properties that the facades of `aio` and `blocking` share.
 
-A front adds only the methods whose form differs, such as those that take a hook.
+A facade stands for a node, a client or one of their components in another thread. A
+`forwarded` method runs in the node's thread. A property is read directly, by any
+thread. The two packages add only the methods whose form differs, such as those that
+take a hook.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, TypeVar
 
-from clusterkit.bridge import properties as p
 from clusterkit.bridge.forwarding import B_co, Part, forwarded
 from clusterkit.client.channels import ClientChannels
 from clusterkit.client.client import ClusterClient
@@ -24,26 +26,48 @@ from clusterkit.node.messaging import Messaging
 from clusterkit.node.node import ClusterNode
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
+    from clusterkit.cluster.readiness import Phase
+    from clusterkit.core import HashRing, VectorClock
+    from clusterkit.core.election import Epoch
     from clusterkit.names import NodeInfo
 
+M = TypeVar("M", bound=Messaging)
 
-class MessagingFacade(p.MessagingProperties[B_co, p.M]):
-    """The methods of a node, and of a client."""
+
+class MessagingFacade(Part[B_co, M]):
+    """The methods and properties of a node, and of a client."""
 
     abcast = forwarded(Messaging.abcast)
     cast_nowait = forwarded(Messaging.cast_nowait)
     ping = forwarded(Messaging.ping)
 
+    @property
+    def name(self) -> str:
+        """Name of the node or client."""
+        return self._itself.name
 
-class ClientFacade(p.ClientProperties[B_co]):
-    """The methods of a `ClusterClient`."""
+    @property
+    def ring(self) -> HashRing:
+        """The current members of the ring, running or not, as a hash ring."""
+        return self._itself.ring
+
+
+class ClientFacade(MessagingFacade[B_co, ClusterClient]):
+    """The methods and properties of a `ClusterClient`."""
 
     owner = forwarded(ClusterClient.owner)
     owners = forwarded(ClusterClient.owners)
 
+    @property
+    def connected_to(self) -> str | None:
+        """The name of the connected node; None while there is none."""
+        return self._itself.connected_to
 
-class NodeFacade(p.NodeProperties[B_co]):
-    """The methods of a `ClusterNode`."""
+
+class NodeFacade(MessagingFacade[B_co, ClusterNode]):
+    """The methods and properties of a `ClusterNode`."""
 
     drain = forwarded(ClusterNode.drain)
     meet = forwarded(ClusterNode.meet)
@@ -57,9 +81,49 @@ class NodeFacade(p.NodeProperties[B_co]):
     statistics = forwarded(ClusterNode.statistics)
     stop = forwarded(ClusterNode.stop)
 
+    @property
+    def host(self) -> str:
+        """Address that the node listens on."""
+        return self._itself.host
 
-class GossipFacade(p.GossipProperties[B_co]):
-    """The methods of `node.gossip`."""
+    @property
+    def port(self) -> int:
+        """Port that the node listens on."""
+        return self._itself.port
+
+    @property
+    def address(self) -> str:
+        """Name and advertised address of the node, as `name@host:port`."""
+        return self._itself.address
+
+    @property
+    def info(self) -> NodeInfo:
+        """Name and advertised address of the node, as a `NodeInfo`."""
+        return self._itself.info
+
+    @property
+    def incarnation(self) -> int:
+        """Number of this run of the node; see `ClusterNode.incarnation`."""
+        return self._itself.incarnation
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether the node should be given work; see `ClusterNode.is_ready`."""
+        return self._itself.is_ready
+
+    @property
+    def missing_actors(self) -> list[str]:
+        """Names of actors that were given up; see `ClusterNode.missing_actors`."""
+        return self._itself.missing_actors
+
+    @property
+    def phase(self) -> Phase:
+        """Stage of the node's life; see `ClusterNode.phase`."""
+        return self._itself.phase
+
+
+class GossipFacade(Part[B_co, GossipRing]):
+    """The methods and properties of `node.gossip`."""
 
     join = forwarded(GossipRing.join)
     meet = forwarded(GossipRing.meet)
@@ -77,6 +141,31 @@ class GossipFacade(p.GossipProperties[B_co]):
     select_random = forwarded(GossipRing.select_random)
     is_member = forwarded(GossipRing.is_member)
 
+    @property
+    def name(self) -> str:
+        """The name of the node's ring; "" after it has left."""
+        return self._itself.name
+
+    @property
+    def ring(self) -> HashRing:
+        """The present members as a hash ring."""
+        return self._itself.ring
+
+    @property
+    def clock(self) -> VectorClock:
+        """The ring's vector clock."""
+        return self._itself.clock
+
+    @property
+    def ignored(self) -> dict[str, int]:
+        """Counts of ignored gossip by reason; see `GossipRing.ignored`."""
+        return self._itself.ignored
+
+    @property
+    def seeking(self) -> tuple[NodeInfo, ...]:
+        """Seeds that have not been met yet."""
+        return self._itself.seeking
+
 
 class StateFacade(Part[B_co, NodeState]):
     """The methods of `node.state`."""
@@ -89,17 +178,22 @@ class StateFacade(Part[B_co, NodeState]):
     peers = forwarded(NodeState.peers)
 
 
-class MembersFacade(p.MembersProperties[B_co]):
-    """The methods of `node.members`."""
+class MembersFacade(Part[B_co, Members]):
+    """The methods and properties of `node.members`."""
 
     all = forwarded(Members.all)
     alive = forwarded(Members.alive)
     state = forwarded(Members.state)
     why = forwarded(Members.why)
 
+    @property
+    def health(self) -> int:
+        """The node's local health; see `Members.health`."""
+        return self._itself.health
 
-class ServicesFacade(p.ServicesProperties[B_co]):
-    """The methods of `node.services`."""
+
+class ServicesFacade(Part[B_co, Services]):
+    """The methods and properties of `node.services`."""
 
     advertise = forwarded(Services.advertise)
     update = forwarded(Services.update)
@@ -109,9 +203,19 @@ class ServicesFacade(p.ServicesProperties[B_co]):
     names = forwarded(Services.names)
     all = forwarded(Services.all)
 
+    @property
+    def missing(self) -> tuple[str, ...]:
+        """The needed services that have no provider."""
+        return self._itself.missing
 
-class MastersFacade(p.MastersProperties[B_co]):
-    """The methods of `node.masters`."""
+    @property
+    def is_ready(self) -> bool:
+        """Whether every needed service has a provider."""
+        return self._itself.is_ready
+
+
+class MastersFacade(Part[B_co, Masters]):
+    """The methods and properties of `node.masters`."""
 
     all = forwarded(Masters.all)
     accepts = forwarded(Masters.accepts)
@@ -119,6 +223,21 @@ class MastersFacade(p.MastersProperties[B_co]):
     retire = forwarded(Masters.retire)
     promote = forwarded(Masters.promote)
     demote = forwarded(Masters.demote)
+
+    @property
+    def required(self) -> int:
+        """How many masters the cluster is to have."""
+        return self._itself.required
+
+    @property
+    def epoch(self) -> Epoch | None:
+        """The node's epoch if it is a master, else None."""
+        return self._itself.epoch
+
+    @property
+    def is_master(self) -> bool:
+        """Whether the node is a master, as far as it knows."""
+        return self._itself.is_master
 
 
 class ChannelsFacade(Part[B_co, Channels]):
@@ -138,19 +257,29 @@ class ClientChannelsFacade(Part[B_co, ClientChannels]):
     send = forwarded(ClientChannels.send)
 
 
-class CookiesFacade(p.CookiesProperties[B_co]):
-    """The methods of `node.cookies`."""
+class CookiesFacade(Part[B_co, Keyring]):
+    """The methods and properties of `node.cookies`."""
 
     replace = forwarded(Keyring.replace)
     reload = forwarded(Keyring.reload)
     fingerprints = forwarded(Keyring.fingerprints)
 
+    @property
+    def file(self) -> Path | None:
+        """The cookie file; None if the cookies did not come from a file."""
+        return self._itself.file
 
-class DiscoveryFacade(p.DiscoveryProperties[B_co]):
-    """The methods of `node.discovery`."""
+
+class DiscoveryFacade(Part[B_co, AutoJoin]):
+    """The methods and properties of `node.discovery`."""
 
     sources = forwarded(AutoJoin.sources)
     found = forwarded(AutoJoin.found)
+
+    @property
+    def refused(self) -> dict[str, int]:
+        """Addresses and beacons that came to nothing, by reason."""
+        return dict[str, Any](self._itself.refused)
 
 
 class KernelFacade(Part[B_co, Kernel]):

@@ -22,11 +22,9 @@ SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 class Foreground:
     """Handles signals as `ClusterNode.serve_forever` does.
 
-    Args:
-        thread: The node's thread.
-
     Attributes:
-        over: A request that ends with the node's shutdown. The front posts it.
+        over: A request that ends with the node's shutdown. `serve_forever` waits for
+            it.
     """
 
     def __init__(self, thread: NodeThread) -> None:
@@ -39,7 +37,10 @@ class Foreground:
         return f"<Foreground {'ending' if self._is_ending else 'serving'}>"
 
     def on_signal(self, number: int, _: object = None) -> None:
-        """End the node at the first signal, at once at the second; or reload cookies."""
+        """Shut the node down at the first signal, and cut that short at the second.
+
+        SIGHUP usually reloads the cookies instead.
+        """
         node, timeout = self._thread.node, self._thread.config.drain_timeout
         if number == signal.SIGHUP and not self._hangups.ends():
             self._post(Task(node.cookies.reload_or_log))

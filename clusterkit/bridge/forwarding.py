@@ -1,4 +1,4 @@
-"""`forwarded`: one line that gives both fronts a method of the node.
+"""`forwarded`: declares a method of the node for both `aio` and `blocking`.
 
     class MembersFacade(Part[B_co, Members]):
         alive = forwarded(Members.alive)
@@ -6,7 +6,7 @@
     class AioMembers(MembersFacade[Bridge]): ...
 
 The bridge in the brackets decides whether `alive` is awaited or blocks. Type checkers
-read that from `Forwarded.__get__`. At run time the front's class gets a real function,
+read that from `Forwarded.__get__`. At run time the subclass gets a real function,
 so `help`, `inspect` and `mock.create_autospec` see an ordinary method.
 """
 
@@ -39,11 +39,9 @@ B_co = TypeVar("B_co", bound=BaseBridge[Any], covariant=True)
 
 
 class Part(Generic[B_co, T]):
-    """A part of a node, for use in another thread.
+    """Stands for a node or one of its components, such as `node.gossip`, in other threads.
 
-    Args:
-        bridge: Leads to the node's thread.
-        find: Returns the part itself.
+    `find` takes the node, and returns the object that this facade wraps.
     """
 
     def __init__(self, bridge: B_co, find: Callable[[Any], T]) -> None:
@@ -72,13 +70,13 @@ def forward(
     method: Callable[..., Any], bridge: type[BaseBridge[Any]]
 ) -> Callable[..., Any]:
     """Return a method of a `Part` that runs `method` in the node's thread."""
-    carry = bridge.run if iscoroutinefunction(method) else bridge.ask
+    run = bridge.run if iscoroutinefunction(method) else bridge.ask
 
-    def blocks(part: Any, /, *args: Any, **kwargs: Any) -> Any:
-        return carry(part._bridge, method, part._itself, *args, **kwargs)  # noqa: SLF001
+    def blocks(facade: Any, /, *args: Any, **kwargs: Any) -> Any:
+        return run(facade._bridge, method, facade._itself, *args, **kwargs)  # noqa: SLF001
 
-    async def awaits(part: Any, /, *args: Any, **kwargs: Any) -> Any:
-        return await carry(part._bridge, method, part._itself, *args, **kwargs)  # noqa: SLF001
+    async def awaits(facade: Any, /, *args: Any, **kwargs: Any) -> Any:
+        return await run(facade._bridge, method, facade._itself, *args, **kwargs)  # noqa: SLF001
 
     return wraps(method)(awaits if bridge.is_async else blocks)
 
@@ -97,19 +95,19 @@ class Forwarded(Generic[P, R]):
 
         @overload
         def __get__(
-            self, part: _Awaited, owner: Any
+            self, facade: _Awaited, owner: Any
         ) -> Callable[P, Coroutine[Any, Any, R]]: ...
         @overload
-        def __get__(self, part: _Blocking, owner: Any) -> Callable[P, R]: ...
+        def __get__(self, facade: _Blocking, owner: Any) -> Callable[P, R]: ...
         @overload
         def __get__(
-            self, part: None, owner: type[_Awaited]
+            self, facade: None, owner: type[_Awaited]
         ) -> Callable[Concatenate[Any, P], Coroutine[Any, Any, R]]: ...
         @overload
         def __get__(
-            self, part: None, owner: type[_Blocking]
+            self, facade: None, owner: type[_Blocking]
         ) -> Callable[Concatenate[Any, P], R]: ...
-        def __get__(self, part: object, owner: Any) -> Any: ...
+        def __get__(self, facade: object, owner: Any) -> Any: ...
 
 
 @overload
@@ -119,5 +117,5 @@ def forwarded(
 @overload
 def forwarded(method: Callable[Concatenate[Any, P], R]) -> Forwarded[P, R]: ...
 def forwarded(method: Callable[..., Any]) -> Forwarded[..., Any]:
-    """Declare that both fronts have a method, plain or async, with its signature."""
+    """Declare a facade's method that runs `method`, plain or async, on the node."""
     return Forwarded(method)

@@ -1,4 +1,4 @@
-"""Claims and jobs in the node's thread, for code that runs in another."""
+"""What `aio` and `blocking` share for locks, semaphores and jobs."""
 
 from __future__ import annotations
 
@@ -22,12 +22,9 @@ L = TypeVar("L")
 
 
 class ClaimHandle:
-    """Takes and releases a claim; all methods run in the node's thread.
+    """Acquires and releases a lock in the node's thread, for another thread.
 
-    Args:
-        node: The node.
-        terms: What is asked for.
-        caller: The asyncio task or the thread of the block.
+    `caller` is the asyncio task or the thread that will hold the lock.
     """
 
     def __init__(self, node: ClusterNode, terms: Terms, caller: object) -> None:
@@ -56,7 +53,7 @@ class ClaimHandle:
 
 
 class LocksFacade(Generic[L]):
-    """The methods of a node that return locks; each front has its class of locks."""
+    """The methods of a node that return locks. A subclass names their class."""
 
     _bridge: Any
     _lock_class: Callable[[Any, Terms], L]

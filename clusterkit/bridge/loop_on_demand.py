@@ -1,7 +1,8 @@
-"""Lets a node in a trio run of clusterkit's own host actors on asyncio.
+"""Records which nodes may start an asyncio loop when an actor needs one.
 
-That is a node of `cluster-cli run` or of `clusterkit.blocking`. Until such an actor
-starts, the node has no asyncio loop, and imports nothing for one.
+These are the nodes of `cluster-cli run` and of `clusterkit.blocking`, whose trio run
+belongs to clusterkit. Until an `aio.GenServer` starts, such a node has no asyncio loop,
+and imports nothing for one.
 """
 
 from __future__ import annotations
@@ -33,9 +34,7 @@ def given_loop(runtime: Runtime) -> Any:
 def with_loop_on_demand(options: Mapping[str, Any], loop: Any = None) -> dict[str, Any]:
     """Return the options of `create_cluster` for a node that may start an asyncio loop.
 
-    Args:
-        options: Its other options.
-        loop: The `InnerLoop` to use, if what its actors need runs in one already.
+    Pass an `InnerLoop` as `loop` if resources of the actors already run in it.
     """
     given: Platform = options.get("platform") or Platform()
 

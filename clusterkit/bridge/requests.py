@@ -1,4 +1,4 @@
-"""What other threads ask of a node's thread, and how each request ends."""
+"""The requests that a bridge passes to a node: run a function, call or cast."""
 
 from __future__ import annotations
 
@@ -27,19 +27,18 @@ if TYPE_CHECKING:
 
 
 class Request:
-    """Something that another thread asks of the node's thread.
+    """A piece of work that another thread, or an asyncio task, hands to a node.
 
     It ends exactly once. All methods but `__init__` and `outcome` run in the node's
     thread, unless that has ended.
 
     Attributes:
-        tell: Called at the end, in the node's thread. Set it before the request is
-            posted.
+        on_done: Called at the end, in the node's thread. Set it before submitting.
         value: The result.
         error: The error, if there is no result.
         is_over: Whether it has ended.
         is_withdrawn: Whether its caller no longer waits. To withdraw a request, set
-            this and post it again.
+            this and submit it again.
     """
 
     __slots__ = ("_begun", "error", "is_over", "is_withdrawn", "tell", "value")
@@ -92,21 +91,17 @@ class Request:
                 # The object itself: its traceback then reads through both threads.
                 raise self.error
             finally:
-                self.error = None  # its traceback leads back here
+                self.error = None  # breaks the reference cycle through its traceback
         return self.value
 
 
 def withdrawn() -> ClusterError:
-    """Return what a request ends with that was stopped for its caller."""
+    """Return the error that ends a request whose caller has withdrawn it."""
     return Withdrawn("the caller has withdrawn this")
 
 
 class Ask(Request):
-    """Calls a function in the node's thread.
-
-    Args:
-        function: The function.
-    """
+    """Calls a function in the node's thread."""
 
     __slots__ = ("_function",)
 
@@ -120,11 +115,7 @@ class Ask(Request):
 
 
 class Task(Request):
-    """Runs an async function in a trio task, which has the caller's context variables.
-
-    Args:
-        function: The function.
-    """
+    """Runs an async function in a trio task, which has the caller's context variables."""
 
     __slots__ = ("_context", "_function", "_scope")
 
@@ -139,7 +130,7 @@ class Task(Request):
         self._scope = trio.CancelScope()
         try:
             self._context.run(nursery.start_soon, self._run, self._scope)
-        except RuntimeError:  # a nursery closes one step before its owner learns of it
+        except RuntimeError:  # a nursery closes just before its owner learns of it
             self.end(error=NodeDown(ENDED, "not sent"))
 
     async def _run(self, scope: trio.CancelScope) -> None:
@@ -204,7 +195,7 @@ class _Message(Task):
 
 
 class _PendingCall(Pending):
-    """A call of another thread, in its place among those that wait for an answer."""
+    """The entry of a `Call` in the runtime's table of pending calls."""
 
     __slots__ = ("request",)
 
@@ -217,16 +208,10 @@ class _PendingCall(Pending):
 
 
 class Call(_Message):
-    """Calls an actor.
+    """Calls an actor. It needs a trio task only to wait for room or to retry.
 
-    Args:
-        runtime: The node's.
-        target: The actor.
-        event: The event.
-        args: Copies of the arguments, or all of them encoded.
-        kwargs: Copies of the keyword arguments.
-        timeout: As for `Outbound.call`, and checked.
-        copier: Copies an answer that an actor of this node may still change.
+    The arguments must be copied or encoded already, and `timeout` must be checked.
+    `copier` copies a reply that an actor of this node could still change.
     """
 
     __slots__ = ("_copier", "_nursery", "_timeout")
@@ -264,12 +249,12 @@ class Call(_Message):
         return pending
 
     def answered(self, pending: Pending) -> None:
-        """End with what the call has ended with, unless it is to be sent again."""
+        """End the request with the call's reply or error, unless the call is retried."""
         if pending.error is not None:
             self._failed(pending.error)
             return
         self._envelope.end(None)
-        del self._envelope  # it leads back here, and would wait for the collector
+        del self._envelope  # breaks a reference cycle
         if pending.peer is not self._runtime.here:
             self.end(pending.value)  # nobody else has it
             return

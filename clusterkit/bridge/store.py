@@ -1,4 +1,4 @@
-"""The store and its tables as other threads see them. Each front adds the iterators."""
+"""The store and its tables for other threads. `aio` and `blocking` add the iterators."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ T = TypeVar("T")
 
 
 class StoreFacade(Part[B_co, Store]):
-    """What both fronts have of the store."""
+    """The methods of the store that `aio` and `blocking` share."""
 
     load = forwarded(Store.load)
     save = forwarded(Store.save)
@@ -30,7 +30,7 @@ class StoreFacade(Part[B_co, Store]):
 
 
 class TableFacade(Part[B_co, Table]):
-    """What both fronts have of a table.
+    """The methods of a table that `aio` and `blocking` share.
 
     The table is looked up at each use, so that one of `process_node` survives a fork.
     """

@@ -18,9 +18,8 @@ if TYPE_CHECKING:
 class StreamHandle:
     """Opens and uses a stream; its async methods run in the node's thread.
 
-    Args:
-        make: Returns the stream, not yet open.
-        copier: Copies what an actor of this node receives, or may still have.
+    `make` returns the stream, not yet open. `copier` copies the messages to and from an
+    actor of this node.
     """
 
     def __init__(self, make: Callable[[], OpenStream[Any]], copier: Copier) -> None:
@@ -57,7 +56,7 @@ class StreamHandle:
             await self._stream.__aexit__(None, None, None)
 
     def sending(self, message: Any) -> Callable[[], Awaitable[None]]:
-        """Return what sends a message as it is now; see `Stream.send`."""
+        """Copy a message now, and return a function that sends it; see `Stream.send`."""
         copier = self._copier
         own = copier.for_link if self._is_remote else copier.if_possible
         return partial(self.stream.send, own(message))
@@ -89,14 +88,14 @@ class StreamHandle:
         """Wait for the handler's value; see `OpenStream.result`."""
         return self._received(await self.stream.result())
 
-    # Their callers do not wait. So what is wrong is checked in the caller's thread.
+    # The callers of the next two may not wait, so errors are raised in their own thread.
 
     def ending(self) -> Callable[[], None]:
-        """Return what sends no more; see `Stream.end`."""
+        """Return a function that ends the sending; see `Stream.end`."""
         return self.stream.end
 
     def failing(self, error: Exception) -> Callable[[], None]:
-        """Return what sends no more because of an error; see `Stream.fail`."""
+        """Return a function that ends the sending with an error; see `Stream.fail`."""
         if not isinstance(error, Exception):
             raise TypeError(f"fail() needs an exception, not {error!r:.100}")
         return partial(self.stream.fail, error)

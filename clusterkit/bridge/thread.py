@@ -1,6 +1,6 @@
 """`NodeThread`: runs a node or client on trio in its own thread, and takes requests.
 
-The node keeps its time while other threads are busy: a web handler that holds its event
+The node stays responsive while other threads are busy. A web handler that blocks its event
 loop for seconds would otherwise make the other members declare the node dead.
 """
 
@@ -49,11 +49,9 @@ current: trio.lowlevel.RunVar[NodeThread | None] = trio.lowlevel.RunVar(
 
 
 class NodeThread:
-    """The thread of one node, or of one client, which is meant by "node" here, too.
+    """The thread of one node or client. In this class, "node" means either.
 
-    Args:
-        create: Returns the context manager of the node.
-        config: The node's config, None for the default one.
+    `create` returns the node's context manager. A `config` of None means the default.
 
     Attributes:
         node: The `ClusterNode` or `ClusterClient`, from its start on.
@@ -77,7 +75,7 @@ class NodeThread:
         self._create = create
         self.config = config or Config()
         self._pid = os.getpid()
-        self._posted: deque[Request] = deque()
+        self._queue: deque[Request] = deque()
         self._is_awake = False
         self._token: trio.lowlevel.TrioToken | None = None
         self._end = trio.Event()
@@ -97,13 +95,13 @@ class NodeThread:
 
     @property
     def nursery(self) -> trio.Nursery:
-        """Has the tasks of requests, until the node's end."""
+        """The nursery for the tasks of requests. It is cancelled when the node ends."""
         return self._nursery
 
     @property
     def backlog(self) -> int:
-        """Requests that are posted and not yet taken."""
-        return len(self._posted)
+        """The number of requests that are submitted and not yet taken."""
+        return len(self._queue)
 
     @property
     def is_copy(self) -> bool:
@@ -125,7 +123,7 @@ class NodeThread:
             atexit.unregister(self.close)
 
     def _launch(self) -> None:
-        """Let `_live` run, and `_finish` after it."""
+        """Arrange for `_main` to run, and `_finish` after it."""
         # A daemon, since Python would otherwise wait for it before `atexit` ends it.
         self._thread = threading.Thread(
             target=self._run, name="clusterkit", daemon=True
@@ -133,14 +131,14 @@ class NodeThread:
         self._thread.start()
 
     def post(self, request: Request) -> None:
-        """Let the node's thread take a request, or take it again if it is withdrawn.
+        """Queue a request for the node's thread; a withdrawn one is queued again.
 
         Raises:
             ClusterError: This process was forked since the node was created.
         """
         if self.is_copy:
             raise ClusterError(FORKED)
-        self._posted.append(request)
+        self._queue.append(request)
         if not self._is_awake:  # one wake-up for all requests that are waiting
             self._is_awake = True
             self._wake()
@@ -153,23 +151,23 @@ class NodeThread:
         self.post(request)
 
     def _wake(self) -> None:
-        if self._token is not None:  # else the thread looks when it starts
-            # After trio's end `post` or `_run` refuses what was posted.
+        if self._token is not None:  # else the thread reads the queue when it starts
+            # After trio's end `submit` or `_run` refuses the queued requests.
             with suppress(trio.RunFinishedError):
                 self._token.run_sync_soon(self._take_all)
 
     def _take_all(self) -> None:
-        self._is_awake = False  # first: what is posted from now on wakes it again
+        self._is_awake = False  # reset first, so that a later request wakes it again
         if self.is_over:
             self._refuse_all()
             return
-        while self._posted:
-            self._posted.popleft().take_turn(self._nursery)
+        while self._queue:
+            self._queue.popleft().take_turn(self._nursery)
 
     def _refuse_all(self) -> None:
         while True:
             try:
-                request = self._posted.popleft()
+                request = self._queue.popleft()
             except IndexError:  # another thread may have taken the last one
                 return
             request.end(error=self.down())
@@ -192,15 +190,15 @@ class NodeThread:
             self._start_scope.cancel()
 
     def close(self) -> None:
-        """End the node and wait for that, but for no longer than `patience`."""
+        """End the node and wait for that, for `end_timeout` at most."""
         if self.is_copy or self.is_over:
             return
         self.leave()
         if not self._join():
-            self.log_held()
+            self.log_not_ended()
 
     def _join(self) -> bool:
-        """Wait for the end, for `patience` at most; return whether it has come."""
+        """Wait up to `end_timeout` for the end; return whether it has come."""
         if self._thread is not None:
             self._thread.join(self.patience)
         return self._thread is None or not self._thread.is_alive()
@@ -212,8 +210,8 @@ class NodeThread:
         for_tasks = self.runtime.registry.longest_grace if has_started else 0.0
         return min(for_tasks + self.config.drain_timeout + GRACE, threading.TIMEOUT_MAX)
 
-    def log_held(self) -> None:
-        """Log that the node's end was not waited for any longer."""
+    def log_not_ended(self) -> None:
+        """Log that the node has not ended within `end_timeout`."""
         fields = {
             "seconds": f"{self.patience:g}",
             "remedy": "a handler holds its thread",
@@ -222,7 +220,7 @@ class NodeThread:
 
     def _run(self) -> None:
         try:
-            trio.run(self._live)
+            trio.run(self._main)
         except BaseException as error:  # noqa: BLE001 - the program gets it
             self.cause = error
         self._finish()
@@ -240,7 +238,7 @@ class NodeThread:
         self.is_over = True
         self._refuse_all()
 
-    async def _live(self) -> None:
+    async def _main(self) -> None:
         current.set(self)
         try:
             with collapsed_groups():

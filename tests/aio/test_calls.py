@@ -314,7 +314,7 @@ async def test_each_call_keeps_its_timeout_while_the_nodes_thread_is_held(monkey
             assert not held.done()
             gate.__exit__()
             await held
-            assert not node._bridge.mail().deadlines
+            assert not node._bridge.callbacks().deadlines
 
 
 @on_asyncio

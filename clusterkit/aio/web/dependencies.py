@@ -1,4 +1,4 @@
-"""`entity` and `idempotent`: from a request to a reference."""
+"""`entity` and `idempotent`: FastAPI dependencies that give a view an entity reference."""
 
 from __future__ import annotations
 

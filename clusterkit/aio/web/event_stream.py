@@ -1,8 +1,8 @@
 """`EventStream`: a feed as server-sent events.
 
-It does not use sse-starlette. That library sends its headers before it reads its source,
-writes each event by itself, and patches uvicorn when it is imported. What is left of the
-format for one line of JSON is `_frame`.
+It does not use sse-starlette. That library sends its headers before it reads its
+source, writes each event separately, and patches uvicorn when it is imported. Each
+event here is one line of JSON, so `_frame` is all that the format needs.
 """
 
 from __future__ import annotations
@@ -35,9 +35,9 @@ PING: Final = 15.0
 """Seconds of silence before a comment is sent, so that proxies keep the connection."""
 
 BATCH: Final = 64 * 1024
-"""Bytes from which a write takes no further event."""
+"""Events are added to one write until it has this many bytes."""
 
-FAREWELL: Final = 1.0
+LAST_WRITE_TIMEOUT: Final = 1.0
 """Seconds for the last write, which a shutdown has to wait for."""
 
 _RETRY: Final = b"retry: 1000\n\n"
@@ -66,7 +66,7 @@ class EventStream(Response):
     after a second.
 
     After 15 seconds of silence it sends a comment, so that proxies keep the connection. The
-    stream ends when the browser goes, and when uvicorn or Hypercorn begins to shut down. A
+    stream ends if the browser leaves, and when uvicorn or Hypercorn begins to shut down. A
     browser that reads nothing for 30 seconds is dropped, and logged as `browser_stalled`.
 
     Args:
@@ -107,7 +107,7 @@ class EventStream(Response):
         async with AsyncExitStack() as stack:
             shutdown = stack.enter_context(server_shutdown())
             updates = await self._subscribe(connection, stack)
-            with suppress(OSError):  # as which ASGI reports that the browser has gone
+            with suppress(OSError):  # ASGI raises it when the browser disconnects
                 await send({"type": "http.response.start", **start})
                 if scope["method"] != "HEAD":
                     await writer.write(_RETRY)
@@ -149,7 +149,7 @@ class _Writer:
         receive: Receive,
         shutdown: asyncio.Future[None],
     ) -> None:
-        """Write updates until they end, the browser goes, or the server shuts down."""
+        """Write updates until they end, the browser leaves, or the server shuts down."""
         pump = asyncio.create_task(self._pump(updates))
         tasks = [pump, asyncio.create_task(_disconnect(receive))]
         try:
@@ -179,11 +179,11 @@ class _Writer:
                     update = updates.next_nowait() if len(batch) < BATCH else None
             except EncodeError as error:
                 messages.log_unsent(self._connection, error)
-                # With its last id the browser would come back to the same update.
+                # Reset the browser's last id, or it would reconnect to the same update.
                 await self.write(bytes(batch) + _FORGET_ID)
                 return
             await self.write(bytes(batch))
-            await asyncio.sleep(0)  # neither of the two has to let other tasks run
+            await asyncio.sleep(0)  # yield, since reading and writing may not
 
     async def write(self, data: bytes) -> None:
         """Write a part of the body; raise `TimeoutError` if the browser stalls."""
@@ -200,7 +200,7 @@ class _Writer:
         """End the body. If a write is unfinished, the server closes the connection."""
         if not self._is_writing:
             with suppress(OSError):  # the browser has gone or stalls
-                async with asyncio.timeout(FAREWELL):
+                async with asyncio.timeout(LAST_WRITE_TIMEOUT):
                     await self._send(_body(b"", more=False))
 
 
@@ -214,6 +214,6 @@ def _body(data: bytes, *, more: bool) -> Message:
 
 
 async def _disconnect(receive: Receive) -> None:
-    """Return when the browser has gone."""
+    """Return when the browser has disconnected."""
     while (await receive())["type"] != "http.disconnect":
         pass

@@ -1,4 +1,4 @@
-"""What both transports share: the subscription, and one line of JSON for each update."""
+"""What server-sent events and WebSockets share: subscribing, and updates as JSON."""
 
 from __future__ import annotations
 
@@ -42,11 +42,11 @@ async def subscription(
     since: str | None,
     who: str | None,
 ) -> Subscription[Any]:
-    """Return a subscription that is not open yet; refuse a name that is not valid."""
+    """Return a subscription that is not open yet; answer an invalid `who` with 422."""
     try:
         return ref.subscribe(feed, since=since, who=who)
     except ConfigError as error:
-        if isinstance(who, str) and isinstance(since, str | None):  # a user's text
+        if isinstance(who, str) and isinstance(since, str | None):  # a user's input
             await refuse(connection, str(error))
         raise
 
@@ -80,7 +80,7 @@ def json_of(update: Update[Any]) -> bytes:
 
 
 def _plain(value: object) -> object:
-    """Return plain data for what pydantic does not know."""
+    """Convert a value that pydantic cannot serialize to plain data."""
     if isinstance(value, ActorRef):
         return value.name
     if arrays.is_numpy(value):
@@ -93,16 +93,16 @@ def _plain(value: object) -> object:
 
 
 def shared(make: Callable[[Update[Any]], T]) -> Callable[[Update[Any]], T]:
-    """Let a function run once for each update, however many browsers get it."""
+    """Cache a function's result for each update, since many browsers get the same one."""
     made: WeakKeyDictionary[Update[Any], T] = WeakKeyDictionary()
 
     @wraps(make)
-    def once(update: Update[Any]) -> T:
+    def cached(update: Update[Any]) -> T:
         if (result := made.get(update)) is None:
             result = made[update] = make(update)
         return result
 
-    return once
+    return cached
 
 
 def log_stall(connection: HTTPConnection) -> None:
@@ -111,6 +111,6 @@ def log_stall(connection: HTTPConnection) -> None:
 
 
 def log_unsent(connection: HTTPConnection, error: EncodeError) -> None:
-    """Log that an update has no JSON."""
+    """Log that an update cannot be written as JSON."""
     path = connection.scope["path"]
     log(logger, logging.ERROR, "event_not_json", error, path=path, error=error)

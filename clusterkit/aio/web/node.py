@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any, ParamSpec, Protocol, overload
 
 from clusterkit.aio.creation import create_client, create_cluster
-from clusterkit.aio.lifespan import arrived
+from clusterkit.aio.lifespan import when_connected
 from clusterkit.aio.web.shutdown import server_shutdown
 
 if TYPE_CHECKING:
@@ -59,10 +59,11 @@ def _made_with(client: Callable[C, Any], node: Callable[N, Any]) -> _Lifespans[C
 
         @asynccontextmanager
         async def run(_: object) -> AsyncIterator[dict[str, Any]]:
-            async with arrived(create(*args, **options)) as front:
-                # So that a stream that begins after the signal ends, too.
+            async with when_connected(create(*args, **options)) as facade:
+                # Listen from the start, so that a stream that begins after the shutdown
+                # signal also ends.
                 with server_shutdown():
-                    yield {"node": front}
+                    yield {"node": facade}
 
         return run
 

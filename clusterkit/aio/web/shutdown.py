@@ -1,7 +1,8 @@
-"""Notices that the server begins to shut down.
+"""Notices that the web server begins to shut down.
 
-ASGI tells an application only after the last response has ended, and a stream of events
-does not end by itself. So this module listens to what the server listens to.
+ASGI reports a shutdown only after the last response has ended, but an event stream
+never ends by itself. So this module watches the same triggers as the server: SIGTERM,
+SIGINT, and the shutdown event of a Hypercorn worker.
 """
 
 from __future__ import annotations
@@ -17,27 +18,27 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
 POLL: Final = 0.2
-"""Seconds between two looks at the event of Hypercorn."""
+"""Seconds between two polls of Hypercorn's shutdown event."""
 
-_of_loops: dict[asyncio.AbstractEventLoop, _Listener] = {}
+_by_loop: dict[asyncio.AbstractEventLoop, _Listener] = {}
 
 
 @contextmanager
 def server_shutdown() -> Iterator[asyncio.Future[None]]:
     """Yield a future that is done when the shutdown has begun. Do not cancel it."""
     loop = asyncio.get_running_loop()
-    listener = _of_loops.get(loop) or _of_loops.setdefault(loop, _Listener(loop))
+    listener = _by_loop.get(loop) or _by_loop.setdefault(loop, _Listener(loop))
     listener.users += 1
     try:
         yield listener.begun
     finally:
         listener.users -= 1
         if not listener.users:
-            _of_loops.pop(loop).close()
+            _by_loop.pop(loop).close()
 
 
 class _Listener:
-    """Listens for all streams of one loop."""
+    """Watches for the shutdown on behalf of all streams of one loop."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.users = 0
@@ -47,7 +48,7 @@ class _Listener:
         self._timer: asyncio.TimerHandle | None = None
         if threading.current_thread() is threading.main_thread():
             for number in (signal.SIGTERM, signal.SIGINT):
-                # Otherwise the signal is ignored, or ends the process at once.
+                # Without a handler the signal is ignored, or ends the process at once.
                 if callable(theirs := signal.getsignal(number)):
                     self._handlers[number] = _Chained(self._on_signal, theirs)
                     signal.signal(number, self._handlers[number])
@@ -57,7 +58,7 @@ class _Listener:
             self._poll(event)
 
     def close(self) -> None:
-        """Give the signals back, unless other code has taken them since."""
+        """Restore the signal handlers, unless other code has replaced them since."""
         for number, handler in self._handlers.items():
             theirs = handler.theirs
             if signal.getsignal(number) is handler:
@@ -81,11 +82,11 @@ class _Listener:
 
 
 class _Chained:
-    """A signal handler that stands in front of the server's."""
+    """A signal handler that calls our callback, and then the server's handler."""
 
     def __init__(self, ours: Callable[[], None], theirs: Callable[..., Any]) -> None:
         self._ours, self.theirs = ours, theirs
-        # sse-starlette finds uvicorn's server there, to end its own streams.
+        # sse-starlette finds uvicorn's server in this attribute, to end its own streams.
         self.__self__ = getattr(theirs, "__self__", None)
 
     def __call__(self, *arguments: object) -> None:

@@ -1,6 +1,6 @@
 """`ERRORS`: the errors of a call as HTTP statuses.
 
-A browser reads the text of a `Rejected`, which was written for the caller. The text of
+The browser gets the text of a `Rejected`, which was written for the caller. The text of
 any other error names nodes, addresses or tables, and only goes to the log.
 """
 
@@ -23,12 +23,12 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.bridge")
 
 CONFLICT: Final = 409
-INVALID: Final = 422  # with which FastAPI refuses a parameter
+INVALID: Final = 422  # FastAPI's status for an invalid parameter
 NO_EFFECT: Final = 503
 MAY_HAVE_EFFECT: Final = 504
 
 CLOSE_CODES: Final = 4000
-"""A WebSocket is closed with this plus the status. RFC 6455 leaves that range to us."""
+"""A WebSocket's close code is this plus the HTTP status, in RFC 6455's private range."""
 
 _STATUSES: Final[dict[type[ClusterError], int]] = {
     Rejected: CONFLICT,
@@ -82,7 +82,7 @@ def log_failure(connection: HTTPConnection, error: BaseException) -> None:
 
 
 async def refuse(connection: HTTPConnection, detail: str) -> NoReturn:
-    """Raise what answers a value of the request that is not valid."""
+    """Reject invalid input with the status 422, or with the close code 4422."""
     if not isinstance(connection, WebSocket):
         raise HTTPException(INVALID, detail) from None
     await _accept(connection)
@@ -110,7 +110,7 @@ async def _respond(connection: HTTPConnection, error: ClusterError) -> Any:
 
 
 async def _accept(socket: WebSocket) -> None:
-    """Prepare to close with a status, since a page cannot read that of a refused handshake."""
+    """Accept a WebSocket before closing it: a page cannot see why a handshake failed."""
     if socket.application_state is WebSocketState.CONNECTING:
         await socket.accept()
 

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 S = TypeVar("S", bound="GenServer")
 
 LINGER: Final = 5.0
-"""Seconds that the block may go on after the events have ended."""
+"""Seconds for which the body of `send_events` may continue after the events have ended."""
 
 # Close codes, from the registry of RFC 6455.
 NORMAL: Final = 1000
@@ -53,7 +53,7 @@ async def send_events(
                 await chat.call(Chat.ask, text)
 
     Each message is text, with the JSON of an `EventStream`. The block has to read from
-    the socket, since only that tells when the browser goes. The socket is closed at the
+    the socket, since only a read notices a disconnect. The socket is closed at the
     end of the block, when the browser reads nothing for 30 seconds, and when the server
     begins to shut down. The close code tells the page what to do:
 
@@ -78,7 +78,7 @@ async def send_events(
 
     Cancellation:
         A block that still runs five seconds after the events have ended is cancelled.
-        The program goes on behind it.
+        The program continues after the block.
     """
     updates = await messages.subscription(socket, ref, feed, since, who)
     with server_shutdown() as shutdown:
@@ -99,7 +99,7 @@ async def send_events(
 
 
 class _Sender:
-    """Sends updates beside the block."""
+    """Sends updates in a background task while the body of `send_events` runs."""
 
     def __init__(self, socket: WebSocket) -> None:
         self._socket = socket
@@ -112,7 +112,7 @@ class _Sender:
         shutdown: asyncio.Future[None],
         block: asyncio.Timeout,
     ) -> AsyncIterator[None]:
-        """Send during the block, and limit its time when the sending has ended."""
+        """Send while the block runs. When sending ends, give it `LINGER` more seconds."""
         pump = asyncio.create_task(self._pump(updates))
 
         async def finish() -> None:
@@ -141,7 +141,7 @@ class _Sender:
                 message = {"type": "websocket.send", "text": _text(update)}
                 if not await self._send(message, messages.STALL):
                     return TRY_AGAIN
-                await asyncio.sleep(0)  # neither of the two has to let other tasks run
+                await asyncio.sleep(0)  # yield, since reading and sending may not
         except EncodeError as error:
             messages.log_unsent(self._socket, error)
             return INTERNAL_ERROR
@@ -151,7 +151,7 @@ class _Sender:
         return RESTART
 
     async def close(self, code: int) -> None:
-        """Close the socket, unless that was tried."""
+        """Close the socket, unless that was already tried."""
         if not self._has_closed:
             self._has_closed = True
             with suppress(TimeoutError):  # the server closes it after the view
