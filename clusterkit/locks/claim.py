@@ -148,24 +148,23 @@ class Claim:
 
     async def _ask(self, released: Sequence[Owner]) -> bool:
         """Renew the claim, or join the queue if it has none; return if it is granted."""
-        options, transact, position = self.options, self._database.transact, None
+        options, transact, place = self.options, self._database.transact, None
         self._may_have_row = True
         if self._ticket:
             self._asked = trio.current_time()
-            position = await transact(
+            place = await transact(
                 partial(queue_sql.advance, options, self.owner, self._ticket)
             )
-        if position is None:
+        if place is None:
             self._ticket, self._asked = 0, trio.current_time()
-            position = await transact(
-                partial(queue_sql.join, options, self.owner, released)
-            )
-        self._ticket = position.ticket
-        if position.clock_went_back:
+            join = partial(queue_sql.join, options, self.owner, released)
+            place = await transact(join)
+        self._ticket = place.ticket
+        if place.clock_went_back:
             log(logger, logging.WARNING, "lock_clock_went_back", lock=options.key)
-        if position.other_size:
-            raise queue_sql.size_differs(options, position.other_size)
-        return position.is_granted
+        if place.other_size:
+            raise queue_sql.size_differs(options, place.other_size)
+        return place.is_granted
 
     async def _wait(self) -> None:
         """Read the queue until the claim seems to fit, or has to be renewed."""
@@ -183,10 +182,8 @@ class Claim:
             [(ahead, expiry_us)] = await self._database.read(
                 queue_sql.LIVING_AHEAD, name=options.key, ticket=self._ticket
             )
-            before, places = (
-                places,
-                (ahead + options.weight - options.size) / options.weight,
-            )
+            before = places
+            places = (ahead + options.weight - options.size) / options.weight
             if places <= 0:
                 return
             now = trio.current_time()
@@ -204,8 +201,8 @@ class Claim:
 
         This goes on after the lease is over, because a block may take long to end.
         """
-        position = queue_sql.QueuePosition(self._ticket, is_granted=True)
-        work = partial(queue_sql.renew, self.options, self.owner, position)
+        place = queue_sql.QueuePlace(self._ticket, is_granted=True)
+        work = partial(queue_sql.renew, self.options, self.owner, place)
         # Less than the lease, so that a connection that hangs leaves time for another.
         timeout = min(self._interval, self._database.timeout)
         due, is_failing = self._asked + self._interval, False

@@ -18,13 +18,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from clusterkit.errors import (
-    ClusterError,
-    JobFailed,
-    LockLost,
-    Stale,
-    StoreError,
-)
+from clusterkit.errors import ClusterError, JobFailed, LockLost, Stale, StoreError
 from clusterkit.frozen import frozen
 from clusterkit.locks.grant import JobRun, lease_of
 from clusterkit.locks.job_progress import Progress
@@ -61,7 +55,7 @@ _NOW: Final = "select {wall}"
 class JobOptions:
     """The checked arguments of `ClusterNode.once`, and `Config.stuck_after`."""
 
-    lock_options: Terms
+    lock: Terms
     schedule: Schedule
     attempts: int
     time_limit: float | None
@@ -72,7 +66,7 @@ class JobRunner:
     """Runs a job on this node whenever it is due and no other node has done it.
 
     Attributes:
-        lock_options: The job's lock.
+        lock: The job's lock.
         stopped: Why this node begins no more runs; "" while it does.
         over: Set when `run` has ended.
         task: The trio task of `run`.
@@ -86,21 +80,19 @@ class JobRunner:
         options: JobOptions,
         is_online: Callable[[], bool],
     ) -> None:
-        self.lock_options = lock_options = options.lock_options
+        self.lock = lock = options.lock
         self.stopped = ""
         self.over = trio.Event()
         self.task: trio.lowlevel.Task | None = None
         self._store = store
         self._database = store.database()
-        self._lock = Lock(locks, lock_options)
+        self._mutex = Lock(locks, lock)
         self._work = work
         self._options = options
         self._is_online = is_online
         self._schedule = schedule = options.schedule
-        self._timetable = Timetable(store, lock_options, schedule)
-        self._row = JobRow(
-            store, REPEATED if schedule else ONCE, lock_options, Progress
-        )
+        self._timetable = Timetable(store, lock, schedule)
+        self._row = JobRow(store, REPEATED if schedule else ONCE, lock, Progress)
         self._created = trio.current_time()
         self._scope = trio.CancelScope()
         self._lease: Lease | None = None
@@ -117,7 +109,7 @@ class JobRunner:
         self._database.add_clock_user(self)
 
     def __repr__(self) -> str:
-        return f"<JobRunner of {self.lock_options} {self._seen}>"
+        return f"<JobRunner of {self.lock} {self._seen}>"
 
     @property
     def is_stuck(self) -> bool:
@@ -166,12 +158,10 @@ class JobRunner:
         await trio.lowlevel.checkpoint()
         while self._seen is None or self._outcomes == before:
             if self.over.is_set():
-                raise JobFailed(
-                    f"{self.lock_options} no longer runs here: {self.stopped}"
-                )
+                raise JobFailed(f"{self.lock} no longer runs here: {self.stopped}")
             await self._changed.park()
         if self._seen.error:
-            raise JobFailed(f"{self.lock_options} was given up: {self._seen.error}")
+            raise JobFailed(f"{self.lock} was given up: {self._seen.error}")
 
     def until_due(self, transaction: Transaction) -> float:
         """Return the seconds until this node begins a run; see `ClockUser`."""
@@ -223,7 +213,7 @@ class JobRunner:
         return (progress.next_time(self._schedule, self._timetable.since) - now) / 1e6
 
     async def _attempt_under_lock(self) -> None:
-        async with self._lock as grant:
+        async with self._mutex as grant:
             progress, now = await self._read()
             if self._seconds_until_due(progress, now) > 0:
                 return
@@ -273,13 +263,11 @@ class JobRunner:
         """Return how many attempts of an open run do not count."""
         if not (progress.is_open and progress.attempt and self._options.attempts > 1):
             return 0
-        saved = await JobRow(
-            self._store, HANDOVERS, self.lock_options, Handovers
-        ).load()
+        saved = await JobRow(self._store, HANDOVERS, self.lock, Handovers).load()
         return saved.count if saved and saved.due == progress.due else 0
 
     async def _hand_over(self, handovers: Handovers, done: trio.Event) -> None:
-        row = JobRow(self._store, HANDOVERS, self.lock_options, Handovers)
+        row = JobRow(self._store, HANDOVERS, self.lock, Handovers)
 
         async def save() -> None:
             await row.load()
@@ -295,19 +283,13 @@ class JobRunner:
     async def _call(self, progress: Progress, lease: Lease) -> str:
         """Run the task; return its error as text, or "" if it has none."""
         due = as_datetime(progress.due, self._schedule.zone if self._schedule else UTC)
-        name, attempt, missed = (
-            self.lock_options.name,
-            progress.attempt,
-            progress.missed,
-        )
+        name, attempt, missed = (self.lock.name, progress.attempt, progress.missed)
         fields = {"job": name, "due": due.isoformat(), "attempt": attempt}
         if missed and attempt == 1:
             log(logger, logging.WARNING, "job_missed", job=name, runs=missed)
         log(logger, logging.INFO, "job_started", **fields)
         options = self._options
-        self._watchdog = RunWatchdog(
-            self.lock_options, options.time_limit, options.stuck_after
-        )
+        self._watchdog = RunWatchdog(self.lock, options.time_limit, options.stuck_after)
         try:
             with self._watchdog.over(self._database):
                 result = self._work(JobRun(lease, due, missed, attempt, self._watchdog))
@@ -327,13 +309,7 @@ class JobRunner:
         return ""
 
     def _give_up(self, progress: Progress, error: str) -> Progress:
-        log(
-            logger,
-            logging.ERROR,
-            "job_given_up",
-            job=self.lock_options.name,
-            error=error,
-        )
+        log(logger, logging.ERROR, "job_given_up", job=self.lock.name, error=error)
         return progress.given_up(error)
 
     async def _save_with_retries(self, save: Callable[[], Awaitable[None]]) -> None:
@@ -386,7 +362,7 @@ class JobRunner:
 
     def _log_delay(self, cause: str, error: object) -> None:
         if (more := self._throttle.due(cause)) is not None:
-            name = self.lock_options.name
+            name = self.lock.name
             log(logger, logging.WARNING, "job_delayed", job=name, error=error, **more)
 
 

@@ -36,7 +36,7 @@ class Job:
         self._runner = runner
 
     def __repr__(self) -> str:
-        return f"<Job {self._runner.lock_options.name!r}: {self._runner.stopped or 'active'}>"
+        return f"<Job {self._runner.lock.name!r}: {self._runner.stopped or 'active'}>"
 
     def cancel(self) -> None:
         """Take this node out of the job, and cancel its run. Other nodes go on."""
@@ -94,10 +94,7 @@ class Jobs:
     ) -> Job:
         """Take part in a job; see `ClusterNode.once`."""
         database = self._store.database()
-        lock_options, schedule = (
-            job_lock_options(name, ttl, inf),
-            parse_schedule(every, zone),
-        )
+        lock, schedule = (job_lock_options(name, ttl, inf), parse_schedule(every, zone))
         limit = check_time_limit(time_limit)
         check_task(task)
         if type(attempts) is not int or attempts < 1:
@@ -105,15 +102,10 @@ class Jobs:
                 f"attempts must be an integer of at least 1, not {attempts!r:.100}"
             )
         if self._is_stopped or database.is_closed:
-            raise NodeDown(f"{lock_options} was not started: {_ENDING}", "not sent")
-        if any(
-            r.lock_options.key == lock_options.key and not r.stopped
-            for r in self._runners
-        ):
-            raise ConfigError(
-                f"this node has {lock_options} already; cancel that one first"
-            )
-        options = JobOptions(lock_options, schedule, attempts, limit, self._stuck_after)
+            raise NodeDown(f"{lock} was not started: {_ENDING}", "not sent")
+        if any(r.lock.key == lock.key and not r.stopped for r in self._runners):
+            raise ConfigError(f"this node has {lock} already; cancel that one first")
+        options = JobOptions(lock, schedule, attempts, limit, self._stuck_after)
         runner = JobRunner(self._store, self._locks, task, options, self._is_online)
         self._runners[runner] = None
         database.spawn_awaited(self._run, runner)
@@ -121,16 +113,14 @@ class Jobs:
 
     def among(self, names: Container[str], *, wake: bool) -> list[str]:
         """Return the names whose job this node takes part in; `wake` their runners."""
-        found = [
-            r for r in self._runners if r.lock_options.name in names and not r.stopped
-        ]
+        found = [r for r in self._runners if r.lock.name in names and not r.stopped]
         for runner in found if wake else ():
             runner.wake()
-        return [runner.lock_options.name for runner in found]
+        return [runner.lock.name for runner in found]
 
     def stuck(self) -> set[str]:
         """Return the names of the jobs whose run is stuck on this node."""
-        return {runner.lock_options.name for runner in self._runners if runner.is_stuck}
+        return {runner.lock.name for runner in self._runners if runner.is_stuck}
 
     def stop(self) -> bool:
         """Begin no more runs; return whether there are jobs to `finish`."""

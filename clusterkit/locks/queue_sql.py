@@ -56,7 +56,7 @@ where name = :name and not {dead} order by ticket"""
 """The living claims of a lock, in order."""
 
 
-class QueuePosition(NamedTuple):
+class QueuePlace(NamedTuple):
     """A claim's position in the queue.
 
     Attributes:
@@ -74,7 +74,7 @@ class QueuePosition(NamedTuple):
 
 def join(
     options: Terms, owner: Owner, released: Sequence[Owner], transaction: Transaction
-) -> QueuePosition:
+) -> QueuePlace:
     """Add a claim to the queue; with a timeout of 0, only if it is granted.
 
     It first deletes the claims of the `released` owners, whose own releases may still
@@ -92,31 +92,30 @@ def join(
     if size not in (accepted := {options.size, shown}):
         sizes = {parse_owner(o).size or size for (o,) in execute(_OWNERS, name=name)}
         if others := sizes - accepted:
-            return _behind(options, ticket, transaction)._replace(
-                other_size=max(others)
-            )
+            place = _behind(options, ticket, transaction)
+            return place._replace(other_size=max(others))
         execute(_RESIZE, name=name, size=shown)
-    position = _position(options, ticket, transaction)
-    if position.is_granted or options.timeout:
-        execute(_INSERT, weight=options.weight, **_row(options, owner, position))
-    return position
+    place = _place(options, ticket, transaction)
+    if place.is_granted or options.timeout:
+        execute(_INSERT, weight=options.weight, **_row(options, owner, place))
+    return place
 
 
 def advance(
     options: Terms, owner: Owner, ticket: int, transaction: Transaction
-) -> QueuePosition | None:
+) -> QueuePlace | None:
     """Remove expired claims, and renew or grant a waiting one; None if it has expired."""
     # In this order, or two expired waiters would each hold the row that the other needs.
     transaction.execute(_DELETE_DEAD, name=options.key)
-    position = _position(options, ticket, transaction)
-    return position if renew(options, owner, position, transaction) else None
+    place = _place(options, ticket, transaction)
+    return place if renew(options, owner, place, transaction) else None
 
 
 def renew(
-    options: Terms, owner: Owner, position: QueuePosition, transaction: Transaction
+    options: Terms, owner: Owner, place: QueuePlace, transaction: Transaction
 ) -> bool:
     """Give a claim its whole lease again; return whether it is still there."""
-    row = _row(options, owner, position)
+    row = _row(options, owner, place)
     return bool(transaction.execute(_RENEW, **row, **_texts(owner)))
 
 
@@ -138,27 +137,25 @@ def size_differs(options: Terms, size: int) -> SizeDiffers:
     )
 
 
-def _position(options: Terms, ticket: int, transaction: Transaction) -> QueuePosition:
+def _place(options: Terms, ticket: int, transaction: Transaction) -> QueuePlace:
     [(ahead,)] = transaction.execute(_AHEAD, name=options.key, ticket=ticket)
     if ahead + options.weight <= options.size:
-        return QueuePosition(ticket, is_granted=True)
+        return QueuePlace(ticket, is_granted=True)
     return _behind(options, ticket, transaction)
 
 
-def _behind(options: Terms, ticket: int, transaction: Transaction) -> QueuePosition:
+def _behind(options: Terms, ticket: int, transaction: Transaction) -> QueuePlace:
     """Return a position that is not granted, and make sure earlier claims can expire."""
     shortened = transaction.execute(_SHORTEN, name=options.key)
-    return QueuePosition(ticket, is_granted=False, clock_went_back=bool(shortened))
+    return QueuePlace(ticket, is_granted=False, clock_went_back=bool(shortened))
 
 
-def _row(options: Terms, owner: Owner, position: QueuePosition) -> dict[str, object]:
+def _row(options: Terms, owner: Owner, place: QueuePlace) -> dict[str, object]:
     return {
         "name": options.key,
-        "ticket": position.ticket,
-        "owner": owner.text(is_waiting=not position.is_granted),
-        "ttl": round(
-            (options.ttl if position.is_granted else options.waiter_ttl) * 1e6
-        ),
+        "ticket": place.ticket,
+        "owner": owner.text(is_waiting=not place.is_granted),
+        "ttl": round((options.ttl if place.is_granted else options.waiter_ttl) * 1e6),
     }
 
 

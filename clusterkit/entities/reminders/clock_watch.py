@@ -98,9 +98,7 @@ class ClockWatch:
             if not ids:
                 continue
             change = partial(corrected, latest)
-            await self._change_all(
-                [sql.Request(reminder_id, change) for reminder_id in ids]
-            )
+            await self._change_all([sql.Request(id_, change) for id_ in ids])
             log(
                 logger,
                 logging.WARNING,

@@ -53,9 +53,7 @@ class ReminderDelivery:
         self._is_cancelled = False
 
     def __repr__(self) -> str:
-        return (
-            f"<ReminderDelivery of {self.reminder.name!r} to {self._activation.name}>"
-        )
+        return f"<ReminderDelivery  {self.reminder.name!r} to {self._activation.name}>"
 
     @classmethod
     async def begin(
@@ -148,9 +146,9 @@ async def _change(
         The result, and whether the entity is stale for certain. The other version may
         also be that of its own save, if one was under way.
     """
-    stored, reminder_id = activation.stored, (activation.key, name)
+    stored, id_ = activation.stored, (activation.key, name)
     if stored is None or not checks:
-        return await table.change(reminder_id, change), False
+        return await table.change(id_, change), False
     saves = stored.saves
-    result = await table.change(reminder_id, change, stored.version)
+    result = await table.change(id_, change, stored.version)
     return result, not (result.is_done or stored.is_saving or stored.saves != saves)

@@ -107,9 +107,7 @@ class Reminders:
         self._host = host
         self._tables: dict[str, ReminderTable] = {}
         self._schedulers: list[Scheduler] = []
-        self._deliveries: dict[
-            str, ReminderDelivery
-        ] = {}  # by entity, while its hook runs
+        self._deliveries: dict[str, ReminderDelivery] = {}  # by entity, during its hook
         self._unsaved = UnsavedReminders()
         self._warned = set[str]()
 
@@ -261,9 +259,7 @@ def name_in(args: list[Any]) -> str:
 
 def listed(found: Mapping[str, Schedule | None], now: int) -> tuple[Reminder, ...]:
     """Return schedules by name as `Entity.list_reminders` does."""
-    reminders = [
-        schedule.reminder(name, now) for name, schedule in found.items() if schedule
-    ]
+    reminders = [each.reminder(name, now) for name, each in found.items() if each]
     return tuple(sorted(reminders, key=lambda r: (r.due, r.name)))
 
 

@@ -66,24 +66,24 @@ class ReminderPage(NamedTuple):
 
 
 def select(
-    selection: Selection, last: Place, limit: int, transaction: Transaction
+    which: Selection, last: Place, limit: int, transaction: Transaction
 ) -> ReminderPage:
     """Return up to `limit` reminders that follow `last`."""
-    positions: list[Place] = []
-    for kind in _kinds(selection, last.kind, transaction):
+    places: list[Place] = []
+    for kind in _kinds(which, last.kind, transaction):
         start = last if kind == last.kind else Place(kind, "", "")
-        ids = ids_after(selection, start, limit + 1 - len(positions), transaction)
-        positions += (Place(kind, *each) for each in ids)
-        if positions[limit:]:
+        ids = ids_after(which, start, limit + 1 - len(places), transaction)
+        places += (Place(kind, *each) for each in ids)
+        if places[limit:]:
             break
     found = {}
-    for kind in dict.fromkeys(position.kind for position in positions[:limit]):
-        ids = [position[1:] for position in positions[:limit] if position.kind == kind]
+    for kind in dict.fromkeys(place.kind for place in places[:limit]):
+        ids = [place[1:] for place in places[:limit] if place.kind == kind]
         for each, stored in of_ids(kind, ids, transaction).items():
-            if stored is not None and (stored.failures or not selection.only_failed):
+            if stored is not None and (stored.failures or not which.only_failed):
                 found[Place(kind, *each)] = stored
     now = int(transaction.execute("select {wall}")[0][0])
-    return ReminderPage(found, positions[limit - 1] if positions[limit:] else None, now)
+    return ReminderPage(found, places[limit - 1] if places[limit:] else None, now)
 
 
 def row_kinds(kind: str) -> tuple[str, ...]:
@@ -101,11 +101,11 @@ def drop(first: Id, last: Place, transaction: Transaction) -> None:
     )
 
 
-def _kinds(selection: Selection, first: str, transaction: Transaction) -> Iterator[str]:
+def _kinds(which: Selection, first: str, transaction: Transaction) -> Iterator[str]:
     """Yield the selected kinds from `first` on. Each takes one index lookup."""
-    if selection.kind is not None:
-        if selection.kind >= first:
-            yield selection.kind
+    if which.kind is not None:
+        if which.kind >= first:
+            yield which.kind
         return
     kind: str | None = first
     while kind is not None:
@@ -115,20 +115,18 @@ def _kinds(selection: Selection, first: str, transaction: Transaction) -> Iterat
 
 
 def ids_after(
-    selection: Selection, last: Place, limit: int, transaction: Transaction
+    which: Selection, last: Place, limit: int, transaction: Transaction
 ) -> list[Id]:
     """Return key and name of up to `limit` selected rows that follow `last` in its kind."""
-    kind, (key, name) = last.kind, max(last[1:], (selection.key or "", ""))
-    condition = (
-        f"{_BEFORE_END * (selection.key is not None)} {_FAILED * selection.only_failed}"
-    )
-    _, end = extra_range(selection.key or "")  # also above its main rows
+    kind, (key, name) = last.kind, max(last[1:], (which.key or "", ""))
+    condition = f"{_BEFORE_END * (which.key is not None)} {_FAILED * which.only_failed}"
+    _, end = extra_range(which.key or "")  # also above its main rows
     values = {"end": end, "limit": limit}
     rows = transaction.execute_by_index(
         _MAIN_ROWS.format(condition), kind=kind, key=key, name=name, **values
     )
     ids = {(row[0], row[1]) for row in rows}
-    if selection.only_failed:  # a cron reminder counts its failures in its extra row
+    if which.only_failed:  # a cron reminder counts its failures in its extra row
         start = key + SEPARATOR + name
         query = _CRON_ROWS.format(condition)
         rows = transaction.execute_by_index(

@@ -53,15 +53,15 @@ class Row(NamedTuple):
         return Schedule(self.due, self.every, stamp, failures, self.retry, cron)
 
 
-def rows_of(kind: str, reminder_id: Id, stored: Schedule | None) -> list[Row]:
+def rows_of(kind: str, id_: Id, stored: Schedule | None) -> list[Row]:
     """Return the rows of a reminder."""
     if stored is None:
         return []
-    key = SEPARATOR.join(reminder_id)
-    rows = [_row(kind, *reminder_id, stored)]
+    key = SEPARATOR.join(id_)
+    rows = [_row(kind, *id_, stored)]
     if stored.cron:
         rows = [
-            Row(kind, *reminder_id, NEVER, _NO_PERIOD, stored.stamp * COUNTS, NEVER),
+            Row(kind, *id_, NEVER, _NO_PERIOD, stored.stamp * COUNTS, NEVER),
             _row(kind + CRON, key, stored.cron, stored),
         ]
     if stored.then is not None:

@@ -335,7 +335,8 @@ class Scheduler:
 
     async def refund_tries(self) -> None:
         """Release the running tries, so that the shutdown of this host counts no failure."""
-        if changes := [Request(at, release) for release, at in self._releases.items()]:
+        changes = [Request(at, change) for change, at in self._releases.items()]
+        if changes:
             with suppress(StoreError):  # then each has one longer pause
                 await self.table.change_all(changes)
 

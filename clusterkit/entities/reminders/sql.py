@@ -144,7 +144,7 @@ def of_ids(
 ) -> dict[Id, Schedule | None]:
     """Return these reminders, in their order."""
     found = _read(transaction, kind, ids)
-    return {reminder_id: schedule_of(kind, rows) for reminder_id, rows in found.items()}
+    return {id_: schedule_of(kind, rows) for id_, rows in found.items()}
 
 
 def ahead(
@@ -175,18 +175,12 @@ def change_all(
     versions = read_versions(kind, keys, transaction) if keys else {}
     done = [v in (None, versions.get(key, 0)) for (key, _), _, v in requests]
     now = _now(transaction)
-    after = {
-        reminder_id: schedule_of(kind, rows) for reminder_id, rows in before.items()
-    }
-    for (reminder_id, change, _), is_done in zip(requests, done, strict=True):
+    after = {id_: schedule_of(kind, rows) for id_, rows in before.items()}
+    for (id_, change, _), is_done in zip(requests, done, strict=True):
         if is_done:
-            after[reminder_id] = change(after[reminder_id], now)
+            after[id_] = change(after[id_], now)
     old = {row[:3]: row for rows in before.values() for row in rows}
-    new = {
-        row[:3]: row
-        for reminder_id in ids
-        for row in rows_of(kind, reminder_id, after[reminder_id])
-    }
+    new = {row[:3]: row for id_ in ids for row in rows_of(kind, id_, after[id_])}
     _write(transaction, [row for at, row in new.items() if row != old.get(at)])
     _delete(transaction, [row for at, row in old.items() if at not in new])
     return [
@@ -203,16 +197,10 @@ def _is_sqlite(transaction: Transaction) -> bool:
     return transaction.dialect.engine == "sqlite"
 
 
-def _kinds(kind: str) -> dict[str, Any]:
-    return {"kind": kind, "cron": kind + CRON, "next": kind + NEXT}
-
-
 def _lock(transaction: Transaction, kind: str, ids: Sequence[Id]) -> None:
     """Lock the main rows. A read that waited for them would have old extra rows."""
     if not _is_sqlite(transaction):
-        given, values = _given(
-            transaction, _TEXTS, [(kind, *reminder_id) for reminder_id in ids]
-        )
+        given, values = _given(transaction, _TEXTS, [(kind, *id_) for id_ in ids])
         transaction.execute(
             f"select 1 from ck_reminder where (kind, key, name) in ({given}) "
             "order by key, name for update",  # in one order, against deadlocks
@@ -223,14 +211,14 @@ def _lock(transaction: Transaction, kind: str, ids: Sequence[Id]) -> None:
 def _read(
     transaction: Transaction, kind: str, ids: Sequence[Id]
 ) -> dict[Id, list[Row]]:
-    found: dict[Id, list[Row]] = {reminder_id: [] for reminder_id in ids}
+    found: dict[Id, list[Row]] = {id_: [] for id_ in ids}
     if ids:
         given, values = _given(transaction, ("key", "name"), ids)
         # One statement, so that the rows of a reminder are of one moment.
         parts = map(_LOOK_UP[transaction.dialect.engine].format, _MATCHES)
         query = f"with wanted (key, name) as ({given}) {' union all '.join(parts)}"
-        values |= {**_kinds(kind), "separator": SEPARATOR}
-        for row in _select(transaction, query, **values):
+        values.update(kind=kind, cron=kind + CRON, next=kind + NEXT)
+        for row in _select(transaction, query, separator=SEPARATOR, **values):
             found[row.id].append(row)
     return found
 

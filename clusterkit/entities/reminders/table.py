@@ -75,9 +75,7 @@ class ReminderTable:
     def note(self, changed: list[Schedule], now: int) -> None:
         """Tell the scheduler of schedules that the store has at its time `now`."""
         self.clock_watch.see(now, changed)
-        self._expect(
-            min((stored.retry - now for stored in changed), default=inf) / SECOND
-        )
+        self._expect(min((each.retry - now for each in changed), default=inf) / SECOND)
 
     async def now(self) -> int:
         """Return the store's time, or one that is a little later; mostly without a read."""

@@ -128,11 +128,8 @@ class Delivery:
         turn = activation.begin(record, origin)
         turn.message_id = post.message_id
         turn.observe(self._note_end)
-        with (
-            activation.durables.posts.releasing_at_shutdown(self)
-            if counts_first
-            else _NO_CONTEXT
-        ):
+        poller = activation.durables.posts
+        with poller.releasable(self) if counts_first else _NO_CONTEXT:
             await run_turn(turn)
         if self._release_turn is not None:  # one commit cannot change a row twice
             self._release_turn.drop_effects()

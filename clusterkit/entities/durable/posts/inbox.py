@@ -102,11 +102,8 @@ class Inbox:
         if not self._posts:
             return
         post = self._posts.popleft()
-        delivery = Delivery(
-            activation,
-            self._poller.with_released_tries(activation.name, post),
-            self._clock.now,
-        )
+        uncounted = self._poller.uncounted(activation.name, post)
+        delivery = Delivery(activation, uncounted, self._clock.now)
         turn = await delivery.run(
             counts_first=self.is_suspect(post), with_count=self._flag_as_begun
         )

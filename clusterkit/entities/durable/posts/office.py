@@ -81,7 +81,7 @@ class PostOffice:
         self.failures: Counter[str] = Counter()
         self.contention = Contention(host.runtime)
         # By receiver and post: the tries that it had before its commit failed.
-        self._tries_before_loss: dict[str, dict[int, int]] = {}
+        self._prior_tries: dict[str, dict[int, int]] = {}
         self._running_tries: dict[Delivery, None] = {}
         self._host = host
         self._tables = tables
@@ -95,9 +95,7 @@ class PostOffice:
         self._next_totals: dict[tuple[str, str], float] = {}
         self._counts: Counter[str] = Counter()
         self._to_recount: dict[str, None] = {}
-        self._depths: dict[
-            str, scan.Depth
-        ] = {}  # of the receivers in `_tries_before_loss`
+        self._depths: dict[str, scan.Depth] = {}  # of those in `_prior_tries`
         self._to_wake: deque[str] = deque()
         self._overdue: set[str] = set()
         self._unsent: dict[str, dict[str, None]] = {}  # receivers, by their owner
@@ -177,26 +175,21 @@ class PostOffice:
 
     def note_loss(self, name: str, post: Post) -> None:
         """Remember the tries of a post whose commit has met a conflict or an outage."""
-        self._tries_before_loss.setdefault(name, {})[post.id] = post.tries
+        self._prior_tries.setdefault(name, {})[post.id] = post.tries
         self._to_recount[name] = None
 
     def note_win(self, name: str, post: Post) -> None:
         """Forget the failed commits of a post, now that a try is committed."""
         self.contention.win(name)
-        if name in self._tries_before_loss:
-            self._tries_before_loss[name].pop(post.id, None)
+        self._prior_tries.get(name, {}).pop(post.id, None)
 
-    def with_released_tries(self, name: str, post: Post) -> Post:
+    def uncounted(self, name: str, post: Post) -> Post:
         """Return a post with the tries that it had before its commit failed here."""
-        tries = (
-            self._tries_before_loss[name].get(post.id)
-            if name in self._tries_before_loss
-            else None
-        )
+        tries = self._prior_tries.get(name, {}).get(post.id)
         return post if tries is None else post._replace(tries=min(tries, post.tries))
 
     @contextmanager
-    def releasing_at_shutdown(self, delivery: Delivery) -> Iterator[None]:
+    def releasable(self, delivery: Delivery) -> Iterator[None]:
         """Let a shutdown release a try that was counted first, while the block runs."""
         if self._runtime.ending is not None:
             delivery.refund()
@@ -266,10 +259,9 @@ class PostOffice:
     def until_due(self, transaction: Transaction) -> float:
         """Return the seconds until a receiver here can take a post; see `ClockUser`."""
         tries = reads.next_tries(transaction)
-        serves, backoff_left = self._starter.serves, self.contention.left
+        serves, backoff = self._starter.serves, self.contention.left
         return min(
-            (wait for n, wait in tries if serves(n) and not backoff_left(n)),
-            default=inf,
+            (wait for n, wait in tries if serves(n) and not backoff(n)), default=inf
         )
 
     def clock_skipped(self, seconds: float) -> None:
@@ -356,9 +348,9 @@ class PostOffice:
         for name, depth in zip(names, depths, strict=True):
             del self._to_recount[name]
             self._counts[name] = depth.waiting
-            if name in self._tries_before_loss:
+            if name in self._prior_tries:
                 self._extend_backoff(name, depth)
-            if name in self._tries_before_loss or depth.waiting >= MAX_BACKLOG:
+            if name in self._prior_tries or depth.waiting >= MAX_BACKLOG:
                 self._to_recount[name] = None
 
     def _extend_backoff(self, name: str, depth: scan.Depth) -> None:
@@ -368,7 +360,7 @@ class PostOffice:
         if depth.waiting:
             self._depths[name] = depth
         else:
-            del self._tries_before_loss[name]
+            del self._prior_tries[name]
             self.contention.win(name)
 
     def _wake_overdue(self, overdue: list[str]) -> None:

@@ -78,12 +78,12 @@ _CONDITIONS: Final = {
 
 
 def select(
-    selection: Selection, limit: int, transaction: Transaction
+    which: Selection, limit: int, transaction: Transaction
 ) -> list[dict[str, Any]]:
     """Return the oldest posts of a selection, without their arguments."""
     if not exists(transaction, "post"):
         return []
-    condition, given = _condition(selection)
+    condition, given = _condition(which)
     rows = transaction.execute_by_index(_PAGE.format(condition), limit=limit, **given)
     return [
         {
@@ -109,14 +109,14 @@ def is_under_way(post: dict[str, Any]) -> bool:
     return (post["state"], post["error"]) == ("retrying", NO_END)
 
 
-def count_left(action: str, selection: Selection, transaction: Transaction) -> int:
+def count_left(action: str, which: Selection, transaction: Transaction) -> int:
     """Return how many selected posts are retrying, and cannot take the action now."""
     if not exists(transaction, "post"):
         return 0
-    condition, given = _condition(selection._replace(least_due=AT_ONCE + 1))
+    condition, given = _condition(which._replace(least_due=AT_ONCE + 1))
     if action == "retry":
         condition, given["no_end"] = f"{condition} and error = :no_end", NO_END
-    statement = _RETRYING.format(f"{condition} and {_due(selection)} < :set_aside")
+    statement = _RETRYING.format(f"{condition} and {_due(which)} < :set_aside")
     return int(
         transaction.execute_by_index(statement, set_aside=SET_ASIDE, **given)[0][0]
     )
@@ -136,14 +136,12 @@ def change(
     return changed
 
 
-def _condition(selection: Selection) -> tuple[str, dict[str, Any]]:
+def _condition(which: Selection) -> tuple[str, dict[str, Any]]:
     """Return the SQL for a selection, and its parameters."""
-    given = {n: value for n, value in selection._asdict().items() if value is not None}
-    return " and ".join(_CONDITIONS[name] for name in given).format(
-        _due(selection)
-    ), given
+    given = {n: value for n, value in which._asdict().items() if value is not None}
+    return " and ".join(_CONDITIONS[name] for name in given).format(_due(which)), given
 
 
-def _due(selection: Selection) -> str:
+def _due(which: Selection) -> str:
     """Return the expression for `due` that lets the query use the right index."""
-    return "due + 0" if selection.key is None else "due"
+    return "due + 0" if which.key is None else "due"

@@ -97,7 +97,7 @@ class Finder:
     """Starts the entities of one kind that have task records, and should run on this host.
 
     Attributes:
-        retry_timers: The timers of the tasks that wait for their next attempt.
+        timers: The timers of the tasks that wait for their next attempt.
         takeover: Holds tasks back after another host has won a conflict of commits.
         unrecorded: By entity, the ids of the records whose attempts have ended on this
             host, although it could not commit that.
@@ -113,7 +113,7 @@ class Finder:
         self._rows = PAGE  # expected in the next page
         self._wanted: dict[str, None] = {}
         self.unrecorded: dict[str, set[int]] = {}
-        self.retry_timers = RetryTimers(durables.host)
+        self.timers = RetryTimers(durables.host)
         self.takeover = Takeover(durables, kind, self._wanted.__contains__)
         self._is_trying = False
         self._hosts_changed = trio.Event()

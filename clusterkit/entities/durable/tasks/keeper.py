@@ -29,7 +29,7 @@ from clusterkit.entities.durable.tasks.marks import (
     progress_of,
     rows_for,
 )
-from clusterkit.entities.durable.tasks.parts import DELETE_RECORD
+from clusterkit.entities.durable.tasks.parts import DELETED
 from clusterkit.entities.durable.tasks.task_turn import DurableTaskTurn
 from clusterkit.entities.durable.turn import Turn
 from clusterkit.entities.retry_pause import LONGEST_PAUSE
@@ -161,7 +161,7 @@ class DurableTasks(Tasks):
             if record.progress is not None:
                 self._change(turn, record, None)
         for unknown_id in self._unknown_ids:
-            turn.add(DELETE_RECORD, (unknown_id,))
+            turn.add(DELETED, (unknown_id,))
 
     def move_volatile(self, old: Turn, new: Turn) -> None:
         """Move the starts of the tasks that are not durable from one turn to another."""
@@ -229,12 +229,9 @@ class DurableTasks(Tasks):
         for record in queue:
             if (progress := record.progress) is None:
                 continue
-            is_on_standby = record.spec.durable and self._standby_version is not None
-            if (
-                progress.is_open
-                or is_on_standby
-                or (record.is_refused and record.is_running)
-            ):
+            on_standby = record.spec.durable and self._standby_version is not None
+            is_refused = record.is_refused and record.is_running
+            if progress.is_open or on_standby or is_refused:
                 return
             opened = progress.resumed(record.spec.attempts)
             if opened is None:
@@ -254,9 +251,8 @@ class DurableTasks(Tasks):
         if not progress.attempt:  # it has waited since its start, on any host
             pause -= max(self.activation.durables.tables.now() - record.id, 0) / 1e6
         key = self.activation.name, attempt_of(record.id, progress)
-        self._recovery.retry_timers.start(
-            key, pause, partial(self._queue_turn, self._wake, record)
-        )
+        wake = partial(self._queue_turn, self._wake, record)
+        self._recovery.timers.start(key, pause, wake)
 
     def _wake(self, turn: Turn, record: Mark) -> None:
         if record.progress is not None and not record.progress.is_open:
@@ -407,9 +403,8 @@ class DurableTasks(Tasks):
         spec = run.spec
         turn = self.begin_turn(spec.hook or run.name)
         if spec.durable:
-            turn.message_id = partial(
-                message_id, "task", self.activation.name, record.id
-            )
+            name = self.activation.name
+            turn.message_id = partial(message_id, "task", name, record.id)
         self._change(turn, record, None)
         if spec.hook is not None:
             hook = getattr(self.server, spec.hook)
@@ -505,9 +500,8 @@ class DurableTasks(Tasks):
         if left:
             turn = self.activation.begin()
             for record, progress in left:
-                self._change(
-                    turn, record, progress.released(has_begun=bool(record.run))
-                )
+                released = progress.released(has_begun=bool(record.run))
+                self._change(turn, record, released)
             self.activation.end(turn)
 
     def hand_back(self) -> None:

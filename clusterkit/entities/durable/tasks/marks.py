@@ -13,11 +13,7 @@ from struct import Struct
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from clusterkit.actors.tasks import ATTEMPTS, label
-from clusterkit.entities.durable.tasks.parts import (
-    DELETE_RECORD,
-    INSERT_RECORD,
-    UPDATE_RECORD,
-)
+from clusterkit.entities.durable.tasks.parts import DELETED, INSERTED, UPDATED
 from clusterkit.entities.retry_pause import retry_pause
 from clusterkit.errors import DecodeError
 from clusterkit.wire.renames import Renames, refuse_renamed_keys
@@ -200,11 +196,7 @@ class Mark:
     """
 
     def __init__(
-        self,
-        spec: TaskSpec,
-        key: str,
-        id: int,
-        arguments: bytes | Arguments,
+        self, spec: TaskSpec, key: str, id: int, arguments: bytes | Arguments
     ) -> None:
         self.spec = spec
         self.key = key
@@ -253,25 +245,21 @@ class Mark:
 
 def rows_for(changes: Mapping[Mark, Progress | None]) -> dict[Part, list[Row]]:
     """Return the rows that write these changes. Call it only one time for a commit."""
-    rows: dict[Part, list[Row]] = {
-        INSERT_RECORD: [],
-        UPDATE_RECORD: [],
-        DELETE_RECORD: [],
-    }
+    rows: dict[Part, list[Row]] = {INSERTED: [], UPDATED: [], DELETED: []}
     for record, progress in changes.items():
         if not isinstance(before := record.arguments, bytes):  # it is not durable
             continue
         if progress is None:
-            rows[DELETE_RECORD].append((record.id,))
+            rows[DELETED].append((record.id,))
         else:
             columns = progress[:_COLUMNS]
             data = record.arguments = _with_extras(before, progress)
             if record.is_stored:
-                rows[UPDATE_RECORD].append(
+                rows[UPDATED].append(
                     (record.id, *columns, b"" if data is before else data)
                 )
             else:
-                rows[INSERT_RECORD].append(
+                rows[INSERTED].append(
                     (record.id, record.spec.name, record.key, *columns, data)
                 )
         record.is_stored = progress is not None

@@ -19,7 +19,7 @@ MARKS: Final = Branch(
 )
 """All records of an entity."""
 
-INSERT_RECORD: Final = Part(
+INSERTED: Final = Part(
     "marked",
     _COLUMNS,
     f"insert into ck_task (kind, key, {_NAMES}) select kind, key, {_NAMES} from given",  # noqa: S608
@@ -33,7 +33,7 @@ _UPDATE: Final = """update ck_task as kept set state = given.state, attempt = gi
   data = case when length(given.data) > 0 then given.data else kept.data end from given
   where kept.kind = given.kind and kept.key = given.key and kept.id = given.id"""
 
-UPDATE_RECORD: Final = Part(
+UPDATED: Final = Part(
     "updated",
     {"id": int, **_PROGRESS, "data": bytes},
     f"{_UPDATE} and kept.{_GIVEN_ROWS}",
@@ -41,7 +41,7 @@ UPDATE_RECORD: Final = Part(
 )
 """Changes the state and the counts of a record; and its `data`, unless that is empty."""
 
-DELETE_RECORD: Final = Part(
+DELETED: Final = Part(
     "unmarked",
     {"id": int},
     f"delete from ck_task where {_GIVEN_ROWS}",  # noqa: S608

@@ -70,9 +70,7 @@ class DurableTaskTurn(TaskTurn):
         """Let the block run as a turn of the entity, and queue that turn for its commit."""
         tasks, run = self._tasks, self.run
         record = tasks.records_of_runs.get(run)
-        if (
-            record is None or not record.is_running
-        ):  # its cancellation waits for a commit
+        if record is None or not record.is_running:  # a cancel awaits its commit
             self.refuse()
             return
         turn = self._turn = tasks.begin_turn(run.name)
