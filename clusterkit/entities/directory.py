@@ -109,7 +109,7 @@ class Directory:
         self._former: dict[str, None] = {}
         self._versions: dict[str, list[int]] = {}
         self._gone_at: dict[str, dict[float, float]] = {}  # by kind and version
-        self._last_host_of: set[str] | None = None
+        self._last_of: set[str] | None = None  # the kinds whose last host this is
         self._digest = UNSETTLED
         self._recent_until = -inf
         self._unsettled: dict[tuple[str, bool], tuple[str, ...]] = {}
@@ -217,7 +217,7 @@ class Directory:
 
     def is_last_host(self, kind: str) -> bool:
         """Return whether this node shuts down, and no other holds keys of a kind."""
-        return kind in (self._last_host_of or ())
+        return kind in (self._last_of or ())
 
     async def changed(self) -> None:
         """Wait until `changes` grows."""
@@ -242,7 +242,7 @@ class Directory:
             self._recent_until = self._runtime.now() + SETTLE_DELAY
             names = tuple(host.node.id for host in placement.hosts)
             if (
-                names != before or not self._last_host_of
+                names != before or not self._last_of
             ):  # the last host stays until it ends
                 log(logger, logging.INFO, "hosts_changed", hosts=",".join(names))
             self._runtime.notify(HostsChanged(names))
@@ -252,10 +252,8 @@ class Directory:
         ring, announced = self._gossip.ring, self._announced
         for name, kinds in self.holders.items() if self._gossip.name else ():
             node, weight = ring.get(name), ring.weight(name)
-            is_available = name not in announced[STATUS] and not announced[LEAVING].get(
-                name
-            )
-            if is_available and node is not None and weight is not None:
+            is_open = name not in announced[STATUS] and not announced[LEAVING].get(name)
+            if is_open and node is not None and weight is not None:
                 yield Host(node, weight, self._liveness.claim(name).incarnation, kinds)
 
     def _as_last_host(self) -> Iterable[Host]:
@@ -264,18 +262,16 @@ class Directory:
         Its own actors can then use these entities until they have stopped.
         """
         name = self._runtime.name
-        if self._last_host_of is None:
+        if self._last_of is None:
             if self._announced[STATUS].get(name) != ENDING:
                 return
-            self._last_host_of = set(
-                self.holders.get(name, ()) if self._gossip.name else ()
-            )
+            self._last_of = set(self.holders.get(name, ()) if self._gossip.name else ())
         for other, kinds in self.holders.items():
             if other != name:
-                self._last_host_of.difference_update(kinds)
-        if self._last_host_of:
+                self._last_of.difference_update(kinds)
+        if self._last_of:
             me = NodeInfo(name, *self._runtime.kernel.address)
-            yield Host(me, 1, 0, tuple(sorted(self._last_host_of)))
+            yield Host(me, 1, 0, tuple(sorted(self._last_of)))
 
     def _on_hosts(self, node: str, rest: str, kinds: Any) -> None:
         if rest:

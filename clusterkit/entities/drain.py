@@ -186,12 +186,10 @@ class Drain:
             with trio.move_on_after(CLOSE_SECONDS):
                 await _wait_while(batch, _is_closing)
 
-    async def _select(
-        self, condition: Callable[[Activation], bool]
-    ) -> list[Activation]:
+    async def _select(self, test: Callable[[Activation], bool]) -> list[Activation]:
         found = []
         for index, activation in enumerate(list(self._host.activations()), 1):
-            if condition(activation):
+            if test(activation):
                 found.append(activation)
             if index % YIELD_EVERY == 0:
                 await trio.lowlevel.checkpoint()
@@ -217,14 +215,14 @@ class Drain:
 
 
 async def _wait_while(
-    left: list[Activation], condition: Callable[[Activation], bool]
+    left: list[Activation], test: Callable[[Activation], bool]
 ) -> None:
-    """Wait until each activation is gone, or `condition` is false for it."""
+    """Wait until each activation is gone, or `test` is false for it."""
     pause = POLL_INTERVAL
     while left:
         await trio.sleep(pause)
         pause = min(2 * pause, BATCH_SECONDS)
-        while left and (left[-1].state == "gone" or not condition(left[-1])):
+        while left and (left[-1].state == "gone" or not test(left[-1])):
             left.pop()
 
 

@@ -67,7 +67,7 @@ class HostDiscovery:
         """Wait as for `complete`, but longer while the node still looks for members."""
         await self.complete.wait()
         with trio.move_on_after(JOIN_TIMEOUT):
-            while self._is_searching(discovers=self._discovers):  # noqa: ASYNC110 - no event
+            while self._seeks(discovers=self._discovers):  # noqa: ASYNC110 - no event
                 await trio.sleep(RETRY)
         self.refresh()
         await self.complete.wait()
@@ -83,7 +83,7 @@ class HostDiscovery:
     def _is_alone(self) -> bool:
         return self._gossip.ring.number_nodes() <= 1
 
-    def _is_searching(self, *, discovers: bool) -> bool:
+    def _seeks(self, *, discovers: bool) -> bool:
         # One seed is enough: the others may be dead.
         return self._is_alone() and (discovers or bool(self._gossip.seeking))
 
@@ -98,7 +98,7 @@ class HostDiscovery:
                         ):
                             answers[node.id] = None
                             nursery.start_soon(self._ask, node.id, answers)
-                    if not self._is_searching(discovers=discovers) and self._knows_all(
+                    if not self._seeks(discovers=discovers) and self._knows_all(
                         answers
                     ):
                         break

@@ -36,7 +36,7 @@ class Lookup:
         self._host = activation.host
         self._asked: dict[str, Request] = {}
         self._again_at: dict[str, float] = {}
-        self._ruled_out = {activation.runtime.name}
+        self._cleared = {activation.runtime.name}  # known not to have the key
         self._forwarded_to: dict[str, None] = {}
         self._followed: set[tuple[str, str, int]] = set()
         self._pause = FIRST_PAUSE
@@ -69,9 +69,7 @@ class Lookup:
         activation, directory = self._activation, self._host.directory
         self._follow("", self._host.forwarding.leads(activation.name))
         nodes = (*directory.unsettled(activation.kind.name), *self._forwarded_to)
-        return [
-            n for n in nodes if n not in self._ruled_out and not directory.is_gone(n)
-        ]
+        return [n for n in nodes if n not in self._cleared and not directory.is_gone(n)]
 
     def _ask(self, node: str, now: float) -> float:
         """Ask a host if that is due; return when to check on it again."""
@@ -96,7 +94,7 @@ class Lookup:
                 self._forwarded_to[node] = None
                 self._gives_up_at = now + UNREACHABLE_AFTER
             if addresses is not None or now >= self._gives_up_at:
-                self._ruled_out.add(node)
+                self._cleared.add(node)
                 found[node] = addresses or {}
             else:
                 self._again_at[node] = now + self._pause
@@ -111,5 +109,5 @@ class Lookup:
             if node != self._activation.runtime.name and address not in self._followed:
                 self._followed.add(address)
                 self._forwarded_to[node] = None
-                self._ruled_out.discard(node)
+                self._cleared.discard(node)
                 self._asked.pop(node, None)

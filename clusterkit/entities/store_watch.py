@@ -45,7 +45,7 @@ ANSWER_WITHIN: Final = 2.0
 """Seconds that another host has for its probe."""
 
 FIRST_HOLD: Final = 10.0
-MAX_PROBATION: Final = 160.0
+MAX_TRIAL: Final = 160.0
 FLAP_WINDOW: Final = 300.0
 """Seconds for which all probes must succeed before the host takes its kinds back. The
 time doubles whenever it gives them up again within `FLAP_WINDOW` seconds."""
@@ -64,7 +64,7 @@ class StoreWatch:
         self.given_up: frozenset[str] = frozenset()
         self._host = host
         self._runtime = host.runtime
-        self._probation = FIRST_HOLD
+        self._trial = FIRST_HOLD
         self._taken_back_at = -inf
         self._throttle = LogThrottle(host.runtime.now)
 
@@ -107,7 +107,7 @@ class StoreWatch:
                     await trio.sleep(POLL_INTERVAL)
 
     async def _stays_up(self) -> bool:
-        until = self._runtime.now() + self._probation
+        until = self._runtime.now() + self._trial
         while self._runtime.now() < until:
             await trio.sleep(POLL_INTERVAL)
             if not await self._host.store.database().probe():
@@ -165,9 +165,7 @@ class StoreWatch:
             return
         if not self.given_up:
             is_stable = self._runtime.now() - self._taken_back_at > FLAP_WINDOW
-            self._probation = (
-                FIRST_HOLD if is_stable else min(2 * self._probation, MAX_PROBATION)
-            )
+            self._trial = FIRST_HOLD if is_stable else min(2 * self._trial, MAX_TRIAL)
         self._announce(self.given_up | kinds)
         log(
             logger,

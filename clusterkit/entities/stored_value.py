@@ -32,15 +32,7 @@ class StoredValue:
             It is below 0 if the value has to be dumped again in any case.
     """
 
-    __slots__ = (
-        "_digest",
-        "_lock",
-        "_unconfirmed",
-        "is_fenced",
-        "saves",
-        "seen",
-        "version",
-    )
+    __slots__ = ("_digest", "_lock", "_unsure", "is_fenced", "saves", "seen", "version")
 
     def __init__(self, version: int, unconfirmed: tuple[bytes, ...] = ()) -> None:
         self.version = version
@@ -48,7 +40,7 @@ class StoredValue:
         self.is_fenced = False
         self.seen = -1
         self._digest = b""
-        self._unconfirmed = unconfirmed
+        self._unsure = unconfirmed
         # It exists only during a save, to save memory. Unlike a `Lock`, any task may
         # release it.
         self._lock: trio.Semaphore | None = None
@@ -59,7 +51,7 @@ class StoredValue:
     @property
     def is_saving(self) -> bool:
         """Whether a save is under way, or may have changed the row unnoticed."""
-        return self._lock is not None or bool(self._unconfirmed)
+        return self._lock is not None or bool(self._unsure)
 
     def remember(self, data: bytes | None) -> None:
         """Note an encoded value as the one that needs no save."""
@@ -118,7 +110,7 @@ class StoredValue:
 
         They include that of `data`, because this host may have saved it already.
         """
-        return [*dict.fromkeys((*self._unconfirmed, _digest(data)))]
+        return [*dict.fromkeys((*self._unsure, _digest(data)))]
 
     def continued(self, version: int, data: bytes | None) -> StoredValue | None:
         """Return the row for a restarted entity, which has loaded `version` and `data`.
@@ -126,8 +118,8 @@ class StoredValue:
         Return None if another instance of the entity has saved meanwhile.
         """
         if version == self.version:
-            return StoredValue(version, self._unconfirmed)
-        return StoredValue(version) if _digest(data) in self._unconfirmed else None
+            return StoredValue(version, self._unsure)
+        return StoredValue(version) if _digest(data) in self._unsure else None
 
     async def write(self, store: Store, name: str, data: bytes | None) -> None:
         """Save an encoded value, while no other save is under way."""
@@ -137,19 +129,19 @@ class StoredValue:
             try:
                 version = await store.save_encoded(kind, key, self.version, data)
             except Stale:
-                if not self._unconfirmed:
+                if not self._unsure:
                     raise
                 version, found = await store.load_encoded(kind, key)
-                if _digest(found) not in self._unconfirmed:
+                if _digest(found) not in self._unsure:
                     raise
                 self.version = version  # an earlier save was committed after all
                 if found != data:
                     version = await store.save_encoded(kind, key, version, data)
         except StoreDown as error:
-            if error.outcome == "unknown" and digest not in self._unconfirmed:
-                self._unconfirmed += (digest,)
+            if error.outcome == "unknown" and digest not in self._unsure:
+                self._unsure += (digest,)
             raise
-        self.version, self._digest, self._unconfirmed = version, digest, ()
+        self.version, self._digest, self._unsure = version, digest, ()
         self.saves += 1
 
     async def _acquire(self) -> trio.Semaphore:
