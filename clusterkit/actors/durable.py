@@ -381,14 +381,12 @@ def _check_names(cls: type[DurableEntity[Any]]) -> None:
     for name in (*_RESERVED, *_HOOKS):
         original = getattr(DurableEntity, name)
         is_hidden = name in _RESERVED and getattr(cls, name) is not original
-        if is_hidden or any(isinstance(vars(b).get(name), Marked) for b in cls.__mro__):
+        members = (vars(base).get(name) for base in cls.__mro__)
+        if is_hidden or any(isinstance(each, Marked) for each in members):
+            use_initial = "return the first state from initial()"
             raise ConfigError(
                 f"{cls.__qualname__} cannot use the name {name!r}: it is DurableEntity's; "
-                + (
-                    "return the first state from initial()"
-                    if name == "state"
-                    else "rename it"
-                )
+                + (use_initial if name == "state" else "rename it")
             )
     for name in _HOOKS:
         if is_async(getattr(cls, name)):
@@ -410,16 +408,14 @@ def _check_handlers(cls: type[DurableEntity[Any]]) -> None:
     """Refuse the kinds of handler that cannot run as one transaction."""
     for name, handler in cls._clusterkit_handlers.items():
         if handler.is_stream:
-            what, instead = (
-                "a stream",
-                "publish events to a @feed, or return pages from a @call",
-            )
+            what = "a stream"
+            instead = "publish events to a @feed, or return pages from a @call"
         elif handler.concurrent:
             what, instead = "concurrent", "do slow work in a @task"
         elif handler.cancellable:
-            what, instead = (
-                "cancellable",
-                "limit it with time_limit=, or start a @task, which can be cancelled",
+            what = "cancellable"
+            instead = (
+                "limit it with time_limit=, or start a @task, which can be cancelled"
             )
         else:
             continue

@@ -250,9 +250,8 @@ class ActorRef(Generic[S_co]):
         event = posted_event(handler, self.name, self.node)
         options = Terms(self._timeout, key, is_post=True)
         if current_turn.get() is not None:
-            post = self._runtime.durable.turn_post(
-                self.name, handler, args, kwargs, key
-            )
+            durable = self._runtime.durable
+            post = durable.turn_post(self.name, handler, args, kwargs, key)
             # Join now: a turn that forgets the `await` must not commit without its post.
             if post.join():
                 return _joined(post)
@@ -356,7 +355,8 @@ class ActorRef(Generic[S_co]):
             watch, and middleware sees only that. They also share each value, so do not
             change it.
         """
-        options = watch_terms((self.node, self.name), feed, since, who, self._timeout)
+        target = self.node, self.name
+        options = watch_terms(target, feed, since, who, self._timeout)
         runtime = self._runtime
         return (runtime if runtime.thread.ours else runtime.foreign).subscribe(options)
 

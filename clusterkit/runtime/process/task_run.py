@@ -102,9 +102,8 @@ class Run(TaskRun):
             self._refuse_turns()
             runtime = self.tasks.process.runtime
             limit = max(runtime.config.drain_timeout * CANCEL_SHARE, MIN_CANCEL_LIMIT)
-            self._cancel_timer = runtime.timers.call_after(
-                limit, partial(self._abandon, limit)
-            )
+            abandon = partial(self._abandon, limit)
+            self._cancel_timer = runtime.timers.call_after(limit, abandon)
 
     def cut(self) -> None:
         """Cancel the method, and leave out the hook."""

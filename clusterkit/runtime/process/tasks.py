@@ -156,7 +156,8 @@ class Tasks:
         if run.is_cut or not self.needs_turn(run):
             self.finish(run)
         else:
-            self.process.queue_step(partial(self._end, run), run.spec.hook or run.name)
+            event = run.spec.hook or run.name
+            self.process.queue_step(partial(self._end, run), event)
 
     def needs_turn(self, run: Run) -> bool:
         """Return whether the end of a run needs a turn, in which `report` runs."""

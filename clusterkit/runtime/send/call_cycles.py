@@ -125,9 +125,8 @@ class Cycles:
                 rows = await runtime.call(call.node, NODE, AWAITED, question, {}, None)
             except ClusterError:  # the call then times out without an explanation
                 return []
-        return (
-            [Call(*row) for row in rows if _is_call(row)] if type(rows) is list else []
-        )
+        rows = rows if type(rows) is list else []
+        return [Call(*row) for row in rows if _is_call(row)]
 
     def _is_crowded(self, node: str) -> bool:
         """Return whether a question could take the place of an application's message."""
