@@ -5,6 +5,7 @@
 wrk sends the requests to uvicorn, and PostgreSQL runs with fsync on a Unix socket. A figure
 is the CPU time of uvicorn and PostgreSQL for one request. All ways start once and take
 turns, and each must have counted each request once. `summary.py` makes the table.
+`--threshold` sets that of the garbage collector, in every way.
 
 The programs are in `routes/`. They need Linux, wrk, PostgreSQL, and
 `pip install fastapi uvicorn uvloop httptools asyncpg sqlalchemy[asyncio] dbos`.
@@ -13,6 +14,7 @@ The programs are in `routes/`. They need Linux, wrk, PostgreSQL, and
 from __future__ import annotations
 
 import argparse
+import gc
 import json
 import os
 import secrets
@@ -81,7 +83,7 @@ def cpu_seconds(pid):
 class Way:
     """One program in uvicorn, with a database of its own."""
 
-    def __init__(self, stack, name, postgres):
+    def __init__(self, stack, name, postgres, threshold):
         self.name, self.sent = name, Counter()
         postgres.execute(f"create database {name}")
         self._admin = stack.enter_context(postgres.connect())
@@ -89,13 +91,10 @@ class Way:
         with socket.create_server(("127.0.0.1", 0), backlog=128) as listener:
             listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             self._port, fd = listener.getsockname()[1], listener.fileno()
-            command = [
-                sys.executable,
-                "-m",
-                "uvicorn",
-                f"with_{name}:app",
-                f"--fd={fd}",
-            ]
+            program = (
+                f"import gc, uvicorn; gc.set_threshold({threshold}); uvicorn.main()"
+            )
+            command = [sys.executable, "-c", program, f"with_{name}:app", f"--fd={fd}"]
             self._process = subprocess.Popen(
                 [
                     *command,
@@ -158,13 +157,13 @@ class Way:
         }
 
 
-def measure(names, requests, rounds):
+def measure(names, requests, rounds, threshold):
     """Return the figures of each round by load and way, and the version of PostgreSQL."""
     found = {load: defaultdict(list) for load in LOADS}
     with ExitStack() as stack:
         postgres = stack.enter_context(Postgres(find_programs(), fsync=True))
         [(version,)] = postgres.execute("show server_version")
-        ways = [Way(stack, name, postgres) for name in names]
+        ways = [Way(stack, name, postgres, threshold) for name in names]
         for way in ways:
             way.count("none")
             way.measure(LOADS["keys"], 256)  # to warm up
@@ -182,10 +181,12 @@ def main():
     parser.add_argument("--requests", type=int, default=3000, help="for each figure")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--ways", nargs="+", choices=NEEDS, default=[*NEEDS])
+    parser.add_argument("--threshold", type=int, default=gc.get_threshold()[0])
     options = parser.parse_args()
     skipped = {way: lacking for way in options.ways if (lacking := missing(way))}
     ways = [way for way in options.ways if way not in skipped]
-    found = measure(ways, options.requests, options.rounds) if ways else {}
+    sizes = options.requests, options.rounds, options.threshold
+    found = measure(ways, *sizes) if ways else {}
     print("RESULT", json.dumps(found | {"skipped": skipped}))
 
 
