@@ -80,6 +80,6 @@ from clusterkit.node.creation import (
 from clusterkit.node.multi_call import Answer as Answer
 from clusterkit.node.node import ClusterNode as ClusterNode
 from clusterkit.settings.loader import load_settings as load_settings
-from clusterkit.wire.registration import register as register
+from clusterkit.wire.values.registration import register as register
 
 __version__ = _VERSION

@@ -20,9 +20,9 @@ Shortcut = Literal[
     "take_now",  # runs a plain handler in the task that brings its call
     "handle_burst",  # does the same for a frame of casts that are alike
     "loop",  # the actor's loop runs usual handlers without `dispatch`
-    "layout",  # code made for a class packs and unpacks its instances: see `wire.layout`
+    "compiled_codec",  # code made for a class packs and unpacks its instances
     "model",  # builds a plain pydantic model without copying and comparing its values
-    "survey",  # native code checks the keys and depth of values: see `wire.survey`
+    "native_validation",  # native code checks the keys and depth of values
     "sleep",  # this and the next: see `trio_internals`
     "task",
     "guest",  # an asyncio loop waits for trio's sockets itself: see `aio.driver`

@@ -42,7 +42,7 @@ FIRST_CASES = pytest.StashKey()
 
 def pytest_addoption(parser):
     group = parser.getgroup("clusterkit")
-    seeds = int(os.environ.get("CLUSTERKIT_SEEDS", "1"))
+    seeds = int(os.environ.get("CLUSTERKIT_TEST_SEEDS", "1"))
     group.addoption("--seeds", type=int, default=seeds, help="per simulation test")
     group.addoption("--first-seed", type=int, default=0, help="the first of them")
     group.addoption("--compiled", action="store_true", help="expect the compiled wheel")
@@ -83,7 +83,7 @@ def pytest_collection_modifyitems(items):
     if not LONG:
         for item in items:
             if item.get_closest_marker("long"):
-                item.add_marker(pytest.mark.skip(reason="set CLUSTERKIT_LONG=1"))
+                item.add_marker(pytest.mark.skip(reason="set CLUSTERKIT_TEST_LONG=1"))
 
 
 def pytest_collection_finish():

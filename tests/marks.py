@@ -19,7 +19,7 @@ for _name, _text in list(os.environ.items()):
     if _earlier := EARLIER_TEST_VARIABLES.fullmatch(_name):
         os.environ.setdefault(TEST_PREFIX + _earlier[1], _text)
 
-LONG = os.environ.get("CLUSTERKIT_LONG") == "1"
+LONG = os.environ.get("CLUSTERKIT_TEST_LONG") == "1"
 
 few_seeds = simulated(seeds=range(3 if LONG else 1))
 """For a test with fixed steps, in which a seed only changes delays and the order of tasks."""

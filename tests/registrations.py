@@ -7,7 +7,7 @@ import sys
 import pytest
 
 import clusterkit.actors.entity  # noqa: F401 - registers the package's own class
-from clusterkit.wire import registration
+from clusterkit.wire.values import registration
 
 COLLECTED = pytest.StashKey()
 """The modules that were imported before the first test."""

@@ -24,7 +24,7 @@ from clusterkit.actors.class_keywords import (
     type_argument,
 )
 from clusterkit.actors.entity import Entity
-from clusterkit.actors.handlers import Marked
+from clusterkit.actors.handlers import DecoratedMethod
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.actors.server import NoProcess, reserve
 from clusterkit.errors import ConfigError
@@ -257,7 +257,7 @@ class DurableEntity(Entity, Generic[S]):
 reserve(DurableEntity, "message_id")
 
 
-class DurableKeeper(Protocol):
+class DurableBackend(Protocol):
     """What a durable entity needs of its activation, in addition to `EntityBackend`.
 
     The plain methods run in the entity's own code, which may be on asyncio.
@@ -312,9 +312,9 @@ def later_refused(entity: DurableEntity[Any]) -> ConfigError:
     )
 
 
-def _backend(entity: DurableEntity[Any], name: str) -> DurableKeeper:
+def _backend(entity: DurableEntity[Any], name: str) -> DurableBackend:
     # Not through `__dict__`, which would take memory for as long as the entity lives.
-    backend: DurableKeeper = object.__getattribute__(entity, "_clusterkit_process")
+    backend: DurableBackend = object.__getattribute__(entity, "_clusterkit_process")
     if isinstance(backend, NoProcess):
         raise NoProcess(type(entity), is_entity=True).error(
             f"{type(entity).__name__}.{name} exists only in a turn on a node, not in "
@@ -382,7 +382,7 @@ def _check_names(cls: type[DurableEntity[Any]]) -> None:
         original = getattr(DurableEntity, name)
         is_hidden = name in _RESERVED and getattr(cls, name) is not original
         members = (vars(base).get(name) for base in cls.__mro__)
-        if is_hidden or any(isinstance(each, Marked) for each in members):
+        if is_hidden or any(isinstance(each, DecoratedMethod) for each in members):
             use_initial = "return the first state from initial()"
             raise ConfigError(
                 f"{cls.__qualname__} cannot use the name {name!r}: it is DurableEntity's; "

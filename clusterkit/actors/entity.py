@@ -16,8 +16,8 @@ from clusterkit.actors.tasks import check_durable_tasks
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
 from clusterkit.names import Duration, check_seconds
-from clusterkit.wire.class_codecs import Conversion
-from clusterkit.wire.registration import register_conversion
+from clusterkit.wire.values.class_codecs import Conversion
+from clusterkit.wire.values.registration import register_conversion
 
 if TYPE_CHECKING:
     from datetime import time, tzinfo
@@ -346,7 +346,7 @@ class Entity(GenServer):
 reserve(Entity, "key")
 
 
-class Keeper(Protocol):
+class EntityBackend(Protocol):
     """What an entity needs of the process that runs it, an `Activation`."""
 
     async def save_with_reminders(self, entity: Entity) -> None:
@@ -364,5 +364,5 @@ class Keeper(Protocol):
         """Return the reminders of the key."""
 
 
-def _backend(entity: Entity) -> Keeper:
-    return typed("Keeper", entity._clusterkit_process)  # noqa: SLF001
+def _backend(entity: Entity) -> EntityBackend:
+    return typed("EntityBackend", entity._clusterkit_process)  # noqa: SLF001

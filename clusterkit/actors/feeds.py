@@ -48,7 +48,7 @@ class WatchersChanged:
     went: frozenset[str]
 
 
-class FeedKeeper(Protocol):
+class FeedBackend(Protocol):
     """Serves the watchers of one node's actors; its `Runtime` has it as `feeds`."""
 
     def publish(self, process: Any, feed: str, data: bytes) -> None:

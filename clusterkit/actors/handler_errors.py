@@ -9,7 +9,7 @@ from __future__ import annotations
 from inspect import getattr_static, iscoroutine, isfunction
 from typing import TYPE_CHECKING, Final
 
-from clusterkit.actors.handlers import Marked
+from clusterkit.actors.handlers import DecoratedMethod
 from clusterkit.errors import NoSuchHandler
 from clusterkit.text.spelling import did_you_mean
 
@@ -46,7 +46,7 @@ def not_a_handler(thing: object, decorator: str) -> TypeError:
             f"a reference needs a handler such as Counter.add, not the name {thing!r}; "
             "to use names, call node.call(target, event, …) or node.cast"
         )
-    if isinstance(thing, Marked):
+    if isinstance(thing, DecoratedMethod):
         other, name = thing.handler.decorator, f"{thing.owner or '…'}.{thing.event}"
         return WrongMark(
             f"{name} is a {other}, not a {decorator}; write ref.{other}({name}, …)"

@@ -205,7 +205,7 @@ def is_durable_class(cls: type) -> bool:
     return hasattr(cls, "_clusterkit_version")
 
 
-class Marked:
+class DecoratedMethod:
     """A decorated method: the handler on the class, the bound method on an instance.
 
     Each subclass has a `__get__` of its own, with its own types. A shared one would add
@@ -223,7 +223,7 @@ class Marked:
 
     def __init__(self, handler: Handler) -> None:
         self.is_durable = self.may_be_durable = False
-        self.durable_copy: Marked | None = None
+        self.durable_copy: DecoratedMethod | None = None
         self.handler = handler
         self.event = handler.event
         self.owner = ""
@@ -290,7 +290,7 @@ class Marked:
         return self.handler.function.__get__(instance)
 
 
-class CallHandler(Marked, Generic[S_contra, P, R_co]):
+class CallHandler(DecoratedMethod, Generic[S_contra, P, R_co]):
     """A method decorated with `@call`; see `call`."""
 
     def __init__(
@@ -333,7 +333,7 @@ class CallHandler(Marked, Generic[S_contra, P, R_co]):
         return durable if durable is not None and is_durable_class(owner) else self
 
 
-class CastHandler(Marked, Generic[S_contra, P]):
+class CastHandler(DecoratedMethod, Generic[S_contra, P]):
     """A method decorated with `@cast`; see `cast`."""
 
     def __init__(

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, TypeVar, cast as typed
 from weakref import WeakKeyDictionary
 
-from clusterkit.actors.durable_terms import Terms
+from clusterkit.actors.call_options import CallOptions
 from clusterkit.actors.handlers import is_durable_class
 from clusterkit.actors.server import GenServer
 from clusterkit.errors import ConfigError
@@ -127,7 +127,7 @@ def _sender(ref: ActorRef[Any]) -> Any:
 
 def _calling(event: str, cls: type[GenServer]) -> Callable[..., Any]:
     def durable(self: Proxy, /, *args: object, **kwargs: object) -> Any:
-        return self._ref._call(event, args, kwargs, Terms(self._ref._timeout))  # noqa: SLF001
+        return self._ref._call(event, args, kwargs, CallOptions(self._ref._timeout))  # noqa: SLF001
 
     def method(self: Proxy, /, *args: object, **kwargs: object) -> Any:
         ref = self._ref

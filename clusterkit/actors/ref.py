@@ -5,10 +5,10 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar
 
-from clusterkit.actors.durable_terms import (
+from clusterkit.actors.call_options import (
+    CallOptions,
     HostFound,
     Keyed,
-    Terms,
     check_cast,
     checked_key,
     keyed_event,
@@ -18,7 +18,7 @@ from clusterkit.actors.handler_errors import not_a_handler
 from clusterkit.actors.handlers import CallHandler, CastHandler
 from clusterkit.actors.proxy import Proxy
 from clusterkit.actors.stream_handlers import StreamHandler
-from clusterkit.actors.subscription import watch_terms
+from clusterkit.actors.subscription import subscribe_options
 from clusterkit.actors.turn import current_turn
 from clusterkit.names import OWNER, Duration, to_seconds
 
@@ -187,7 +187,7 @@ class ActorRef(Generic[S_co]):
             handler.event,
             args,
             kwargs,
-            Terms(self._timeout) if handler.is_durable else self._timeout,
+            CallOptions(self._timeout) if handler.is_durable else self._timeout,
         )
 
     def post(
@@ -248,19 +248,19 @@ class ActorRef(Generic[S_co]):
         self, key: str | None, handler: Any, args: Any, kwargs: Any
     ) -> Coroutine[Any, Any, None]:
         event = posted_event(handler, self.name, self.node)
-        options = Terms(self._timeout, key, is_post=True)
+        options = CallOptions(self._timeout, key, is_post=True)
         if current_turn.get() is not None:
             durable = self._runtime.durable
             post = durable.turn_post(self.name, handler, args, kwargs, key)
             # Join now: a turn that forgets the `await` must not commit without its post.
             if post.join():
                 return _joined(post)
-            if post.needs_view:
+            if post.needs_host:
                 return self._post_after_finding_host(post, event, args, kwargs, options)
         return self._call(event, args, kwargs, options)
 
     async def _post_after_finding_host(
-        self, post: TurnPost, event: str, args: Any, kwargs: Any, options: Terms
+        self, post: TurnPost, event: str, args: Any, kwargs: Any, options: CallOptions
     ) -> None:
         with suppress(HostFound):
             await self._call(event, (), {}, options._replace(is_probe=True))
@@ -356,7 +356,7 @@ class ActorRef(Generic[S_co]):
             change it.
         """
         target = self.node, self.name
-        options = watch_terms(target, feed, since, who, self._timeout)
+        options = subscribe_options(target, feed, since, who, self._timeout)
         runtime = self._runtime
         return (runtime if runtime.thread.ours else runtime.foreign).subscribe(options)
 
@@ -477,7 +477,7 @@ class IdempotentRef(Keyed, Generic[S_co]):
             As for `ActorRef.call`.
         """
         ref = self._ref
-        options = Terms(ref._timeout, self.key)  # noqa: SLF001
+        options = CallOptions(ref._timeout, self.key)  # noqa: SLF001
         return ref._call(keyed_event(handler), args, kwargs, options)  # noqa: SLF001
 
     def post(

@@ -1,6 +1,6 @@
 """`Runner`: how the node calls the methods of an actor, and how they call the node.
 
-On trio these are plain calls. `aio.runner` has the runner for asyncio.
+On trio these are plain calls. `aio.handler_runner` has the runner for asyncio.
 """
 
 from __future__ import annotations

@@ -15,7 +15,12 @@ from typing import TYPE_CHECKING, Any, ClassVar, Literal, TypeVar, cast as typed
 
 from clusterkit.actors.class_options import check_settings
 from clusterkit.actors.handler_errors import unknown_handler
-from clusterkit.actors.handlers import Handler, Marked, event_name, own_handlers
+from clusterkit.actors.handlers import (
+    DecoratedMethod,
+    Handler,
+    event_name,
+    own_handlers,
+)
 from clusterkit.actors.metadata import metadata_of
 from clusterkit.actors.runner import ON_TRIO, Runner
 from clusterkit.actors.tasks import TaskSpec, current_run, specs_of
@@ -236,7 +241,7 @@ class GenServer:
         table: dict[str, Handler] = {}
         for base in reversed(cls.__mro__):
             for name, member in vars(base).items():
-                if isinstance(member, Marked):
+                if isinstance(member, DecoratedMethod):
                     member.check_name(name)
                     table[name] = cls._clusterkit_runner.adapt(member.handler)
                 elif name in table:

@@ -18,7 +18,7 @@ from typing import (
 )
 
 from clusterkit.actors.callables import yields
-from clusterkit.actors.handlers import Handler, Marked, event_of
+from clusterkit.actors.handlers import DecoratedMethod, Handler, event_of
 from clusterkit.actors.stream import Stream
 from clusterkit.errors import ConfigError
 
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     StreamFunction = Callable[Concatenate[Stream, P], Coroutine[Any, Any, R]]
 
 
-class StreamHandler(Marked, Generic[S_contra, P, R_co]):
+class StreamHandler(DecoratedMethod, Generic[S_contra, P, R_co]):
     """A method decorated with `@stream`; see `stream`."""
 
     def __init__(

@@ -111,7 +111,7 @@ class Subscription(Generic[E_co]):
         return self._cursor.take()
 
 
-class WatchTerms(NamedTuple):
+class SubscribeOptions(NamedTuple):
     """The checked arguments of `subscribe`.
 
     `since` has the two parts of an update's id: the epoch, which names one run of the
@@ -126,9 +126,9 @@ class WatchTerms(NamedTuple):
     timeout: float | None
 
 
-def watch_terms(
+def subscribe_options(
     target: tuple[str, str], feed: object, since: object, who: object, timeout: object
-) -> WatchTerms:
+) -> SubscribeOptions:
     """Check and return the arguments of `ActorRef.subscribe`, which lists the errors."""
     if not isinstance(feed, Feed):
         raise TypeError(
@@ -150,4 +150,4 @@ def watch_terms(
     position = None if found is None else (found[1], int(found[2]))
     seconds = None if timeout is None else check_timeout(timeout)
     name = None if who is None else str.__str__(who)  # plain text, also of an enum
-    return WatchTerms(*target, feed.name, position, name, seconds)
+    return SubscribeOptions(*target, feed.name, position, name, seconds)

@@ -22,7 +22,7 @@ Tasks that a handler starts inherit it."""
 class HeldTurn(Protocol):
     """A turn that may have seen changes which are not committed."""
 
-    def require_sound(self) -> None:
+    def raise_if_failed(self) -> None:
         """Raise `NotSaved` if an earlier turn has failed."""
 
     async def wait_for_earlier(self) -> None:
@@ -49,7 +49,7 @@ async def earlier_turns() -> None:
     """
     if (turn := held_turn()) is not None:
         await turn.wait_for_earlier()
-        turn.require_sound()
+        turn.raise_if_failed()
 
 
 WAKE: Final = "_wake"

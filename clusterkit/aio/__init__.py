@@ -24,11 +24,11 @@ from clusterkit.aio.actors import (
     GenServer as GenServer,
     Supervisor as Supervisor,
 )
+from clusterkit.aio.asgi_middleware import with_node as with_node
 from clusterkit.aio.client import AioClient as AioClient
 from clusterkit.aio.creation import (
     create_client as create_client,
     create_cluster as create_cluster,
 )
-from clusterkit.aio.handlers import run as run
-from clusterkit.aio.lifespan import with_node as with_node
+from clusterkit.aio.from_trio import run as run
 from clusterkit.aio.node import AioNode as AioNode

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, ClassVar, TypeVar
 
 from clusterkit.actors import durable, entity, server, supervisor
-from clusterkit.aio.runner import HandlerRunner, binding_for
+from clusterkit.aio.handler_runner import HandlerRunner, binding_for
 
 if TYPE_CHECKING:
     from clusterkit.actors.runner import Runner

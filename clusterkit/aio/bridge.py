@@ -7,11 +7,11 @@ from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Literal
 
-from clusterkit.aio.loops import CallbackQueue, Waiter
+from clusterkit.aio.callback_queue import CallbackQueue, Waiter
 from clusterkit.aio.streams import AioStream
 from clusterkit.aio.subscription import AioSubscription
 from clusterkit.bridge.bridge import BaseBridge
-from clusterkit.bridge.requests import Request, Task
+from clusterkit.bridge.requests import BridgeRequest, RunAsync
 from clusterkit.bridge.thread import GRACE
 from clusterkit.errors import ClusterError
 from clusterkit.runtime.thread_guard import ForeignThread
@@ -19,7 +19,7 @@ from clusterkit.runtime.thread_guard import ForeignThread
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 
-    from clusterkit.actors.subscription import WatchTerms
+    from clusterkit.actors.subscription import SubscribeOptions
     from clusterkit.bridge.thread import NodeThread
 
 IN_HANDLER = (
@@ -60,13 +60,13 @@ class Bridge(BaseBridge[Literal[True]]):
             callbacks = self._queues[loop] = CallbackQueue(loop)
         return callbacks
 
-    def _submit_for(self, request: Request, waiter: Waiter) -> None:
-        request.tell = waiter.notify
-        self._thread.post(request)
+    def _submit_for(self, request: BridgeRequest, waiter: Waiter) -> None:
+        request.on_done = waiter.notify
+        self._thread.submit(request)
 
-    async def carry(
+    async def execute(
         self,
-        request: Request,
+        request: BridgeRequest,
         timeout: float = inf,
         undo: Callable[[Any], Awaitable[object]] | None = None,
     ) -> Any:
@@ -97,7 +97,7 @@ class Bridge(BaseBridge[Literal[True]]):
         If the calling task is cancelled meanwhile, this raises `CancelledError` after
         the function has ended.
         """
-        waiter, request = Waiter(self.callbacks()), Task(function)
+        waiter, request = Waiter(self.callbacks()), RunAsync(function)
         self._submit_for(request, waiter)
         if await waiter.wait_shielded():
             raise asyncio.CancelledError
@@ -180,7 +180,7 @@ class AsyncioReferences(ForeignThread):
             bridge, partial(stream, node, actor, event, args, kwargs, timeout)
         )
 
-    def subscribe(self, terms: WatchTerms) -> AioSubscription[Any]:
+    def subscribe(self, options: SubscribeOptions) -> AioSubscription[Any]:
         """Return a subscription; see `ActorRef.subscribe`."""
         self._bridge.callbacks()
-        return AioSubscription(self._bridge, terms)
+        return AioSubscription(self._bridge, options)

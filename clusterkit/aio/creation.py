@@ -12,13 +12,13 @@ from clusterkit.actors import server
 from clusterkit.actors.runner import class_of
 from clusterkit.aio.actors import GenServer
 from clusterkit.aio.bridge import AsyncioReferences, Bridge
+from clusterkit.aio.callback_queue import CallbackQueue, Waiter
 from clusterkit.aio.client import AioClient
 from clusterkit.aio.guest import Guest, prepare_thread
-from clusterkit.aio.home import binding_of
-from clusterkit.aio.loops import CallbackQueue, Waiter
+from clusterkit.aio.loop_binding import binding_of
 from clusterkit.aio.node import AioNode
 from clusterkit.bridge.creation import make_thread
-from clusterkit.bridge.requests import Request
+from clusterkit.bridge.requests import BridgeRequest
 from clusterkit.client import creation as client_creation
 from clusterkit.config import DEFAULT_PFACTOR, DEFAULT_WEIGHT
 from clusterkit.errors import ConfigError
@@ -172,9 +172,9 @@ class _Block:
 
     async def start(self) -> None:
         """Start the node; return when it runs."""
-        started, ended = Request(), Request()
+        started, ended = BridgeRequest(), BridgeRequest()
         waiter = Waiter(self._callbacks)
-        started.tell, ended.tell = waiter.notify, self._notify_end
+        started.on_done, ended.on_done = waiter.notify, self._notify_end
         self._thread.start(started, ended)
         try:
             await waiter.wait()
@@ -198,14 +198,14 @@ class _Block:
     async def end(self) -> None:
         """End the node, even if the task is cancelled meanwhile."""
         self._is_open = False
-        if self._thread.is_copy:  # a forked child leaves the block; the node runs on
+        if self._thread.is_forked:  # a forked child leaves the block; the node runs on
             return
         if isinstance(self._thread, Guest) and self._callbacks.loop.is_closed():
             if not self._thread.is_over:
                 await prepare_thread()  # this ends the node in the running loop
             return
         self._thread.leave()
-        is_cancelled = await self._ended.wait_shielded(self._thread.patience)
+        is_cancelled = await self._ended.wait_shielded(self._thread.end_timeout)
         if not self._ended.is_notified:
             self._thread.log_not_ended()
         if self._was_cancelled and self._task is not None:

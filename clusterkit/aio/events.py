@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 from clusterkit.bridge.events import EventQueue, cancel
-from clusterkit.bridge.requests import Ask, Task
+from clusterkit.bridge.requests import RunAsync, RunSync
 from clusterkit.events import Event
 
 if TYPE_CHECKING:
@@ -42,11 +42,11 @@ class AioEvents(Generic[E_co]):
         size = bridge.thread.runtime.config.event_buffer
         self._buffer = EventQueue(size, partial(callbacks.put, self._changed.set))
         fill = partial(bridge.thread.spawn, self._buffer.fill, bridge.node, self._kinds)
-        self._scope = await bridge.carry(Task(fill), undo=cancel)
+        self._scope = await bridge.execute(RunAsync(fill), undo=cancel)
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        self._bridge.post(Ask(self._scope.cancel))
+        self._bridge.submit(RunSync(self._scope.cancel))
 
     def __aiter__(self) -> Self:
         return self

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, TypeVar
 
 from clusterkit.aio.bridge import Bridge
-from clusterkit.aio.handlers import on_loop
+from clusterkit.aio.from_trio import on_loop
 from clusterkit.bridge.facades import (
     ChannelsFacade,
     ClientChannelsFacade,
@@ -23,7 +23,7 @@ from clusterkit.bridge.facades import (
     StateFacade,
     connect,
 )
-from clusterkit.bridge.forwarding import Part
+from clusterkit.bridge.forwarding import Facade
 from clusterkit.client.channels import ClientChannels
 from clusterkit.cluster.services.channels import Channels
 
@@ -45,7 +45,7 @@ class AioGossip(GossipFacade[Bridge]):
         See `GossipRing.on_process`.
         """
         loop = self._bridge.callbacks().loop
-        await self._bridge.ask(self._itself.on_process, on_loop(loop, hook))
+        await self._bridge.run_sync(self._target.on_process, on_loop(loop, hook))
         return hook
 
 
@@ -66,14 +66,14 @@ class AioServices(ServicesFacade[Bridge]):
         See `Services.setup`.
         """
         loop = self._bridge.callbacks().loop
-        await self._bridge.ask(self._itself.setup, name, on_loop(loop, hook))
+        await self._bridge.run_sync(self._target.setup, name, on_loop(loop, hook))
 
 
 class AioMasters(MastersFacade[Bridge]):
     """The masters of the cluster; see `Masters`."""
 
 
-class AioJoining(Part[Bridge, C]):
+class AioJoining(Facade[Bridge, C]):
     """The method `join`, which the channels of a node and of a client share."""
 
     async def join(self, pattern: str, handler: Handler, *, kept: bool = False) -> None:
@@ -82,7 +82,7 @@ class AioJoining(Part[Bridge, C]):
         See `Channels.join`.
         """
         wrapped = on_loop(self._bridge.callbacks().loop, handler)
-        await self._bridge.ask(self._itself.join, pattern, wrapped, kept=kept)
+        await self._bridge.run_sync(self._target.join, pattern, wrapped, kept=kept)
 
 
 class AioChannels(AioJoining[Channels], ChannelsFacade[Bridge]):
@@ -106,4 +106,4 @@ class AioKernel(KernelFacade[Bridge]):
 
     async def connect(self, address: NodeInfo | str) -> None:
         """Connect to a node and stay connected; see `Kernel.connect`."""
-        await self._bridge.run(connect, self._itself, address)
+        await self._bridge.run(connect, self._target, address)

@@ -25,12 +25,12 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.aio.driver import best_driver
-from clusterkit.aio.home import attach
+from clusterkit.aio.loop_binding import bind_loop
 from clusterkit.bridge.creation import refuse_gevent
 from clusterkit.bridge.thread import NodeThread
 from clusterkit.cluster.platform import Platform
 from clusterkit.errors import ConfigError
-from clusterkit.runtime.process.turns import SHARED_TURNS, SharedTurns
+from clusterkit.runtime.process.time_slices import TIME_SLICES, TimeSlices
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -82,7 +82,7 @@ class Guest(NodeThread):
         return self.runtime.node
 
     def _bind(self, runtime: Runtime) -> None:
-        binding = attach(runtime, self._loop, self)
+        binding = bind_loop(runtime, self._loop, self)
         binding.bridge.run_trio_now = self._shared.driver.run_trio_now
         if self._given.observe is not None:
             self._given.observe(runtime)
@@ -113,7 +113,7 @@ class Guest(NodeThread):
     def _join(self) -> bool:
         """Wait for the end when Python exits with the block still open."""
         if not self.is_current:
-            return self._loop.is_running() and self._finished.wait(self.patience)
+            return self._loop.is_running() and self._finished.wait(self.end_timeout)
         loop = self._shared.driver.loop
         if loop.is_closed():
             with closing(asyncio.new_event_loop()) as loop:
@@ -138,7 +138,7 @@ class _SharedRun:
         self._waiters: list[asyncio.Future[None]] = []
         self.driver = best_driver()(loop, self._on_end)
         self.driver.start(self.no_guests.wait)
-        SHARED_TURNS.set(SharedTurns())
+        TIME_SLICES.set(TimeSlices())
         _thread_state.run = self
         _runs.add(self)
 
@@ -168,7 +168,7 @@ class _SharedRun:
             guest.leave()
         self._waiters.append(ended := loop.create_future())
         with suppress(TimeoutError):  # the callers check what has ended
-            await asyncio.wait_for(ended, max(g.patience for g in self.guests))
+            await asyncio.wait_for(ended, max(g.end_timeout for g in self.guests))
 
 
 class _ThreadState(threading.local):

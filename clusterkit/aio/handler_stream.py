@@ -13,7 +13,7 @@ from clusterkit.runtime.streams.end import YIELD_EVERY
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from clusterkit.aio.home import LoopBinding
+    from clusterkit.aio.loop_binding import LoopBinding
 
 
 class HandlerStream(Stream):

@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from clusterkit.aio.home import attach
+from clusterkit.aio.loop_binding import bind_loop
 from clusterkit.bridge.loop_on_demand import given_loop, may_start_loop
 
 if TYPE_CHECKING:
@@ -47,7 +47,7 @@ def start_loop(runtime: Runtime) -> bool:
     """Bind a running node to an asyncio loop; return False if it may not have one."""
     if runtime.nursery is None or not may_start_loop(runtime):
         return False
-    attach(runtime, given_loop(runtime) or InnerLoop(), runtime.nursery)
+    bind_loop(runtime, given_loop(runtime) or InnerLoop(), runtime.nursery)
     return True
 
 

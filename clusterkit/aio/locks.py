@@ -9,25 +9,25 @@ from inspect import isawaitable
 from typing import TYPE_CHECKING, Any
 
 from clusterkit.aio.bridge import Bridge
-from clusterkit.aio.handlers import on_loop
+from clusterkit.aio.from_trio import on_loop
 from clusterkit.bridge.locks import ClaimHandle, JobFacade, LocksFacade, cancel_job
-from clusterkit.bridge.requests import Ask, Task
+from clusterkit.bridge.requests import RunAsync, RunSync
 from clusterkit.errors import NodeDown
 from clusterkit.locks.blocks import OpenBlocks
 from clusterkit.locks.grant import TTL, Grant, JobRun, lease_of, locate
-from clusterkit.locks.job_time_limit import coroutine_probe
-from clusterkit.locks.jobs import check_task
+from clusterkit.locks.jobs.registry import check_task
+from clusterkit.locks.jobs.time_limit import coroutine_probe
 from clusterkit.node.lock_and_job_methods import locks_of
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
     from datetime import time, timedelta, tzinfo
 
-    from clusterkit.aio.loops import CallbackQueue
+    from clusterkit.aio.callback_queue import CallbackQueue
     from clusterkit.locks.claim import Claim
     from clusterkit.locks.lease import Lease
     from clusterkit.locks.status import LockStatus
-    from clusterkit.locks.terms import Terms
+    from clusterkit.locks.terms import LockOptions
     from clusterkit.names import Duration
 
 
@@ -38,13 +38,13 @@ class AioLock:
     node's thread is blocked, and the block raises `LockLost`.
     """
 
-    def __init__(self, bridge: Bridge, terms: Terms) -> None:
+    def __init__(self, bridge: Bridge, options: LockOptions) -> None:
         self._bridge = bridge
-        self._terms = terms
+        self._options = options
         self._open: OpenBlocks[AbstractAsyncContextManager[Grant]] = OpenBlocks()
 
     def __repr__(self) -> str:
-        return f"<AioLock {self._terms.key!r}>"
+        return f"<AioLock {self._options.key!r}>"
 
     async def __aenter__(self) -> Grant:
         block = self._block(self._bridge.callbacks())
@@ -57,16 +57,16 @@ class AioLock:
 
     async def status(self) -> LockStatus:
         """Return who holds it and who waits for it; see `Lock.status`."""
-        read = partial(locks_of(self._bridge.node).status, self._terms)
+        read = partial(locks_of(self._bridge.node).status, self._options)
         status: LockStatus = await self._bridge.run(read)
         return status
 
     @asynccontextmanager
     async def _block(self, callbacks: CallbackQueue) -> AsyncIterator[Grant]:
         bridge, waits = self._bridge, False
-        handle = ClaimHandle(bridge.node, self._terms, asyncio.current_task())
+        handle = ClaimHandle(bridge.node, self._options, asyncio.current_task())
         try:
-            claim: Claim = await bridge.carry(Task(handle.acquire))
+            claim: Claim = await bridge.execute(RunAsync(handle.acquire))
             waits = True
             async with _guard(claim.lease, callbacks):
                 yield Grant(claim.lease)
@@ -75,7 +75,7 @@ class AioLock:
             waits = waits and claim.is_worth_settling(error)
             raise
         finally:
-            bridge.post(Ask(handle.release))
+            bridge.submit(RunSync(handle.release))
             if waits:
                 with suppress(NodeDown):  # the block has ended within its lease
                     await bridge.run(claim.settle)
@@ -89,7 +89,7 @@ class AioCoordination(LocksFacade[AioLock]):
     """The methods of `AioNode` for locks, semaphores and jobs."""
 
     _bridge: Bridge
-    _lock_class: Callable[[Any, Terms], AioLock] = AioLock
+    _lock_class: Callable[[Any, LockOptions], AioLock] = AioLock
 
     async def once(
         self,
@@ -123,7 +123,7 @@ class AioCoordination(LocksFacade[AioLock]):
             attempts=attempts,
             time_limit=time_limit,
         )
-        job = await bridge.carry(Ask(start), undo=cancel_job)
+        job = await bridge.execute(RunSync(start), undo=cancel_job)
         return AioJob(bridge, lambda _: job)
 
 

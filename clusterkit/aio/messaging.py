@@ -68,12 +68,12 @@ class AioMessaging(MessagingFacade[Bridge, M]):
 
         It works in asyncio tasks, and in messages to actors.
         """
-        ref: Callable[..., ActorRef[S]] = self._itself.ref  # any of its overloads
+        ref: Callable[..., ActorRef[S]] = self._target.ref  # any of its overloads
         return ref(cls, name, at=at, key=key)
 
     def entity(self, cls: type[K], key: str, /) -> ActorRef[K]:
         """Return a typed reference to an entity; see `ClusterNode.entity`."""
-        return self._itself.entity(cls, key)
+        return self._target.entity(cls, key)
 
     @overload
     def proxy(
@@ -91,7 +91,7 @@ class AioMessaging(MessagingFacade[Bridge, M]):
         key: str | None = None,
     ) -> S:
         """Return an object whose methods call an actor; see `ClusterNode.proxy`."""
-        proxy: Callable[..., S] = self._itself.proxy  # any of its overloads
+        proxy: Callable[..., S] = self._target.proxy  # any of its overloads
         return proxy(cls, target, at=at, key=key)
 
     def call(
@@ -128,7 +128,7 @@ class AioMessaging(MessagingFacade[Bridge, M]):
         bridge = self._bridge
         bridge.callbacks()
         copies, named = bridge.copier.arguments(event, args, kwargs)
-        stream = partial(self._itself.stream, target, event, *copies, timeout=timeout)
+        stream = partial(self._target.stream, target, event, *copies, timeout=timeout)
         return AioStream(bridge, partial(stream, **named))
 
     @overload
@@ -167,7 +167,7 @@ class AioMessaging(MessagingFacade[Bridge, M]):
         timeout: Duration | None = None,
     ) -> Page[Found[Any]]:
         """Return a page of the entities with these values; see `ClusterNode.find`."""
-        find = partial(self._itself.find, cls, order=order, limit=limit, after=after)
+        find = partial(self._target.find, cls, order=order, limit=limit, after=after)
         page: Page[Found[Any]] = await self._bridge.run(find, where, timeout=timeout)
         return page
 
@@ -182,7 +182,7 @@ class AioMessaging(MessagingFacade[Bridge, M]):
         timeout: Duration | None = None,
     ) -> Page[str]:
         """Return a page of the stored keys of a kind; see `ClusterNode.keys`."""
-        keys = partial(self._itself.keys, kind, prefix=prefix, limit=limit, after=after)
+        keys = partial(self._target.keys, kind, prefix=prefix, limit=limit, after=after)
         page: Page[str] = await self._bridge.run(keys, timeout=timeout)
         return page
 
@@ -190,7 +190,7 @@ class AioMessaging(MessagingFacade[Bridge, M]):
         self, kind: type[Entity] | str, key: str, /, *, timeout: Duration | None = None
     ) -> bool:
         """Erase an entity; return whether it had a state. See `ClusterNode.erase`."""
-        erase = partial(self._itself.erase, kind, key)
+        erase = partial(self._target.erase, kind, key)
         return bool(await self._bridge.run(erase, timeout=timeout))
 
     @overload

@@ -15,7 +15,7 @@ from clusterkit.blocking.bridge import Bridge as BlockingBridge
 from clusterkit.blocking.node import BlockingNode
 from clusterkit.bridge.facades import NodeFacade
 from clusterkit.bridge.foreground import SIGNALS, Foreground
-from clusterkit.bridge.requests import Task
+from clusterkit.bridge.requests import RunAsync
 from clusterkit.node.node import ClusterNode
 
 if TYPE_CHECKING:
@@ -92,9 +92,9 @@ class AioNode(AioMessaging[ClusterNode], NodeFacade[Bridge], AioCoordination):
         Cancellation:
             Stops the actor and waits for that.
         """
-        node = self._itself
-        starting = Task(partial(node.start, name, server, *args, **kwargs))
-        ref: ActorRef[Any] = await self._bridge.carry(
+        node = self._target
+        starting = RunAsync(partial(node.start, name, server, *args, **kwargs))
+        ref: ActorRef[Any] = await self._bridge.execute(
             starting, undo=lambda ref: node.stop(ref.name)
         )
         return ref
@@ -117,7 +117,7 @@ class AioNode(AioMessaging[ClusterNode], NodeFacade[Bridge], AioCoordination):
         try:
             for number in SIGNALS:
                 loop.add_signal_handler(number, foreground.on_signal, number)
-            await self._bridge.carry(foreground.over)
+            await self._bridge.execute(foreground.over)
         finally:
             for number in SIGNALS:
                 loop.remove_signal_handler(number)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from clusterkit.actors.stream import COLLECT_LIMIT
-from clusterkit.bridge.requests import Ask, Task
+from clusterkit.bridge.requests import RunAsync, RunSync
 from clusterkit.bridge.streams import StreamHandle
 
 if TYPE_CHECKING:
@@ -34,7 +34,7 @@ class AioStream(Generic[R]):
         return f"<AioStream {self._handle!r}>"
 
     async def __aenter__(self) -> Self:
-        await self._bridge.carry(Task(self._handle.open), undo=self._handle.leave)
+        await self._bridge.execute(RunAsync(self._handle.open), undo=self._handle.leave)
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -42,15 +42,15 @@ class AioStream(Generic[R]):
 
     async def send(self, message: Any) -> None:
         """Send bytes or a message; see `Stream.send`."""
-        await self._bridge.carry(Task(self._handle.sending(message)))
+        await self._bridge.execute(RunAsync(self._handle.sending(message)))
 
     def end(self) -> None:
         """Send no more; receiving is still possible."""
-        self._bridge.post(Ask(self._handle.ending()))
+        self._bridge.submit(RunSync(self._handle.ending()))
 
     def fail(self, error: Exception) -> None:
         """Send no more because of an error; see `Stream.fail`."""
-        self._bridge.post(Ask(self._handle.failing(error)))
+        self._bridge.submit(RunSync(self._handle.failing(error)))
 
     def __aiter__(self) -> Self:
         return self
@@ -58,7 +58,7 @@ class AioStream(Generic[R]):
     async def __anext__(self) -> Any:
         """Return the next piece or message; see `Stream`. A cancellation loses none."""
         handle = self._handle
-        return await self._bridge.carry(Task(handle.next), undo=handle.keep)
+        return await self._bridge.execute(RunAsync(handle.next), undo=handle.keep)
 
     async def collect(self, limit: int = COLLECT_LIMIT) -> Any:
         """Receive everything; see `Stream.collect`."""

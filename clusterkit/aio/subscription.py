@@ -6,13 +6,13 @@ import asyncio
 from typing import TYPE_CHECKING, TypeVar
 
 from clusterkit.actors.subscription import YIELD_EVERY, Subscription
-from clusterkit.aio.loops import Waiter
-from clusterkit.bridge.requests import Task
+from clusterkit.aio.callback_queue import Waiter
+from clusterkit.bridge.requests import RunAsync
 
 if TYPE_CHECKING:
     from typing import Self
 
-    from clusterkit.actors.subscription import Update, WatchTerms
+    from clusterkit.actors.subscription import SubscribeOptions, Update
     from clusterkit.aio.bridge import Bridge
 
 E_co = TypeVar("E_co", covariant=True)
@@ -27,13 +27,13 @@ class AioSubscription(Subscription[E_co]):
 
     __slots__ = ("_bridge",)
 
-    def __init__(self, bridge: Bridge, terms: WatchTerms) -> None:
-        super().__init__(bridge.thread.runtime.cursor(terms, bridge.soon))
+    def __init__(self, bridge: Bridge, options: SubscribeOptions) -> None:
+        super().__init__(bridge.thread.runtime.cursor(options, bridge.soon))
         self._bridge = bridge
 
     async def __aenter__(self) -> Self:
         cursor = self._cursor
-        await self._bridge.carry(Task(cursor.open), undo=cursor.undo_open)
+        await self._bridge.execute(RunAsync(cursor.open), undo=cursor.undo_open)
         return self
 
     async def __anext__(self) -> Update[E_co]:

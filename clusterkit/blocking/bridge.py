@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 from trio.lowlevel import in_trio_task
 
 from clusterkit.bridge.bridge import BaseBridge
-from clusterkit.bridge.requests import Request, Task
+from clusterkit.bridge.requests import BridgeRequest, RunAsync
 from clusterkit.bridge.thread import GRACE, NodeThread
 from clusterkit.errors import ClusterError
 from clusterkit.runtime.thread_guard import ForeignThread
@@ -84,9 +84,9 @@ class Bridge(BaseBridge[Literal[False]]):
                 "may need: await the node of clusterkit.aio instead"
             )
 
-    def carry(
+    def execute(
         self,
-        request: Request,
+        request: BridgeRequest,
         timeout: float = inf,
         undo: Callable[[Any], Awaitable[object]] | None = None,
     ) -> Any:
@@ -95,8 +95,8 @@ class Bridge(BaseBridge[Literal[False]]):
         self.check_caller(thread)
         waiting = Lock()
         waiting.acquire()
-        request.tell = waiting.release
-        thread.post(request)
+        request.on_done = waiting.release
+        thread.submit(request)
         try:
             seconds = SIGNAL_CHECK if timeout == inf else timeout + GRACE
             while not waiting.acquire(timeout=min(seconds, TIMEOUT_MAX)):
@@ -107,7 +107,7 @@ class Bridge(BaseBridge[Literal[False]]):
             if undo is not None:
                 waiting.acquire()
                 if request.error is None:
-                    self.carry(Task(partial(undo, request.value)))
+                    self.execute(RunAsync(partial(undo, request.value)))
             raise
         if not request.is_over:
             raise self._give_up(request, timeout)

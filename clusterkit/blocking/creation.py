@@ -12,7 +12,7 @@ from clusterkit.blocking.client import BlockingClient
 from clusterkit.blocking.node import BlockingNode
 from clusterkit.bridge.creation import make_thread
 from clusterkit.bridge.loop_on_demand import with_loop_on_demand
-from clusterkit.bridge.requests import Request
+from clusterkit.bridge.requests import BridgeRequest
 from clusterkit.client import creation as client_creation
 from clusterkit.node import creation
 
@@ -33,16 +33,16 @@ def start(thread: NodeThread) -> Callable[[], None]:
     Returns:
         A function that waits until the node runs, or raises the error of its start.
     """
-    started, ended, waiting = Request(), Request(), Lock()
+    started, ended, waiting = BridgeRequest(), BridgeRequest(), Lock()
     waiting.acquire()
 
     def on_start() -> None:  # in the node's thread, where an actor may start a loop
-        if started.error is None and thread.runtime.home is None:
+        if started.error is None and thread.runtime.binding is None:
             thread.runtime.foreign = OnThreads(thread.runtime.thread)
         waiting.release()
 
-    started.tell = on_start
-    ended.tell = lambda: None
+    started.on_done = on_start
+    ended.on_done = lambda: None
     thread.start(started, ended)
 
     def wait() -> None:

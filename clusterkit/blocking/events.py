@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 from clusterkit.bridge.events import EventQueue, cancel
-from clusterkit.bridge.requests import Ask, Task
+from clusterkit.bridge.requests import RunAsync, RunSync
 from clusterkit.events import Event
 
 if TYPE_CHECKING:
@@ -43,18 +43,18 @@ class BlockingEvents(Generic[E_co]):
         thread = self._thread = self._bridge.thread
         self._buffer = EventQueue(thread.runtime.config.event_buffer, self._changed.set)
         fill = partial(thread.spawn, self._buffer.fill, thread.node, self._kinds)
-        self._scope = self._bridge.carry(Task(fill), undo=cancel)
+        self._scope = self._bridge.execute(RunAsync(fill), undo=cancel)
         return self
 
     def __exit__(self, *_: object) -> None:
-        if not self._thread.is_copy:
-            self._bridge.post(Ask(self._scope.cancel))
+        if not self._thread.is_forked:
+            self._bridge.submit(RunSync(self._scope.cancel))
 
     def __iter__(self) -> Self:
         return self
 
     def __next__(self) -> E_co | EventsLost:
-        if self._thread.is_copy:  # nothing fills the buffer in a forked process
+        if self._thread.is_forked:  # nothing fills the buffer in a forked process
             self._changed = threading.Event()
             self.__enter__()
         while True:

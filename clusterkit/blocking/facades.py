@@ -24,7 +24,7 @@ from clusterkit.bridge.facades import (
     StateFacade,
     connect,
 )
-from clusterkit.bridge.forwarding import Part, forward
+from clusterkit.bridge.forwarding import Facade, forward
 from clusterkit.client.channels import ClientChannels
 from clusterkit.cluster.services.channels import Channels
 from clusterkit.cluster.services.services import Services
@@ -52,7 +52,7 @@ class BlockingGossip(GossipFacade[Bridge]):
 
         See `GossipRing.on_process`.
         """
-        self._bridge.ask(self._itself.on_process, in_thread(hook))
+        self._bridge.run_sync(self._target.on_process, in_thread(hook))
         return hook
 
 
@@ -100,7 +100,7 @@ class BlockingServices(ServicesFacade[Bridge]):
 
         See `Services.setup`.
         """
-        self._bridge.ask(self._itself.setup, name, in_thread(hook))
+        self._bridge.run_sync(self._target.setup, name, in_thread(hook))
 
 
 @decorated(stand=sets_up("candidacy", by=0), retire=undoes("candidacy", by=0))
@@ -108,7 +108,7 @@ class BlockingMasters(MastersFacade[Bridge]):
     """The masters of the cluster; see `Masters`."""
 
 
-class BlockingJoining(Part[Bridge, C]):
+class BlockingJoining(Facade[Bridge, C]):
     """The method `join`, which the channels of a node and of a client share."""
 
     @sets_up("channel", undo=lambda facade, pattern: facade.leave(pattern))
@@ -124,7 +124,7 @@ class BlockingJoining(Part[Bridge, C]):
         See `Channels.join`.
         """
         wrapped = in_thread(handler)
-        self._bridge.ask(self._itself.join, pattern, wrapped, kept=kept)
+        self._bridge.run_sync(self._target.join, pattern, wrapped, kept=kept)
 
 
 @decorated(leave=undoes("channel"))

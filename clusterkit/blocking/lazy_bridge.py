@@ -90,7 +90,7 @@ class _Start:
     def is_usable(self) -> bool:
         """Whether it belongs to this process, and is not to be tried again."""
         has_failed = self.error is not None and not self.is_closed
-        return not has_failed and not self.bridge.thread.is_copy
+        return not has_failed and not self.bridge.thread.is_forked
 
     def wait(self, start_by: float = inf, cluster_by: float = inf) -> bool:
         """Wait for the node; return whether it runs.

@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.blocking.bridge import Bridge
 from clusterkit.blocking.hooks import in_thread
 from clusterkit.bridge.locks import ClaimHandle, JobFacade, LocksFacade, cancel_job
-from clusterkit.bridge.requests import Ask, Task
+from clusterkit.bridge.requests import RunAsync, RunSync
 from clusterkit.errors import ConfigError, NodeDown
 from clusterkit.locks.blocks import OpenBlocks
 from clusterkit.locks.grant import TTL, Grant, JobRun, locate
-from clusterkit.locks.job_time_limit import thread_probe
-from clusterkit.locks.jobs import check_task
+from clusterkit.locks.jobs.registry import check_task
+from clusterkit.locks.jobs.time_limit import thread_probe
 from clusterkit.names import check_timeout
 from clusterkit.node.lock_and_job_methods import locks_of
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
     from clusterkit.locks.claim import Claim
     from clusterkit.locks.status import LockStatus
-    from clusterkit.locks.terms import Terms
+    from clusterkit.locks.terms import LockOptions
     from clusterkit.names import Duration
 
 _NOT_PLAIN: Final = (
@@ -45,13 +45,13 @@ class BlockingLock:
     thread back to a pool inside the block.
     """
 
-    def __init__(self, bridge: Bridge, terms: Terms) -> None:
+    def __init__(self, bridge: Bridge, options: LockOptions) -> None:
         self._bridge = bridge
-        self._terms = terms
+        self._options = options
         self._open: OpenBlocks[AbstractContextManager[Grant]] = OpenBlocks()
 
     def __repr__(self) -> str:
-        return f"<BlockingLock {self._terms.key!r}>"
+        return f"<BlockingLock {self._options.key!r}>"
 
     def __enter__(self) -> Grant:
         block = self._block()
@@ -64,20 +64,20 @@ class BlockingLock:
 
     def status(self) -> LockStatus:
         """Return who holds it and who waits for it; see `Lock.status`."""
-        read = partial(locks_of(self._bridge.node).status, self._terms)
+        read = partial(locks_of(self._bridge.node).status, self._options)
         status: LockStatus = self._bridge.run(read)
         return status
 
     @contextmanager
     def _block(self) -> Iterator[Grant]:
-        terms, waits = self._terms, False
+        options, waits = self._options, False
         # This bridge starts no new node after a fork. A timeout of 0 means one try.
-        bridge, left = self._bridge.within(terms.timeout or inf)
-        if terms.timeout and left != terms.timeout:
-            terms = replace(terms, timeout=check_timeout(left))
-        handle = ClaimHandle(bridge.node, terms, current_thread())
+        bridge, left = self._bridge.within(options.timeout or inf)
+        if options.timeout and left != options.timeout:
+            options = replace(options, timeout=check_timeout(left))
+        handle = ClaimHandle(bridge.node, options, current_thread())
         try:
-            claim: Claim = bridge.carry(Task(handle.acquire))
+            claim: Claim = bridge.execute(RunAsync(handle.acquire))
             waits = True
             claim.lease.check()
             yield Grant(claim.lease)
@@ -86,7 +86,7 @@ class BlockingLock:
             waits = waits and claim.is_worth_settling(error)
             raise
         finally:
-            bridge.post(Ask(handle.release))
+            bridge.submit(RunSync(handle.release))
             if waits:
                 with suppress(NodeDown):  # the block has ended within its lease
                     bridge.run(claim.settle)
@@ -100,7 +100,7 @@ class BlockingCoordination(LocksFacade[BlockingLock]):
     """The methods of `BlockingNode` for locks, semaphores and jobs."""
 
     _bridge: Bridge
-    _lock_class: Callable[[Any, Terms], BlockingLock] = BlockingLock
+    _lock_class: Callable[[Any, LockOptions], BlockingLock] = BlockingLock
 
     def once(
         self,
@@ -141,5 +141,5 @@ class BlockingCoordination(LocksFacade[BlockingLock]):
             attempts=attempts,
             time_limit=time_limit,
         )
-        job = bridge.carry(Ask(start), undo=cancel_job)
+        job = bridge.execute(RunSync(start), undo=cancel_job)
         return BlockingJob(bridge, lambda _: job)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from clusterkit.actors.addressing import kind_and_key, name_and_node
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.proxy import check_alone
 from clusterkit.actors.ref import ActorRef
@@ -19,6 +18,7 @@ from clusterkit.blocking.streams import BlockingStream
 from clusterkit.bridge.facades import MessagingFacade
 from clusterkit.events import Event
 from clusterkit.node.messaging import Messaging, check_event
+from clusterkit.runtime.addressing import kind_and_key, name_and_node
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping

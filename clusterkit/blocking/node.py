@@ -17,7 +17,7 @@ from clusterkit.blocking.setups import sets_up, undoes
 from clusterkit.blocking.store import BlockingStore
 from clusterkit.bridge.facades import NodeFacade
 from clusterkit.bridge.foreground import SIGNALS, Foreground
-from clusterkit.bridge.requests import Task
+from clusterkit.bridge.requests import RunAsync
 from clusterkit.node.messaging import runtime_of
 from clusterkit.node.node import ClusterNode
 
@@ -102,7 +102,7 @@ class BlockingNode(
         Its `init` sees the context variables of the caller. The arguments are not
         copied, so that a connection pool can be one. Ctrl-C stops the actor.
         """
-        node, setups = self._itself, self._bridge.setups
+        node, setups = self._target, self._bridge.setups
         if setups is not None and name and setups.inherited(("actor", name)):
             self.stop(name)
         name = self._start(name, server, args, kwargs)
@@ -112,14 +112,14 @@ class BlockingNode(
         return BlockingRef(self._bridge, name, None)
 
     def _start(self, name: str | None, server: Any, args: Any, kwargs: Any) -> str:
-        node = self._itself
-        starting = Task(partial(node.start, name, server, *args, **kwargs))
-        ref = self._bridge.carry(starting, undo=lambda ref: node.stop(ref.name))
+        node = self._target
+        starting = RunAsync(partial(node.start, name, server, *args, **kwargs))
+        ref = self._bridge.execute(starting, undo=lambda ref: node.stop(ref.name))
         return str(ref.name)
 
     def _start_again(self, *how: Any) -> ClusterNode:
         self._start(*how)
-        return self._itself
+        return self._target
 
     def serve_forever(self) -> None:
         """Wait for SIGTERM or SIGINT, then shut the node down.
@@ -134,7 +134,7 @@ class BlockingNode(
         foreground = Foreground(self._bridge.thread)
         before = {n: signal.signal(n, foreground.on_signal) for n in SIGNALS}
         try:
-            self._bridge.carry(foreground.over)
+            self._bridge.execute(foreground.over)
         finally:
             for number, handler in before.items():
                 signal.signal(number, handler)

@@ -113,13 +113,13 @@ def _in_each_process(once: M) -> M:
             former.result.cancel()
         call = partial(once, node, name, *args, **options)
         setup = bridge.setups.add(key, call, call(), _is_active)
-        return BlockingJob(bridge, lambda _: setup.result._itself)  # noqa: SLF001
+        return BlockingJob(bridge, lambda _: setup.result._target)  # noqa: SLF001
 
     return cast("M", kept)
 
 
 def _is_active(job: BlockingJob) -> bool:
-    return not job._itself._runner.stopped  # noqa: SLF001
+    return not job._target._runner.stopped  # noqa: SLF001
 
 
 class ProcessNode(_Closable, BlockingNode):

@@ -6,11 +6,10 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, TypeVar
 
-from clusterkit.actors.addressing import node_name
-from clusterkit.actors.durable_terms import (
+from clusterkit.actors.call_options import (
+    CallOptions,
     HostFound,
     Keyed,
-    Terms,
     check_cast,
     checked_key,
     keyed_event,
@@ -20,7 +19,7 @@ from clusterkit.actors.handler_errors import not_a_handler
 from clusterkit.actors.handlers import CallHandler, CastHandler, is_durable_class
 from clusterkit.actors.proxy import Proxies
 from clusterkit.actors.stream_handlers import StreamHandler
-from clusterkit.actors.subscription import watch_terms
+from clusterkit.actors.subscription import subscribe_options
 from clusterkit.actors.turn import current_turn
 from clusterkit.blocking.streams import BlockingStream
 from clusterkit.blocking.subscription import BlockingSubscription
@@ -32,6 +31,7 @@ from clusterkit.names import (
     check_timeout,
     to_seconds,
 )
+from clusterkit.runtime.addressing import node_name
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -47,7 +47,7 @@ R = TypeVar("R")
 S_co = TypeVar("S_co", bound="GenServer", covariant=True)
 D = TypeVar("D", bound="DurableEntity[Any]")
 
-_PLAIN_TERMS: Final = Terms()
+_DEFAULT_OPTIONS: Final = CallOptions()
 
 
 class BlockingRef(Generic[S_co]):
@@ -109,11 +109,15 @@ class BlockingRef(Generic[S_co]):
         return bridge.call(self._target(bridge), event, args, kwargs, left)
 
     def _call_durably(
-        self, event: str, args: Any, kwargs: Any, terms: Terms = _PLAIN_TERMS
+        self,
+        event: str,
+        args: Any,
+        kwargs: Any,
+        options: CallOptions = _DEFAULT_OPTIONS,
     ) -> Any:
         bridge, left = self._bridge.within(self._timeout, "durable_timeout")
-        terms = Terms(to_seconds(left), *terms[1:])
-        return bridge.call(self._target(bridge), event, args, kwargs, terms)
+        options = CallOptions(to_seconds(left), *options[1:])
+        return bridge.call(self._target(bridge), event, args, kwargs, options)
 
     def post(
         self: BlockingRef[D],
@@ -127,16 +131,16 @@ class BlockingRef(Generic[S_co]):
 
     def _post(self, key: str | None, handler: Any, args: Any, kwargs: Any) -> None:
         event = posted_event(handler, self.name, self._at)
-        terms = Terms(None, key, is_post=True)
+        options = CallOptions(None, key, is_post=True)
         if current_turn.get() is not None:  # a handler waits for this thread
             calls = self._bridge.thread.runtime.durable
             post = calls.turn_post(self.name, handler, args, kwargs, key)
-            if post.needs_view:
+            if post.needs_host:
                 with suppress(HostFound):
-                    self._call_durably(event, (), {}, terms._replace(is_probe=True))
+                    self._call_durably(event, (), {}, options._replace(is_probe=True))
             if post.join():
                 return
-        self._call_durably(event, args, kwargs, terms)
+        self._call_durably(event, args, kwargs, options)
 
     def cast(
         self, handler: CastHandler[S_co, P], /, *args: P.args, **kwargs: P.kwargs
@@ -197,8 +201,8 @@ class BlockingRef(Generic[S_co]):
             update = updates.next(timeout=30)
         """
         bridge, left = self._bridge.within_call(self.name, self._timeout)
-        terms = watch_terms(self._target(bridge), feed, since, who, left)
-        return BlockingSubscription(bridge, terms)
+        options = subscribe_options(self._target(bridge), feed, since, who, left)
+        return BlockingSubscription(bridge, options)
 
 
 class BlockingIdempotentRef(Keyed, Generic[S_co]):
@@ -216,8 +220,8 @@ class BlockingIdempotentRef(Keyed, Generic[S_co]):
         self, handler: CallHandler[S_co, P, R], /, *args: P.args, **kwargs: P.kwargs
     ) -> R:
         """Call a handler once for this key; see `IdempotentRef.call`."""
-        event, terms = keyed_event(handler), Terms(key=self.key)
-        answer: R = self._ref._call_durably(event, args, kwargs, terms)  # noqa: SLF001
+        event, options = keyed_event(handler), CallOptions(key=self.key)
+        answer: R = self._ref._call_durably(event, args, kwargs, options)  # noqa: SLF001
         return answer
 
     def post(

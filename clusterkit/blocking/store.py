@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from clusterkit.blocking.bridge import Bridge
-from clusterkit.bridge.requests import Task
+from clusterkit.bridge.requests import RunAsync
 from clusterkit.bridge.store import ScanHandle, StoreFacade, TableFacade
 
 if TYPE_CHECKING:
@@ -19,7 +19,7 @@ class BlockingStore(StoreFacade[Bridge]):
 
     def keys(self, kind: str, prefix: str = "") -> Iterator[str]:
         """Iterate over the keys of a kind; see `Store.keys`."""
-        return _Scan(self._bridge, ScanHandle(self._itself.keys(kind, prefix)))
+        return _Scan(self._bridge, ScanHandle(self._target.keys(kind, prefix)))
 
     def table(self, name: str) -> BlockingTable:
         """Return a table; see `Store.table`. Errors are raised at its first use."""
@@ -40,15 +40,15 @@ class BlockingTable(TableFacade[Bridge]):
 
     def keys(self, prefix: str = "") -> Iterator[str]:
         """Iterate over the keys; see `Table.keys`."""
-        return _Scan(self._bridge, ScanHandle(self._itself.keys(prefix)))
+        return _Scan(self._bridge, ScanHandle(self._target.keys(prefix)))
 
     def values(self, prefix: str = "") -> Iterator[Any]:
         """Iterate over the values; see `Table.values`."""
-        return _Scan(self._bridge, ScanHandle(self._itself.values(prefix)))
+        return _Scan(self._bridge, ScanHandle(self._target.values(prefix)))
 
     def items(self, prefix: str = "") -> Iterator[tuple[str, Any]]:
         """Iterate over the keys with their values; see `Table.items`."""
-        return _Scan(self._bridge, ScanHandle(self._itself.items(prefix)))
+        return _Scan(self._bridge, ScanHandle(self._target.items(prefix)))
 
 
 class _Scan(Generic[T]):
@@ -64,7 +64,7 @@ class _Scan(Generic[T]):
     def __next__(self) -> T:
         handle = self._handle
         try:
-            item: T = self._bridge.carry(Task(handle.next), undo=handle.keep)
+            item: T = self._bridge.execute(RunAsync(handle.next), undo=handle.keep)
         except StopAsyncIteration:
             raise StopIteration from None
         return item

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from clusterkit.actors.stream import COLLECT_LIMIT
-from clusterkit.bridge.requests import Ask, Task
+from clusterkit.bridge.requests import RunAsync, RunSync
 from clusterkit.bridge.streams import StreamHandle
 
 if TYPE_CHECKING:
@@ -34,7 +34,7 @@ class BlockingStream(Generic[R]):
         return f"<BlockingStream {self._handle!r}>"
 
     def __enter__(self) -> Self:
-        self._bridge.carry(Task(self._handle.open), undo=self._handle.leave)
+        self._bridge.execute(RunAsync(self._handle.open), undo=self._handle.leave)
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -42,15 +42,15 @@ class BlockingStream(Generic[R]):
 
     def send(self, message: Any) -> None:
         """Send bytes or a message; see `Stream.send`."""
-        self._bridge.carry(Task(self._handle.sending(message)))
+        self._bridge.execute(RunAsync(self._handle.sending(message)))
 
     def end(self) -> None:
         """Send no more; receiving is still possible."""
-        self._bridge.carry(Ask(self._handle.ending()))
+        self._bridge.execute(RunSync(self._handle.ending()))
 
     def fail(self, error: Exception) -> None:
         """Send no more because of an error; see `Stream.fail`."""
-        self._bridge.carry(Ask(self._handle.failing(error)))
+        self._bridge.execute(RunSync(self._handle.failing(error)))
 
     def __iter__(self) -> Self:
         return self
@@ -59,7 +59,7 @@ class BlockingStream(Generic[R]):
         """Return the next piece or message; see `Stream`."""
         handle = self._handle
         try:
-            return self._bridge.carry(Task(handle.next), undo=handle.keep)
+            return self._bridge.execute(RunAsync(handle.next), undo=handle.keep)
         except StopAsyncIteration:
             raise StopIteration from None
 

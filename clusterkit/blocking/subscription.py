@@ -8,7 +8,7 @@ from time import monotonic
 from typing import TYPE_CHECKING, Generic, TypeVar
 
 from clusterkit.blocking.bridge import SIGNAL_CHECK
-from clusterkit.bridge.requests import Task
+from clusterkit.bridge.requests import RunAsync
 from clusterkit.bridge.thread import FORKED
 from clusterkit.errors import ClusterError, NodeDown
 from clusterkit.names import check_timeout
@@ -16,7 +16,7 @@ from clusterkit.names import check_timeout
 if TYPE_CHECKING:
     from typing import Self
 
-    from clusterkit.actors.subscription import Update, WatchTerms
+    from clusterkit.actors.subscription import SubscribeOptions, Update
     from clusterkit.blocking.bridge import Bridge
     from clusterkit.names import Duration
 
@@ -32,14 +32,14 @@ class BlockingSubscription(Generic[E_co]):
 
     Args:
         bridge: The bridge to the node's thread.
-        terms: The feed, and the options of the subscription.
+        options: The feed, and the options of the subscription.
     """
 
     __slots__ = ("_bridge", "_cursor")
 
-    def __init__(self, bridge: Bridge, terms: WatchTerms) -> None:
+    def __init__(self, bridge: Bridge, options: SubscribeOptions) -> None:
         self._bridge = bridge
-        self._cursor = bridge.thread.runtime.cursor(terms, bridge.soon)
+        self._cursor = bridge.thread.runtime.cursor(options, bridge.soon)
 
     def __repr__(self) -> str:
         return f"<BlockingSubscription {self._cursor!r}>"
@@ -50,11 +50,11 @@ class BlockingSubscription(Generic[E_co]):
         return self._cursor.error
 
     def __enter__(self) -> Self:
-        self._bridge.carry(Task(self._cursor.open), undo=self._cursor.undo_open)
+        self._bridge.execute(RunAsync(self._cursor.open), undo=self._cursor.undo_open)
         return self
 
     def __exit__(self, *_: object) -> None:
-        if not self._bridge.thread.is_copy:
+        if not self._bridge.thread.is_forked:
             self._cursor.close()
 
     def __iter__(self) -> Self:
@@ -96,7 +96,7 @@ class BlockingSubscription(Generic[E_co]):
         return update
 
     def _wait(self, seconds: float) -> None:
-        if self._bridge.thread.is_copy:
+        if self._bridge.thread.is_forked:
             raise ClusterError(FORKED)
         self._bridge.check_caller(self._bridge.thread)
         asleep = Lock()

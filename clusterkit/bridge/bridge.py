@@ -7,12 +7,12 @@ from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from clusterkit.actors.durable_terms import Terms, checked_timeout
+from clusterkit.actors.call_options import CallOptions, checked_timeout
 from clusterkit.bridge.credit import Credit
-from clusterkit.bridge.requests import Ask, Call, Cast, Request, Task
+from clusterkit.bridge.requests import BridgeRequest, Call, Cast, RunAsync, RunSync
 from clusterkit.errors import CallTimeout, ClusterError
 from clusterkit.names import OWNER, split_target
-from clusterkit.wire.encoded import EncodedArguments
+from clusterkit.wire.values.encoded import EncodedArguments
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
@@ -61,9 +61,9 @@ class BaseBridge(ABC, Generic[IsAsync]):
         return self.thread.node
 
     @abstractmethod
-    def carry(
+    def execute(
         self,
-        request: Request,
+        request: BridgeRequest,
         timeout: float = inf,
         undo: Callable[[Any], Awaitable[object]] | None = None,
     ) -> Any:
@@ -80,36 +80,38 @@ class BaseBridge(ABC, Generic[IsAsync]):
     def check_caller(self, thread: NodeThread) -> None:
         """Raise if this thread must not wait for the node's thread."""
 
-    def _withdraw(self, request: Request) -> None:
+    def _withdraw(self, request: BridgeRequest) -> None:
         self.thread.withdraw(request)
 
-    def _give_up(self, request: Request, timeout: float) -> CallTimeout:
+    def _give_up(self, request: BridgeRequest, timeout: float) -> CallTimeout:
         """Withdraw a request that has outlasted its timeout, and return the error."""
         self._withdraw(request)
         return CallTimeout(
             f"no answer within {timeout:g} s, since a handler holds the node's thread"
         )
 
-    def post(self, request: Request) -> None:
+    def submit(self, request: BridgeRequest) -> None:
         """Submit a request without waiting for its outcome."""
-        request.tell = lambda: None
-        self.thread.post(request)
+        request.on_done = lambda: None
+        self.thread.submit(request)
 
     def soon(self, function: Callable[[], object]) -> None:
         """Call a function in the node's thread, without waiting for that."""
-        self.post(Ask(function))
+        self.submit(RunSync(function))
 
-    def ask(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+    def run_sync(
+        self, function: Callable[..., Any], /, *args: Any, **kwargs: Any
+    ) -> Any:
         """Call a function in the node's thread."""
         args_, kwargs = self.thread.copier.for_method(args, kwargs)
-        return self.carry(Ask(partial(function, *args_, **kwargs)))
+        return self.execute(RunSync(partial(function, *args_, **kwargs)))
 
     def run(
         self, function: Callable[..., Awaitable[Any]], /, *args: Any, **kwargs: Any
     ) -> Any:
         """Run an async function in the node's thread."""
         args_, kwargs = self.thread.copier.for_method(args, kwargs)
-        return self.carry(Task(partial(function, *args_, **kwargs)))
+        return self.execute(RunAsync(partial(function, *args_, **kwargs)))
 
     def _message(
         self, target: Target, event: str, args: Sequence[Any], kwargs: Mapping[str, Any]
@@ -132,19 +134,19 @@ class BaseBridge(ABC, Generic[IsAsync]):
         event: str,
         args: Sequence[Any],
         kwargs: Mapping[str, Any],
-        timeout: Duration | Terms | None,
+        timeout: Duration | CallOptions | None,
     ) -> Any:
         """Call an actor."""
         thread = self.thread
         asked = None if timeout is None else checked_timeout(timeout)
         sent = self._message(target, event, args, kwargs)
         call = Call(thread.runtime, target, event, *sent, asked, thread.copier)
-        return self.carry(call, self._longest(target, asked))
+        return self.execute(call, self._longest(target, asked))
 
-    def _longest(self, target: Target, asked: float | Terms | None) -> float:
+    def _longest(self, target: Target, asked: float | CallOptions | None) -> float:
         """Return the seconds after which the node's thread ends a call at the latest."""
         runtime = self.thread.runtime
-        if isinstance(asked, Terms):
+        if isinstance(asked, CallOptions):
             asked = asked.timeout
             return runtime.config.durable_timeout if asked is None else asked
         if asked is not None:
@@ -170,7 +172,7 @@ class BaseBridge(ABC, Generic[IsAsync]):
         sent = self._message(target, event, args, kwargs)
         if self._credit.cast(target, event, *sent):
             return None
-        return self.carry(kind(thread.runtime, target, event, *sent))
+        return self.execute(kind(thread.runtime, target, event, *sent))
 
     def multi_call(
         self,

@@ -13,15 +13,15 @@ from clusterkit.actors.ref import take_ref
 from clusterkit.errors import ClusterError, DecodeError
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
-from clusterkit.wire.encoded import (
+from clusterkit.wire.frame import array_header
+from clusterkit.wire.validation import holds_undecodable
+from clusterkit.wire.values.encoded import (
     IMMUTABLE,
     EncodedArguments,
     EncodedValue,
     are_immutable,
 )
-from clusterkit.wire.frame import array_header
-from clusterkit.wire.stream_values import encode_value
-from clusterkit.wire.validation import holds_undecodable
+from clusterkit.wire.values.stream_values import encode_value
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -20,14 +20,14 @@ from threading import Lock
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.actors.turn import current_turn
-from clusterkit.bridge.requests import Request
+from clusterkit.bridge.requests import BridgeRequest
 from clusterkit.errors import ClusterError, MailboxFull, NodeDown, NoSuchActor
 from clusterkit.logs import log
 from clusterkit.names import OWNER, NodeInfo, split_target
 from clusterkit.runtime.send.link_room import looks_large
 from clusterkit.wire.bulk import MAX_WHOLE
-from clusterkit.wire.encoded import EncodedArguments
 from clusterkit.wire.messages import CAST
+from clusterkit.wire.values.encoded import EncodedArguments
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -61,10 +61,10 @@ class Credit:
         # signal handler or a forked child may find it held for ever.
         self._checking = Lock()
         self._may_go_on = cycle([True] * (MAX_AHEAD - 1) + [False])
-        self._posted_bytes = self.taken_bytes = 0  # each has one writer at a time
+        self._sent_bytes = self.taken_bytes = 0  # each has one writer at a time
 
     def __repr__(self) -> str:
-        return f"<Credit bytes={self._posted_bytes - self.taken_bytes}>"
+        return f"<Credit bytes={self._sent_bytes - self.taken_bytes}>"
 
     def cast(
         self, target: Target, event: str, args: Arguments, kwargs: Mapping[str, Any]
@@ -81,7 +81,7 @@ class Credit:
         thread, runtime = self._thread, self._thread.runtime
         if (
             runtime.outbound.observers  # middleware may refuse the cast
-            or runtime.home is not None  # messages of its loop could overtake it
+            or runtime.binding is not None  # messages of its loop could overtake it
             or current_turn.get() is not None  # it may have to wait for a commit
             or runtime.ending is not None
             or runtime.kernel.ended
@@ -95,8 +95,8 @@ class Credit:
                 return False
             cast = self._if_it_fits(*names, event, args, kwargs)
             if cast is not None:
-                self._posted_bytes += cast.size
-                thread.post(cast)
+                self._sent_bytes += cast.size
+                thread.submit(cast)
         finally:
             self._checking.release()
         return cast is not None
@@ -112,7 +112,7 @@ class Credit:
         thread, runtime, size = self._thread, self._thread.runtime, 0
         # Read the queue first. A cast that leaves it meanwhile then counts twice, which
         # is safer than not at all.
-        ahead, ahead_bytes = thread.backlog, self._posted_bytes - self.taken_bytes
+        ahead, ahead_bytes = thread.backlog, self._sent_bytes - self.taken_bytes
         if ahead >= MAX_AHEAD or (seen := _node_of(runtime, node, actor)) is None:
             return None
         messages = ahead + 2  # with this one, and one that the node is just taking
@@ -197,7 +197,7 @@ def _outbox_takes(
     )
 
 
-class _CastOnCredit(Request):
+class _CastOnCredit(BridgeRequest):
     """A cast whose caller has not waited. It is queued at once, or counted as lost."""
 
     __slots__ = ("_credit", "_message", "_node", "_runtime", "_seen", "size")

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from clusterkit.bridge.forwarding import B_co, Part, forwarded
+from clusterkit.bridge.forwarding import B_co, Facade, forwarded
 from clusterkit.client.channels import ClientChannels
 from clusterkit.client.client import ClusterClient
 from clusterkit.cluster.cookies.keyring import Keyring
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 M = TypeVar("M", bound=Messaging)
 
 
-class MessagingFacade(Part[B_co, M]):
+class MessagingFacade(Facade[B_co, M]):
     """The methods and properties of a node, and of a client."""
 
     abcast = forwarded(Messaging.abcast)
@@ -46,12 +46,12 @@ class MessagingFacade(Part[B_co, M]):
     @property
     def name(self) -> str:
         """Name of the node or client."""
-        return self._itself.name
+        return self._target.name
 
     @property
     def ring(self) -> HashRing:
         """The current members of the ring, running or not, as a hash ring."""
-        return self._itself.ring
+        return self._target.ring
 
 
 class ClientFacade(MessagingFacade[B_co, ClusterClient]):
@@ -63,7 +63,7 @@ class ClientFacade(MessagingFacade[B_co, ClusterClient]):
     @property
     def connected_to(self) -> str | None:
         """The name of the connected node; None while there is none."""
-        return self._itself.connected_to
+        return self._target.connected_to
 
 
 class NodeFacade(MessagingFacade[B_co, ClusterNode]):
@@ -84,45 +84,45 @@ class NodeFacade(MessagingFacade[B_co, ClusterNode]):
     @property
     def host(self) -> str:
         """Address that the node listens on."""
-        return self._itself.host
+        return self._target.host
 
     @property
     def port(self) -> int:
         """Port that the node listens on."""
-        return self._itself.port
+        return self._target.port
 
     @property
     def address(self) -> str:
         """Name and advertised address of the node, as `name@host:port`."""
-        return self._itself.address
+        return self._target.address
 
     @property
     def info(self) -> NodeInfo:
         """Name and advertised address of the node, as a `NodeInfo`."""
-        return self._itself.info
+        return self._target.info
 
     @property
     def incarnation(self) -> int:
         """Number of this run of the node; see `ClusterNode.incarnation`."""
-        return self._itself.incarnation
+        return self._target.incarnation
 
     @property
     def is_ready(self) -> bool:
         """Whether the node should be given work; see `ClusterNode.is_ready`."""
-        return self._itself.is_ready
+        return self._target.is_ready
 
     @property
     def missing_actors(self) -> list[str]:
         """Names of actors that were given up; see `ClusterNode.missing_actors`."""
-        return self._itself.missing_actors
+        return self._target.missing_actors
 
     @property
     def phase(self) -> Phase:
         """Stage of the node's life; see `ClusterNode.phase`."""
-        return self._itself.phase
+        return self._target.phase
 
 
-class GossipFacade(Part[B_co, GossipRing]):
+class GossipFacade(Facade[B_co, GossipRing]):
     """The methods and properties of `node.gossip`."""
 
     join = forwarded(GossipRing.join)
@@ -144,30 +144,30 @@ class GossipFacade(Part[B_co, GossipRing]):
     @property
     def name(self) -> str:
         """The name of the node's ring; "" after it has left."""
-        return self._itself.name
+        return self._target.name
 
     @property
     def ring(self) -> HashRing:
         """The present members as a hash ring."""
-        return self._itself.ring
+        return self._target.ring
 
     @property
     def clock(self) -> VectorClock:
         """The ring's vector clock."""
-        return self._itself.clock
+        return self._target.clock
 
     @property
     def ignored(self) -> dict[str, int]:
         """Counts of ignored gossip by reason; see `GossipRing.ignored`."""
-        return self._itself.ignored
+        return self._target.ignored
 
     @property
     def seeking(self) -> tuple[NodeInfo, ...]:
         """Seeds that have not been met yet."""
-        return self._itself.seeking
+        return self._target.seeking
 
 
-class StateFacade(Part[B_co, NodeState]):
+class StateFacade(Facade[B_co, NodeState]):
     """The methods of `node.state`."""
 
     set = forwarded(NodeState.set)
@@ -178,7 +178,7 @@ class StateFacade(Part[B_co, NodeState]):
     peers = forwarded(NodeState.peers)
 
 
-class MembersFacade(Part[B_co, Members]):
+class MembersFacade(Facade[B_co, Members]):
     """The methods and properties of `node.members`."""
 
     all = forwarded(Members.all)
@@ -189,10 +189,10 @@ class MembersFacade(Part[B_co, Members]):
     @property
     def health(self) -> int:
         """The node's local health; see `Members.health`."""
-        return self._itself.health
+        return self._target.health
 
 
-class ServicesFacade(Part[B_co, Services]):
+class ServicesFacade(Facade[B_co, Services]):
     """The methods and properties of `node.services`."""
 
     advertise = forwarded(Services.advertise)
@@ -206,15 +206,15 @@ class ServicesFacade(Part[B_co, Services]):
     @property
     def missing(self) -> tuple[str, ...]:
         """The needed services that have no provider."""
-        return self._itself.missing
+        return self._target.missing
 
     @property
     def is_ready(self) -> bool:
         """Whether every needed service has a provider."""
-        return self._itself.is_ready
+        return self._target.is_ready
 
 
-class MastersFacade(Part[B_co, Masters]):
+class MastersFacade(Facade[B_co, Masters]):
     """The methods and properties of `node.masters`."""
 
     all = forwarded(Masters.all)
@@ -227,20 +227,20 @@ class MastersFacade(Part[B_co, Masters]):
     @property
     def required(self) -> int:
         """How many masters the cluster is to have."""
-        return self._itself.required
+        return self._target.required
 
     @property
     def epoch(self) -> Epoch | None:
         """The node's epoch if it is a master, else None."""
-        return self._itself.epoch
+        return self._target.epoch
 
     @property
     def is_master(self) -> bool:
         """Whether the node is a master, as far as it knows."""
-        return self._itself.is_master
+        return self._target.is_master
 
 
-class ChannelsFacade(Part[B_co, Channels]):
+class ChannelsFacade(Facade[B_co, Channels]):
     """The methods of `node.channels`."""
 
     leave = forwarded(Channels.leave)
@@ -250,14 +250,14 @@ class ChannelsFacade(Part[B_co, Channels]):
     statistics = forwarded(Channels.statistics)
 
 
-class ClientChannelsFacade(Part[B_co, ClientChannels]):
+class ClientChannelsFacade(Facade[B_co, ClientChannels]):
     """The methods of `client.channels`."""
 
     leave = forwarded(ClientChannels.leave)
     send = forwarded(ClientChannels.send)
 
 
-class CookiesFacade(Part[B_co, Keyring]):
+class CookiesFacade(Facade[B_co, Keyring]):
     """The methods and properties of `node.cookies`."""
 
     replace = forwarded(Keyring.replace)
@@ -267,10 +267,10 @@ class CookiesFacade(Part[B_co, Keyring]):
     @property
     def file(self) -> Path | None:
         """The cookie file; None if the cookies did not come from a file."""
-        return self._itself.file
+        return self._target.file
 
 
-class DiscoveryFacade(Part[B_co, AutoJoin]):
+class DiscoveryFacade(Facade[B_co, AutoJoin]):
     """The methods and properties of `node.discovery`."""
 
     sources = forwarded(AutoJoin.sources)
@@ -279,10 +279,10 @@ class DiscoveryFacade(Part[B_co, AutoJoin]):
     @property
     def refused(self) -> dict[str, int]:
         """Addresses and beacons that came to nothing, by reason."""
-        return dict[str, Any](self._itself.refused)
+        return dict[str, Any](self._target.refused)
 
 
-class KernelFacade(Part[B_co, Kernel]):
+class KernelFacade(Facade[B_co, Kernel]):
     """The methods of `node.kernel`."""
 
     disconnect = forwarded(Kernel.disconnect)

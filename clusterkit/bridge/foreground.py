@@ -7,7 +7,7 @@ import signal
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from clusterkit.bridge.requests import Ask, Request, Task
+from clusterkit.bridge.requests import BridgeRequest, RunAsync, RunSync
 from clusterkit.events import EventsLost
 from clusterkit.node.early_signals import Hangups
 from clusterkit.node.node import ClusterNode, cut_off
@@ -31,7 +31,7 @@ class Foreground:
         self._thread = thread
         self._hangups = Hangups()
         self._is_ending = self._is_cut = False
-        self.over: Request = Task(partial(_until_over, thread.node))
+        self.over: BridgeRequest = RunAsync(partial(_until_over, thread.node))
 
     def __repr__(self) -> str:
         return f"<Foreground {'ending' if self._is_ending else 'serving'}>"
@@ -43,19 +43,19 @@ class Foreground:
         """
         node, timeout = self._thread.node, self._thread.config.drain_timeout
         if number == signal.SIGHUP and not self._hangups.ends():
-            self._post(Task(node.cookies.reload_or_log))
+            self._submit(RunAsync(node.cookies.reload_or_log))
         elif not self._is_ending:
             self._is_ending = True
-            self._post(Task(partial(node.shutdown, timeout=timeout)))
+            self._submit(RunAsync(partial(node.shutdown, timeout=timeout)))
         elif not self._is_cut:
             self._is_cut = True
-            self._post(Ask(partial(cut_off, node)))
+            self._submit(RunSync(partial(cut_off, node)))
         else:  # a handler holds the node's thread
             os._exit(1)
 
-    def _post(self, request: Request) -> None:
-        request.tell = lambda: None
-        self._thread.post(request)
+    def _submit(self, request: BridgeRequest) -> None:
+        request.on_done = lambda: None
+        self._thread.submit(request)
 
     def check(self) -> None:
         """Raise `SystemExit` if a second signal has cut the shutdown short."""

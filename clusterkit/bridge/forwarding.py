@@ -1,6 +1,6 @@
 """`forwarded`: declares a method of the node for both `aio` and `blocking`.
 
-    class MembersFacade(Part[B_co, Members]):
+    class MembersFacade(Facade[B_co, Members]):
         alive = forwarded(Members.alive)
 
     class AioMembers(MembersFacade[Bridge]): ...
@@ -38,7 +38,7 @@ T = TypeVar("T")
 B_co = TypeVar("B_co", bound=BaseBridge[Any], covariant=True)
 
 
-class Part(Generic[B_co, T]):
+class Facade(Generic[B_co, T]):
     """Stands for a node or one of its components, such as `node.gossip`, in other threads.
 
     `find` takes the node, and returns the object that this facade wraps.
@@ -59,30 +59,30 @@ class Part(Generic[B_co, T]):
                             setattr(cls, name, forward(member.method, bridge))
 
     def __repr__(self) -> str:
-        return f"<{type(self).__name__} of {self._itself!r}>"
+        return f"<{type(self).__name__} of {self._target!r}>"
 
     @property
-    def _itself(self) -> T:
+    def _target(self) -> T:
         return self._find(self._bridge.node)
 
 
 def forward(
     method: Callable[..., Any], bridge: type[BaseBridge[Any]]
 ) -> Callable[..., Any]:
-    """Return a method of a `Part` that runs `method` in the node's thread."""
-    run = bridge.run if iscoroutinefunction(method) else bridge.ask
+    """Return a method of a `Facade` that runs `method` in the node's thread."""
+    run = bridge.run if iscoroutinefunction(method) else bridge.run_sync
 
     def blocks(facade: Any, /, *args: Any, **kwargs: Any) -> Any:
-        return run(facade._bridge, method, facade._itself, *args, **kwargs)  # noqa: SLF001
+        return run(facade._bridge, method, facade._target, *args, **kwargs)  # noqa: SLF001
 
     async def awaits(facade: Any, /, *args: Any, **kwargs: Any) -> Any:
-        return await run(facade._bridge, method, facade._itself, *args, **kwargs)  # noqa: SLF001
+        return await run(facade._bridge, method, facade._target, *args, **kwargs)  # noqa: SLF001
 
     return wraps(method)(awaits if bridge.is_async else blocks)
 
 
-_Awaited: TypeAlias = Part[BaseBridge[Literal[True]], Any]
-_Blocking: TypeAlias = Part[BaseBridge[Literal[False]], Any]
+_Awaited: TypeAlias = Facade[BaseBridge[Literal[True]], Any]
+_Blocking: TypeAlias = Facade[BaseBridge[Literal[False]], Any]
 
 
 class Forwarded(Generic[P, R]):

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from clusterkit.bridge.forwarding import B_co, Part, forwarded
+from clusterkit.bridge.forwarding import B_co, Facade, forwarded
 from clusterkit.locks.grant import TIMEOUT, TTL
-from clusterkit.locks.jobs import Job
-from clusterkit.locks.terms import lock_terms, semaphore_terms
+from clusterkit.locks.jobs.registry import Job
+from clusterkit.locks.terms import lock_options, semaphore_options
 from clusterkit.node.lock_and_job_methods import locks_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.locks.claim import Claim
-    from clusterkit.locks.terms import Terms
+    from clusterkit.locks.terms import LockOptions
     from clusterkit.names import Duration
     from clusterkit.node.node import ClusterNode
 
@@ -27,9 +27,9 @@ class ClaimHandle:
     `caller` is the asyncio task or the thread that will hold the lock.
     """
 
-    def __init__(self, node: ClusterNode, terms: Terms, caller: object) -> None:
+    def __init__(self, node: ClusterNode, options: LockOptions, caller: object) -> None:
         self._locks = locks_of(node)
-        self._terms = terms
+        self._options = options
         self._caller = caller
         self._claim: Claim | None = None
         self._is_released = False
@@ -39,7 +39,7 @@ class ClaimHandle:
 
     async def acquire(self) -> Claim:
         """Wait for the grant; see `Locks.acquire`."""
-        claim = self._claim = await self._locks.acquire(self._terms, self._caller)
+        claim = self._claim = await self._locks.acquire(self._options, self._caller)
         if self._is_released:  # it was granted as its caller gave up
             self.release()
         return claim
@@ -56,7 +56,7 @@ class LocksFacade(Generic[L]):
     """The methods of a node that return locks. A subclass names their class."""
 
     _bridge: Any
-    _lock_class: Callable[[Any, Terms], L]
+    _lock_class: Callable[[Any, LockOptions], L]
 
     def lock(
         self,
@@ -72,8 +72,8 @@ class LocksFacade(Generic[L]):
         See `ClusterNode.lock`; `AioLock` and `BlockingLock` say how a lost lease ends the
         block.
         """
-        terms = lock_terms(name, ttl, timeout, shared=shared, reentrant=reentrant)
-        return self._lock_class(self._bridge, terms)
+        options = lock_options(name, ttl, timeout, shared=shared, reentrant=reentrant)
+        return self._lock_class(self._bridge, options)
 
     def semaphore(
         self,
@@ -86,13 +86,13 @@ class LocksFacade(Generic[L]):
         timeout: Duration = TIMEOUT,
     ) -> L:
         """Return a semaphore, used as a lock is; see `ClusterNode.semaphore`."""
-        terms = semaphore_terms(
+        options = semaphore_options(
             name, size, previous_size, ttl, timeout, reentrant=reentrant
         )
-        return self._lock_class(self._bridge, terms)
+        return self._lock_class(self._bridge, options)
 
 
-class JobFacade(Part[B_co, Job]):
+class JobFacade(Facade[B_co, Job]):
     """The methods of a `Job`."""
 
     cancel = forwarded(Job.cancel)

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 import trio
 
-from clusterkit.actors.addressing import parse_target
 from clusterkit.errors import ClusterError, NodeDown
+from clusterkit.runtime.addressing import parse_target
 from clusterkit.runtime.middleware.outcome import Withdrawn
 from clusterkit.runtime.send.pending_calls import Pending
 from clusterkit.wire.messages import CALL, CAST
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
     from typing import TypeAlias
 
-    from clusterkit.actors.durable_terms import Terms
+    from clusterkit.actors.call_options import CallOptions
     from clusterkit.bridge.copies import Copier
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.runtime.send.envelope import Arguments, Envelope
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     """Names of the node and the actor, or a text as for `ClusterNode.call`."""
 
 
-class Request:
+class BridgeRequest:
     """A piece of work that another thread, or an asyncio task, hands to a node.
 
     It ends exactly once. All methods but `__init__` and `outcome` run in the node's
@@ -41,9 +41,9 @@ class Request:
             this and submit it again.
     """
 
-    __slots__ = ("_begun", "error", "is_over", "is_withdrawn", "tell", "value")
+    __slots__ = ("_begun", "error", "is_over", "is_withdrawn", "on_done", "value")
 
-    tell: Callable[[], object]
+    on_done: Callable[[], object]
 
     def __init__(self) -> None:
         self.value: Any = None
@@ -54,7 +54,7 @@ class Request:
         state = "over" if self.is_over else "open"
         return f"<{type(self).__name__} {state}>"
 
-    def take_turn(self, nursery: trio.Nursery) -> None:
+    def advance(self, nursery: trio.Nursery) -> None:
         """Begin, or stop if the caller has withdrawn the request."""
         if self.is_over:
             return
@@ -82,7 +82,7 @@ class Request:
         if not self.is_over:
             self.value, self.error = value, error
             self.is_over = True
-            self.tell()
+            self.on_done()
 
     def outcome(self) -> Any:
         """Return the result, or raise the error; call it once."""
@@ -100,7 +100,7 @@ def withdrawn() -> ClusterError:
     return Withdrawn("the caller has withdrawn this")
 
 
-class Ask(Request):
+class RunSync(BridgeRequest):
     """Calls a function in the node's thread."""
 
     __slots__ = ("_function",)
@@ -114,7 +114,7 @@ class Ask(Request):
         self.end(self._function())
 
 
-class Task(Request):
+class RunAsync(BridgeRequest):
     """Runs an async function in a trio task, which has the caller's context variables."""
 
     __slots__ = ("_context", "_function", "_scope")
@@ -157,7 +157,7 @@ class Task(Request):
 ENDED = "this node or client has ended"
 
 
-class _Message(Task):
+class _Message(RunAsync):
     """Sends a message to an actor, in a task only if it has to wait."""
 
     __slots__ = ("_args", "_envelope", "_event", "_kwargs", "_runtime", "_target")
@@ -172,7 +172,7 @@ class _Message(Task):
         args: Arguments,
         kwargs: Mapping[str, Any],
     ) -> None:
-        Request.__init__(self)
+        BridgeRequest.__init__(self)
         self._runtime = runtime
         self._target = target
         self._event = event
@@ -181,7 +181,9 @@ class _Message(Task):
         self._scope = None
         self._context = copy_context()  # the caller's, for middleware
 
-    def _address(self, kind: int, timeout: float | Terms | None = None) -> Envelope:
+    def _address(
+        self, kind: int, timeout: float | CallOptions | None = None
+    ) -> Envelope:
         """Put the message into an envelope."""
         if isinstance(self._target, tuple):
             node, actor = self._target
@@ -223,7 +225,7 @@ class Call(_Message):
         event: str,
         args: Arguments,
         kwargs: Mapping[str, Any],
-        timeout: float | Terms | None,
+        timeout: float | CallOptions | None,
         copier: Copier,
     ) -> None:
         super().__init__(runtime, target, event, args, kwargs)

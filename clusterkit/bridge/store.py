@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, Generic, TypeVar
 
-from clusterkit.bridge.forwarding import B_co, Part, forwarded
+from clusterkit.bridge.forwarding import B_co, Facade, forwarded
 from clusterkit.store.store import Store
 from clusterkit.store.table import Table
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-class StoreFacade(Part[B_co, Store]):
+class StoreFacade(Facade[B_co, Store]):
     """The methods of the store that `aio` and `blocking` share."""
 
     load = forwarded(Store.load)
@@ -26,10 +26,10 @@ class StoreFacade(Part[B_co, Store]):
     @property
     def is_configured(self) -> bool:
         """Whether the node has a store."""
-        return self._itself.is_configured
+        return self._target.is_configured
 
 
-class TableFacade(Part[B_co, Table]):
+class TableFacade(Facade[B_co, Table]):
     """The methods of a table that `aio` and `blocking` share.
 
     The table is looked up at each use, so that one of `process_node` survives a fork.

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.bridge.copies import Copier
-from clusterkit.bridge.requests import ENDED, Ask, Request
+from clusterkit.bridge.requests import ENDED, BridgeRequest, RunSync
 from clusterkit.config import Config
 from clusterkit.errors import ClusterError, NodeDown
 from clusterkit.logs import log
@@ -75,7 +75,7 @@ class NodeThread:
         self._create = create
         self.config = config or Config()
         self._pid = os.getpid()
-        self._queue: deque[Request] = deque()
+        self._queue: deque[BridgeRequest] = deque()
         self._is_awake = False
         self._token: trio.lowlevel.TrioToken | None = None
         self._end = trio.Event()
@@ -104,11 +104,11 @@ class NodeThread:
         return len(self._queue)
 
     @property
-    def is_copy(self) -> bool:
+    def is_forked(self) -> bool:
         """Whether this process was forked since; then nothing runs this node here."""
         return os.getpid() != self._pid
 
-    def start(self, started: Request, ended: Request) -> None:
+    def start(self, started: BridgeRequest, ended: BridgeRequest) -> None:
         """Start the thread.
 
         Args:
@@ -130,13 +130,13 @@ class NodeThread:
         )
         self._thread.start()
 
-    def post(self, request: Request) -> None:
+    def submit(self, request: BridgeRequest) -> None:
         """Queue a request for the node's thread; a withdrawn one is queued again.
 
         Raises:
             ClusterError: This process was forked since the node was created.
         """
-        if self.is_copy:
+        if self.is_forked:
             raise ClusterError(FORKED)
         self._queue.append(request)
         if not self._is_awake:  # one wake-up for all requests that are waiting
@@ -145,10 +145,10 @@ class NodeThread:
         if self.is_over:
             self._refuse_all()
 
-    def withdraw(self, request: Request) -> None:
+    def withdraw(self, request: BridgeRequest) -> None:
         """Let the node's thread stop a request for which nobody waits any more."""
         request.is_withdrawn = True
-        self.post(request)
+        self.submit(request)
 
     def _wake(self) -> None:
         if self._token is not None:  # else the thread reads the queue when it starts
@@ -162,7 +162,7 @@ class NodeThread:
             self._refuse_all()
             return
         while self._queue:
-            self._queue.popleft().take_turn(self._nursery)
+            self._queue.popleft().advance(self._nursery)
 
     def _refuse_all(self) -> None:
         while True:
@@ -180,9 +180,9 @@ class NodeThread:
 
     def leave(self) -> None:
         """Ask the node to end, as the end of a `create_cluster` block does."""
-        request = Ask(self._leave)
-        request.tell = lambda: None
-        self.post(request)
+        request = RunSync(self._leave)
+        request.on_done = lambda: None
+        self.submit(request)
 
     def _leave(self) -> None:
         self._end.set()
@@ -191,7 +191,7 @@ class NodeThread:
 
     def close(self) -> None:
         """End the node and wait for that, for `end_timeout` at most."""
-        if self.is_copy or self.is_over:
+        if self.is_forked or self.is_over:
             return
         self.leave()
         if not self._join():
@@ -200,11 +200,11 @@ class NodeThread:
     def _join(self) -> bool:
         """Wait up to `end_timeout` for the end; return whether it has come."""
         if self._thread is not None:
-            self._thread.join(self.patience)
+            self._thread.join(self.end_timeout)
         return self._thread is None or not self._thread.is_alive()
 
     @property
-    def patience(self) -> float:
+    def end_timeout(self) -> float:
         """Seconds to wait for the node's end: a little more than its shutdown takes."""
         has_started = hasattr(self, "runtime")
         for_tasks = self.runtime.registry.longest_grace if has_started else 0.0
@@ -213,7 +213,7 @@ class NodeThread:
     def log_not_ended(self) -> None:
         """Log that the node has not ended within `end_timeout`."""
         fields = {
-            "seconds": f"{self.patience:g}",
+            "seconds": f"{self.end_timeout:g}",
             "remedy": "a handler holds its thread",
         }
         log(logger, logging.ERROR, "node_not_ended", **fields)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.core import HashRing
-from clusterkit.core.placement import Host, Placement
+from clusterkit.core.key_placement import Host, Placement
 from clusterkit.errors import ProtocolError, RingError
 from clusterkit.events import (
     HostsChanged,

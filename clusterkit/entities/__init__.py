@@ -4,7 +4,7 @@ Begin with `activation`, which follows one key on one host from its first messag
 end. `host` creates the activations. `handover/` moves keys between hosts, and `saving/`
 stores the values of entities that are not durable.
 
-The owner of a key is computed in `core/placement.py`, because clients need it, too.
+The owner of a key is computed in `core/key_placement.py`, because clients need it, too.
 `host_directory` supplies the list of hosts for that.
 
 An idle entity gives up its trio task (`hibernation`); a named actor never does. So code

@@ -27,9 +27,9 @@ import trio
 
 from clusterkit.actors.entity import REMIND
 from clusterkit.entities.entity_process import EntityProcess
-from clusterkit.entities.handover import hand_over
-from clusterkit.entities.last_save import repeat_last_save
-from clusterkit.entities.lookup import Lookup
+from clusterkit.entities.handover.lookup import Lookup
+from clusterkit.entities.handover.transfer import hand_over
+from clusterkit.entities.saving.last_save import repeat_last_save
 from clusterkit.errors import Moved
 from clusterkit.runtime.process.loop import INFO
 from clusterkit.runtime.send.entity_router import LOCATE
@@ -41,11 +41,11 @@ if TYPE_CHECKING:
     from contextlib import AbstractContextManager
     from contextvars import Context
 
-    from clusterkit.actors.entity import Entity, Keeper, Reminder
+    from clusterkit.actors.entity import Entity, EntityBackend, Reminder
     from clusterkit.entities.host import EntityHost
     from clusterkit.entities.kind import Kind
-    from clusterkit.entities.last_save import LastSave
-    from clusterkit.entities.stored_value import StoredValue
+    from clusterkit.entities.saving.last_save import LastSave
+    from clusterkit.entities.saving.stored_value import StoredValue
 
 _MERGE: Final = object()
 """The internal message that gives `merge` its turn."""
@@ -75,7 +75,7 @@ class Activation(EntityProcess):
 
     Attributes:
         has_key: Whether this node holds the key, because no other had it or it was handed over.
-        heir: The next owner, if a host has asked for the key or keeps it for its tasks.
+        next_owner: The next owner, if a host has asked for the key or keeps it for its tasks.
             That host gets the key and the messages, whichever host the ring names.
         is_in_init: Whether the entity is being started, even if it is closing already.
         counted: The value of `handled` that means "unused". It is that of the last sweep for
@@ -90,14 +90,13 @@ class Activation(EntityProcess):
         "_ties",
         "counted",
         "has_key",
-        "heir",
         "hibernates",
         "is_in_init",
+        "next_owner",
         "used_at",
     )
 
     own_calls: ClassVar[tuple[str, ...]] = (LOCATE, REMIND)
-    has_gate: ClassVar[bool] = False
 
     def __init__(self, host: EntityHost, kind: Kind, name: str) -> None:
         super().__init__(host, kind, name)
@@ -106,7 +105,7 @@ class Activation(EntityProcess):
         # What referred to its task when that began. The task may end only if it is the same.
         self._ties: object = None
         self._context: Context | None = None  # the context variables for its next task
-        self.heir: str | None = None
+        self.next_owner: str | None = None
         self.counted = 0
         self.used_at = host.runtime.now()
         self._resumes = False  # whether it starts even without a message
@@ -119,7 +118,7 @@ class Activation(EntityProcess):
 
     def destination(self) -> str | None:
         """Return the node where the key belongs; None if its kind has no host."""
-        return self.heir or self.runtime.router.owner(self.name)
+        return self.next_owner or self.runtime.router.owner(self.name)
 
     def is_foreign(self) -> bool:
         """Return whether the key belongs to another node."""
@@ -362,4 +361,4 @@ class Activation(EntityProcess):
 
 
 if TYPE_CHECKING:
-    _: type[Keeper] = Activation  # mypy checks that it is what `Entity` takes it for
+    _: type[EntityBackend] = Activation  # mypy checks the protocol

@@ -16,7 +16,7 @@ from clusterkit.errors import Stale, StoreDown, StoreFull, StoreReadOnly
 if TYPE_CHECKING:
     from clusterkit.runtime.runtime import Runtime
 
-LOSSES: Final = (Stale, StoreDown, StoreFull, StoreReadOnly)
+UNCOUNTED_ERRORS: Final = (Stale, StoreDown, StoreFull, StoreReadOnly)
 """Errors that use up no try: another host has committed first, or the store fails."""
 
 
@@ -44,7 +44,7 @@ class Contention:
             name: The entity, as `kind/key`.
             rival_seconds: How long the other host needs for its turn. It is added.
         """
-        if self.left(name):  # the turns of one commit count as one failure
+        if self.seconds_left(name):  # the turns of one commit count as one failure
             return
         last = self._pauses.get(name)
         failures = 1 if last is None else last.failures + 1
@@ -55,14 +55,14 @@ class Contention:
 
     def extend(self, name: str) -> None:
         """Restart the current pause of an entity, since the other host makes progress."""
-        if self.left(name):
+        if self.seconds_left(name):
             self._begin(name, *self._pauses[name][:2])
 
     def win(self, name: str) -> None:
         """Forget the failures of an entity."""
         self._pauses.pop(name, None)
 
-    def left(self, name: str) -> float:
+    def seconds_left(self, name: str) -> float:
         """Return the seconds until the pause of an entity ends; 0 without one."""
         pause = self._current().get(name)
         return 0.0 if pause is None else max(0.0, pause.end - self._runtime.now())

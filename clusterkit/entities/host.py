@@ -11,20 +11,20 @@ import trio
 
 from clusterkit.cluster.reserved_names import ENTITIES
 from clusterkit.entities.activation import Activation
-from clusterkit.entities.autosave import Autosave
-from clusterkit.entities.drain import Drain
-from clusterkit.entities.forwarding import KEPT_FOR, Forwarding
-from clusterkit.entities.handover_actor import Exchange
-from clusterkit.entities.handover_batches import Batches
+from clusterkit.entities.handover.actor import HandoverActor
+from clusterkit.entities.handover.batches import BatchSender
+from clusterkit.entities.handover.drain import Drain
+from clusterkit.entities.handover.forwarding import KEPT_FOR, Forwarding
+from clusterkit.entities.handover.holds import Holds
+from clusterkit.entities.handover.rebalancer import rebalance
 from clusterkit.entities.hibernation import Hibernation
-from clusterkit.entities.holds import Holds
 from clusterkit.entities.host_discovery import HostDiscovery
 from clusterkit.entities.kind import Kind
 from clusterkit.entities.passivation import Passivation
-from clusterkit.entities.poll import Poll
-from clusterkit.entities.rebalancer import rebalance
+from clusterkit.entities.poll_batcher import PollBatcher
 from clusterkit.entities.reminders.reminders import Reminders
-from clusterkit.entities.revalidation import revalidate
+from clusterkit.entities.saving.autosave import Autosave
+from clusterkit.entities.saving.revalidation import revalidate
 from clusterkit.entities.store_watch import StoreWatch
 from clusterkit.entities.waiting_list import WaitingList
 from clusterkit.errors import MailboxFull, StoreDown
@@ -38,8 +38,8 @@ if TYPE_CHECKING:
 
     from clusterkit.cluster.membership.members import Members
     from clusterkit.cluster.ring.gossip_ring import GossipRing
-    from clusterkit.entities.directory import Directory
     from clusterkit.entities.durable.host import DurableHost
+    from clusterkit.entities.host_directory import HostDirectory
     from clusterkit.entities.kind import EntityFactory, EntityStatistics
     from clusterkit.net.peer import Peer
     from clusterkit.runtime.runtime import Runtime
@@ -70,7 +70,7 @@ class EntityHost:
         repairs: The entities that may not start, since an operator changes their rows.
             Each has an event that is set when the repair ends.
         drain: Empties this host when the node leaves or shuts down.
-        last_stray: When the last message for a key of another host has arrived, or was
+        last_misrouted_at: When the last message for a key of another host has arrived, or was
             forwarded.
         has_ended: Whether no entity starts any more.
     """
@@ -79,7 +79,7 @@ class EntityHost:
         self,
         factories: Mapping[str, EntityFactory],
         runtime: Runtime,
-        directory: Directory,
+        directory: HostDirectory,
         gossip: GossipRing,
         members: Members,
         store: Store,
@@ -92,7 +92,7 @@ class EntityHost:
             for name, factory in factories.items()
         }
         self.discovery = HostDiscovery(runtime, directory, gossip)
-        self.batches = Batches(runtime, directory)
+        self.batches = BatchSender(runtime, directory)
         self.forwarding = Forwarding()
         self.holds = Holds()
         self.waiting = WaitingList(self)
@@ -109,7 +109,7 @@ class EntityHost:
         self.has_ended = False
         self._passivation = Passivation(self.kinds.values())
         self._count = 0
-        self.last_stray = -inf
+        self.last_misrouted_at = -inf
         self._throttle = LogThrottle(runtime.now, silence=10.0)
         self._postponed_throttle = LogThrottle(runtime.now)
         self.hibernation = Hibernation(self)
@@ -121,9 +121,9 @@ class EntityHost:
         return f"<EntityHost {list(self.kinds)} active={self._count}>"
 
     @cached_property
-    def poll(self) -> Poll:
+    def poll(self) -> PollBatcher:
         """Batches the periodic reads of all kinds; only a host with a store has one."""
-        return Poll(self.store.database())
+        return PollBatcher(self.store.database())
 
     async def start(self) -> None:
         """Announce the kinds, and accept messages. They wait for the discovery of hosts."""
@@ -134,7 +134,7 @@ class EntityHost:
         if self.durables is not None:
             await self.durables.start()
         self.reminders.start()
-        await runtime.start(ENTITIES, partial(Exchange, self), reserved=True)
+        await runtime.start(ENTITIES, partial(HandoverActor, self), reserved=True)
         if self.durables is not None:
             versions = self.durables.versions.own
             self.directory.announce_durable(versions, self.store.database().id)
@@ -191,7 +191,7 @@ class EntityHost:
         if kind is None or self.has_ended or runtime.kernel.ended:
             return None
         if runtime.router.owner(name) != runtime.name:
-            self.last_stray = runtime.now()
+            self.last_misrouted_at = runtime.now()
         if not self.make_room():
             raise self.no_room(name)
         return self.add(kind, name)
@@ -205,7 +205,7 @@ class EntityHost:
         try:
             return self.activate(name)
         except MailboxFull:
-            if max(self.waiting.beyond_mark()) >= 0:
+            if max(self.waiting.beyond_limit()) >= 0:
                 raise
         return self.waiting.add(self.kinds[name.partition("/")[0]], name, 0)
 

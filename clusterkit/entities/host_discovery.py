@@ -17,7 +17,7 @@ from clusterkit.errors import ClusterError, NoSuchActor
 
 if TYPE_CHECKING:
     from clusterkit.cluster.ring.gossip_ring import GossipRing
-    from clusterkit.entities.directory import Directory
+    from clusterkit.entities.host_directory import HostDirectory
     from clusterkit.runtime.runtime import Runtime
 
 ROUND_TIMEOUT: Final = 4.0
@@ -42,7 +42,7 @@ class HostDiscovery:
     """
 
     def __init__(
-        self, runtime: Runtime, directory: Directory, gossip: GossipRing
+        self, runtime: Runtime, directory: HostDirectory, gossip: GossipRing
     ) -> None:
         self.complete = trio.Event()
         self._runtime = runtime

@@ -13,7 +13,7 @@ from clusterkit.actors.entity import Entity
 from clusterkit.actors.runner import class_of
 from clusterkit.actors.server import GenServer
 from clusterkit.actors.tasks import check_durable_tasks
-from clusterkit.entities.dumper import Dumper
+from clusterkit.entities.saving.dumper import Dumper
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
 from clusterkit.introspection import signature_of
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.entities.activation import Activation
-    from clusterkit.wire.state.form import Retired
+    from clusterkit.wire.state.schema import Retired
 
 EntityFactory: TypeAlias = "Callable[[], Entity]"
 """A value in `entities=`: an `Entity` class, or a `partial` of one."""

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from clusterkit.entities.rebalancer import YIELD_EVERY
+from clusterkit.entities.handover.rebalancer import YIELD_EVERY
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

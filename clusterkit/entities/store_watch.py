@@ -44,7 +44,7 @@ pair of hosts connect."""
 ANSWER_WITHIN: Final = 2.0
 """Seconds that another host has for its probe."""
 
-FIRST_HOLD: Final = 10.0
+MIN_TRIAL: Final = 10.0
 MAX_TRIAL: Final = 160.0
 FLAP_WINDOW: Final = 300.0
 """Seconds for which all probes must succeed before the host takes its kinds back. The
@@ -64,7 +64,7 @@ class StoreWatch:
         self.given_up: frozenset[str] = frozenset()
         self._host = host
         self._runtime = host.runtime
-        self._trial = FIRST_HOLD
+        self._trial = MIN_TRIAL
         self._taken_back_at = -inf
         self._throttle = LogThrottle(host.runtime.now)
 
@@ -146,7 +146,7 @@ class StoreWatch:
     def _successors(self, kind: str) -> list[str]:
         """Return the other hosts of a kind; none if one could lose unsaved changes."""
         others = self._others(kind)
-        return others if all(map(self._host.directory.can_stand_in, others)) else []
+        return others if all(map(self._host.directory.can_take_over, others)) else []
 
     def _has_peers(self) -> bool:
         return any(map(self._successors, self.kinds))
@@ -165,7 +165,7 @@ class StoreWatch:
             return
         if not self.given_up:
             is_stable = self._runtime.now() - self._taken_back_at > FLAP_WINDOW
-            self._trial = FIRST_HOLD if is_stable else min(2 * self._trial, MAX_TRIAL)
+            self._trial = MIN_TRIAL if is_stable else min(2 * self._trial, MAX_TRIAL)
         self._announce(self.given_up | kinds)
         log(
             logger,
@@ -192,5 +192,5 @@ class StoreWatch:
 
     def _announce(self, given_up: frozenset[str]) -> None:
         kept = self._host.kinds.keys() - given_up
-        self._host.directory.announce_kept(kept, is_cut_off=bool(given_up))
+        self._host.directory.announce_remaining(kept, is_cut_off=bool(given_up))
         self.given_up = given_up

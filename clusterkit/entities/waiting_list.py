@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from clusterkit.net.peer import Peer
     from clusterkit.runtime.process.backpressure import Excess
 
-MARK: Final = 4096
+LIMIT: Final = 4096
 """Entities at which the list is full; they take about 12 MB. It is also full when their
 first casts add up to `mailbox_bytes`."""
 
@@ -50,14 +50,14 @@ class WaitingList:
     def __contains__(self, activation: Activation) -> bool:
         return activation in self._sizes
 
-    def beyond_mark(self) -> tuple[int, int]:
+    def beyond_limit(self) -> tuple[int, int]:
         """Return the entities and the bytes beyond the limit; negative below it."""
-        return len(self) - MARK, self._bytes - self._host.runtime.config.mailbox_bytes
+        return len(self) - LIMIT, self._bytes - self._host.runtime.config.mailbox_bytes
 
     def enlist(self, name: str, peer: Peer, size: int) -> Activation | None:
         """Add an entity for a peer's cast of `size` bytes; None if that is refused."""
         runtime, kind = self._host.runtime, self._host.kinds[name.partition("/")[0]]
-        beyond = self.beyond_mark()
+        beyond = self.beyond_limit()
         if max(beyond) >= 0:
             whole_kind, pressure = f"{kind.name}/", runtime.backpressure
             choked = self._choked.setdefault(whole_kind, {})
@@ -86,7 +86,7 @@ class WaitingList:
         self._bytes -= self._sizes.pop(activation)
         activation.kind.waiting -= 1
         activation.mailbox.wake()
-        if 2 * len(self) <= MARK and 2 * self._bytes <= runtime.config.mailbox_bytes:
+        if 2 * len(self) <= LIMIT and 2 * self._bytes <= runtime.config.mailbox_bytes:
             choked, self._choked = self._choked, {}
             for whole_kind, peers in choked.items():
                 for peer in peers:

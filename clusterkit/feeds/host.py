@@ -17,11 +17,11 @@ import trio
 
 from clusterkit.actors.secrecy import as_logged
 from clusterkit.core.event_buffer import SWEEPS, BufferBudget
-from clusterkit.entities.rebalancer import YIELD_EVERY
-from clusterkit.entities.revalidation import BATCH, are_current, revalidate
+from clusterkit.entities.handover.rebalancer import YIELD_EVERY
+from clusterkit.entities.saving.revalidation import BATCH, are_current, revalidate
 from clusterkit.errors import BadArguments, CallError, Moved, NoSuchActor
+from clusterkit.feeds.feed_source import FeedSource
 from clusterkit.feeds.snapshot import feed_of
-from clusterkit.feeds.source import FeedSource
 from clusterkit.feeds.topic import EpochBuffer, Topic
 from clusterkit.logs import LogThrottle, log
 from clusterkit.runtime.faults import describe
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from clusterkit.actors.server import GenServer
     from clusterkit.entities.host import EntityHost
     from clusterkit.entities.kind import Kind
-    from clusterkit.feeds.cursor import WatchCursor
+    from clusterkit.feeds.watch_cursor import WatchCursor
     from clusterkit.runtime.process.process import Process
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.wire.feeds import Watch
@@ -45,7 +45,7 @@ MIN_INTERVAL: Final = 0.01
 
 
 class FeedHost:
-    """Serves the feeds of a node. It implements `actors.feeds.FeedKeeper`.
+    """Serves the feeds of a node. It implements `actors.feeds.FeedBackend`.
 
     Attributes:
         budget: Limits the events that it keeps.
@@ -244,7 +244,7 @@ async def renew_stale(
 ) -> None:
     """Send a new snapshot to the watchers of keys whose row another node has changed.
 
-    That happens in a partition. `entities.revalidation` decides when this runs. Its own check
+    That happens in a partition. `entities.saving.revalidation` decides when this runs. Its own check
     covers only the entities that run, while a watched key may be passivated.
     """
     prefix = f"{kind.name}/"

@@ -26,8 +26,8 @@ class FeedServer(GenServer):
     @stream
     async def follow(self, both: Stream) -> None:
         """Exchange the items of `wire.feeds`, until the other end leaves."""
-        from clusterkit.feeds.follower import SubscriberConnection  # noqa: PLC0415
         from clusterkit.feeds.host import FeedHost  # noqa: PLC0415
+        from clusterkit.feeds.subscriber_connection import SubscriberConnection  # noqa: PLC0415
 
         runtime = self._clusterkit_process.runtime
         host = runtime.feeds

@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING, Any
 from clusterkit.actors.feeds import feeds_of
 from clusterkit.actors.runner import call_method
 from clusterkit.errors import NoSuchHandler
-from clusterkit.feeds.cursor import CatchUp
+from clusterkit.feeds.watch_cursor import CatchUp
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.faults import is_an_answer, text_of
 
 if TYPE_CHECKING:
     from clusterkit.actors.feeds import Feed
-    from clusterkit.feeds.cursor import WatchCursor
     from clusterkit.feeds.topic import EpochBuffer, Topic
+    from clusterkit.feeds.watch_cursor import WatchCursor
     from clusterkit.runtime.process.process import Process
 
 

@@ -6,14 +6,14 @@ from typing import TYPE_CHECKING
 
 from clusterkit.actors.feeds import WatchersChanged
 from clusterkit.core.event_buffer import EventBuffer
-from clusterkit.feeds.cursor import CatchUp
+from clusterkit.feeds.watch_cursor import CatchUp
 
 if TYPE_CHECKING:
     from collections.abc import Collection
 
     from clusterkit.core.event_buffer import BufferBudget
-    from clusterkit.feeds.cursor import WatchCursor
-    from clusterkit.feeds.source import FeedSource
+    from clusterkit.feeds.feed_source import FeedSource
+    from clusterkit.feeds.watch_cursor import WatchCursor
 
 
 class EpochBuffer(EventBuffer[bytes]):

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.actors.entity import REMIND
 from clusterkit.actors.time_limits import application_coroutine
-from clusterkit.entities.durable.answers.ticket import head_of
+from clusterkit.entities.durable.answers.call_attempt import header_of
 from clusterkit.entities.durable.posts.inbox import Inbox
 from clusterkit.inspection.stacks import Stacks
 from clusterkit.runtime.faults import text_of
-from clusterkit.runtime.process.loop import INFO, STEP
+from clusterkit.runtime.process.loop import CALLBACK, INFO
 from clusterkit.runtime.process.stuck_handlers import handler_name, handlers_of
 from clusterkit.runtime.process.timers import timers_of
 from clusterkit.wire import messages as m
@@ -79,16 +79,16 @@ def _handler_and_kind(record: list[Any]) -> tuple[str, str] | None:
     """Return what a queued message is for; None for the node's internal messages."""
     kind = record[m.KIND]
     if kind in _KINDS:
-        if (head := head_of(record)) is not None:
+        if (head := header_of(record)) is not None:
             return head.event, "post" if head.is_post else "call"
         if record[m.EVENT] == REMIND:
             return "handle_reminder", "reminder"
         return record[m.EVENT], _KINDS[kind]
     if kind == INFO:
         return "handle_info", "info"
-    if kind == STEP and record[2:]:
+    if kind == CALLBACK and record[2:]:
         return record[2], "task"
-    is_post = kind == STEP and type(getattr(record[1], "__self__", None)) is Inbox
+    is_post = kind == CALLBACK and type(getattr(record[1], "__self__", None)) is Inbox
     return ("(next post)", "post") if is_post else None
 
 

@@ -79,8 +79,8 @@ async def delete(request: InspectionRequest) -> dict[str, Any]:
 def _cancel_starts(request: InspectionRequest) -> None:
     """Keep erased posts and tasks from starting the entity, whose `init` may write a row."""
     durables = request.host.durables if request.host else None
-    if durables is not None and request.kind_name in durables.finders:
-        durables.finders[request.kind_name].resumed(request.name)
+    if durables is not None and request.kind_name in durables.task_recoveries:
+        durables.task_recoveries[request.kind_name].resumed(request.name)
     if (activation := request.activation) is None:
         return
     mailbox = activation.mailbox

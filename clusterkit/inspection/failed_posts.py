@@ -26,7 +26,7 @@ async def failed_posts(request: InspectionRequest, key: object) -> dict[str, Any
         request.admit([key])
     if not request.store.is_configured:
         return {"posts": [], "more": False}
-    which = repairs.Selection(request.kind_name, key, None, None, AT_ONCE + 1)
+    which = repairs.PostFilter(request.kind_name, key, None, None, AT_ONCE + 1)
     work = partial(repairs.select, which, MAX_POSTS + 1)
     found = await request.store.database().read_in_background(work)
     request.admit(dict.fromkeys(post["key"] for post in found[:MAX_POSTS]))

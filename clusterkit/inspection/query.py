@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.actors.class_keywords import kind_of
 from clusterkit.actors.durable import DurableEntity, indexes_of
 from clusterkit.errors import ConfigError
-from clusterkit.wire.state.form import Misfit, Reading
 from clusterkit.wire.state.index import MAX_FIELDS
 from clusterkit.wire.state.json_text import bytes_of
+from clusterkit.wire.state.schema import Mismatch, ReadContext
 
 if TYPE_CHECKING:
     from collections.abc import Collection
@@ -158,13 +158,13 @@ def _typed(cls: type, field: IndexField, value: Any) -> Any:
     """Return a value with the type of a field. It may also be given in its stored form."""
     try:
         _text(field, value)
-    except Misfit:
+    except Mismatch:
         if isinstance(value, Enum):  # a pydantic model may keep only its value
             value = value.value
         try:
-            value = field.form.read(value, Reading())
+            value = field.schema.read(value, ReadContext())
             _text(field, value)
-        except Misfit as misfit:
+        except Mismatch as misfit:
             raise ConfigError(
                 f"{cls.__name__} cannot be found by this {field.name}: {misfit.args[0]}; "
                 "give one value of the field's type"
@@ -173,7 +173,7 @@ def _typed(cls: type, field: IndexField, value: Any) -> Any:
 
 
 def _text(field: IndexField, value: Any) -> bytes:
-    return bytes_of(field.form.write(value, 1, {}))
+    return bytes_of(field.schema.write(value, 1, {}))
 
 
 def _comparable(field: IndexField, value: Any) -> bytes:

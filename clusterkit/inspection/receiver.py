@@ -206,7 +206,7 @@ async def _require_destination(
         # node does not answer, the version of the row keeps it from overwriting a repair.
         nodes = [
             *host.directory.unsettled(request.kind_name),
-            *host.forwarding.leads(name),
+            *host.forwarding.addresses(name),
         ]
         answers = await _ask_all(runtime, nodes, RUNS, name)
         found = [node for node, answer in answers.items() if answer is True]

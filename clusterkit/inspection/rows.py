@@ -16,9 +16,9 @@ from typing import TYPE_CHECKING, Any, cast as typed
 from clusterkit.actors.durable import state_codec
 from clusterkit.errors import BadArguments, ConfigError, DecodeError, NewerState, Stale
 from clusterkit.inspection.exclusion import renew_feeds, start_blocked, wait_for_entity
-from clusterkit.wire.state.form import Misfit, errors_without_values
 from clusterkit.wire.state.json_text import plain_of
 from clusterkit.wire.state.row import MAX_ROW
+from clusterkit.wire.state.schema import Mismatch, errors_without_values
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -175,7 +175,7 @@ def _checked_row(request: InspectionRequest, data: bytes) -> bytes:
             .row
         )
     except DecodeError as error:
-        if isinstance(error.__cause__, Misfit):  # without the advice for a deploy
+        if isinstance(error.__cause__, Mismatch):  # without the advice for a deploy
             text = f"the state does not fit {name}: {error.__cause__}"
             raise DecodeError(text) from None
         raise

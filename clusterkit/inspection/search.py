@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from clusterkit.actors.durable import DurableEntity
     from clusterkit.names import Duration
     from clusterkit.runtime.runtime import Runtime
-    from clusterkit.wire.state.form import Retired
+    from clusterkit.wire.state.schema import Retired
 
 
 async def find(

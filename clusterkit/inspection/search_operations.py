@@ -26,8 +26,8 @@ from clusterkit.inspection.sender import EarlierRelease
 from clusterkit.runtime.send.entity_router import FIRST_PAUSE
 from clusterkit.store.pages import read_keys
 from clusterkit.store.rows import check_text
-from clusterkit.wire.state.form import Misfit, Reading
 from clusterkit.wire.state.json_text import plain_of
+from clusterkit.wire.state.schema import Mismatch, ReadContext
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -170,8 +170,8 @@ def _codes(
         except (ValueError, RecursionError):
             raise BadArguments(f"the value of {field.name} is no JSON") from None
         try:
-            codes.append(field.code(field.form.read(plain, Reading())))
-        except Misfit:
+            codes.append(field.code(field.schema.read(plain, ReadContext())))
+        except Mismatch:
             raise _class_differs(request, f"cannot have this {field.name}") from None
     return codes
 

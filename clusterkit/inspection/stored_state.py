@@ -23,7 +23,7 @@ from clusterkit.errors import (
 from clusterkit.inspection.rows import read, write
 from clusterkit.wire.state import flags
 from clusterkit.wire.state.json_text import bytes_of, plain_of
-from clusterkit.wire.state.row import opened
+from clusterkit.wire.state.row import parse_row
 
 if TYPE_CHECKING:
     from clusterkit.inspection.request import InspectionRequest
@@ -106,7 +106,7 @@ async def edit_stored(
     stored = None
     if row["data"] is not None:
         with suppress(DecodeError):  # a damaged row has no secrets to keep
-            stored_version, plain = opened(row["data"], request.runtime.kernel.codec)
+            stored_version, plain = parse_row(row["data"], request.runtime.kernel.codec)
             stored = plain if stored_version else None
     try:
         new = unmasked(cls, plain_of(state), flags.without_flags(stored))
@@ -137,7 +137,7 @@ def _readable(
     if data is None:
         return None, None, None
     try:
-        version, plain = opened(data, request.runtime.kernel.codec)
+        version, plain = parse_row(data, request.runtime.kernel.codec)
     except DecodeError as error:
         text = data.decode(errors="backslashreplace")
         return None, masked(cls, text), str(error)

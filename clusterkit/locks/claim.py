@@ -17,7 +17,7 @@ from clusterkit.logs import log
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from clusterkit.locks.terms import Terms
+    from clusterkit.locks.terms import LockOptions
     from clusterkit.store.database import Database
 
 logger = logging.getLogger("clusterkit.locks")
@@ -58,7 +58,7 @@ class Claim:
     def __init__(
         self,
         database: Database,
-        options: Terms,
+        options: LockOptions,
         node: str,
         listen: Callable[[float], None],
     ) -> None:

@@ -18,7 +18,7 @@ from clusterkit.locks import queue_sql
 from clusterkit.locks.claim import Claim
 from clusterkit.locks.lock import Lock
 from clusterkit.locks.status import LockStatus, status_of
-from clusterkit.locks.terms import Terms, lock_terms, semaphore_terms
+from clusterkit.locks.terms import LockOptions, lock_options, semaphore_options
 
 if TYPE_CHECKING:
     from clusterkit.locks.owner import Owner
@@ -56,7 +56,7 @@ class Locks:
     ) -> Lock:
         """Return a lock; see `ClusterNode.lock`."""
         self._store.database()  # raises without a store
-        options = lock_terms(name, ttl, timeout, shared=shared, reentrant=reentrant)
+        options = lock_options(name, ttl, timeout, shared=shared, reentrant=reentrant)
         return Lock(self, options)
 
     def semaphore(
@@ -71,12 +71,12 @@ class Locks:
     ) -> Lock:
         """Return a semaphore; see `ClusterNode.semaphore`."""
         self._store.database()  # raises without a store
-        options = semaphore_terms(
+        options = semaphore_options(
             name, size, previous_size, ttl, timeout, reentrant=reentrant
         )
         return Lock(self, options)
 
-    async def acquire(self, options: Terms, caller: object) -> Claim:
+    async def acquire(self, options: LockOptions, caller: object) -> Claim:
         """Return a granted claim, which needs a `release`; see `ClusterNode.lock`."""
         database = self._store.database()
         await trio.lowlevel.checkpoint()
@@ -96,7 +96,7 @@ class Locks:
             del self._held[claim.options.key, caller]
             claim.release()
 
-    async def status(self, options: Terms) -> LockStatus:
+    async def status(self, options: LockOptions) -> LockStatus:
         """Read who holds and who waits."""
         database = self._store.database()
         released = {owner.claim_id for owner in self._released(options)}
@@ -111,7 +111,7 @@ class Locks:
         for claim in self._held.values():
             claim.revoke(_ENDED)
 
-    async def _within_timeout(self, database: Database, options: Terms) -> Claim:
+    async def _within_timeout(self, database: Database, options: LockOptions) -> Claim:
         self._require_open(database)
         local_queue = self._local_queue(options) if options.timeout else nullcontext()
         with trio.move_on_after(options.timeout or inf) as scope:
@@ -128,11 +128,11 @@ class Locks:
             "timeout=math.inf waits without a limit"
         )
 
-    def _local_queue(self, options: Terms) -> trio.StrictFIFOLock:
+    def _local_queue(self, options: LockOptions) -> trio.StrictFIFOLock:
         """Return this node's queue for a lock. Only its first waiter has a row and polls."""
         return self._local_queues.setdefault(options.key, trio.StrictFIFOLock())
 
-    async def _claim(self, database: Database, options: Terms) -> Claim:
+    async def _claim(self, database: Database, options: LockOptions) -> Claim:
         listen = partial(database.listen, queue_sql.FREED, self._on_freed)
         listen(0.0)  # the notices of this node need no connection
         claim = Claim(database, options, self._node, listen)
@@ -155,7 +155,7 @@ class Locks:
             if not claims:
                 del self._claims[claim.options.key]
 
-    def _released(self, options: Terms) -> list[Owner]:
+    def _released(self, options: LockOptions) -> list[Owner]:
         return [c.owner for c in self._claims.get(options.key, ()) if c.is_released]
 
     def _on_freed(self, key: str) -> None:
@@ -167,7 +167,7 @@ class Locks:
             raise database.closed_error(in_doubt=False)
 
 
-def _check_reentry(held: Terms, wanted: Terms) -> None:
+def _check_reentry(held: LockOptions, wanted: LockOptions) -> None:
     if wanted.size != held.size:
         raise queue_sql.size_differs(wanted, held.size)
     if wanted.weight > held.weight:

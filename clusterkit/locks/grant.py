@@ -9,7 +9,7 @@ from clusterkit.errors import LockLost
 if TYPE_CHECKING:
     from datetime import datetime
 
-    from clusterkit.locks.job_time_limit import Probe, RunWatchdog
+    from clusterkit.locks.jobs.time_limit import Probe, RunWatchdog
     from clusterkit.locks.lease import Lease
 
 TTL: Final = 30.0

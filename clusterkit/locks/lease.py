@@ -17,7 +17,7 @@ from clusterkit.errors import LockLost
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from clusterkit.locks.terms import Terms
+    from clusterkit.locks.terms import LockOptions
 
 TRUSTED: Final = 0.9
 """Share of the ttl that a holder relies on. The rest is for the drift of clocks, and
@@ -31,7 +31,7 @@ class Lease:
         asked: When the request that was granted was sent.
     """
 
-    def __init__(self, options: Terms, token: int, asked: float) -> None:
+    def __init__(self, options: LockOptions, token: int, asked: float) -> None:
         self.options = options
         self.token = token
         self._now = trio.lowlevel.current_clock().current_time  # works in any thread

@@ -8,7 +8,7 @@ from __future__ import annotations
 from itertools import groupby
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from clusterkit.locks.job_rows import ONCE, REPEATED, SCHEDULE
+from clusterkit.locks.jobs.rows import ONCE, REPEATED, SCHEDULE
 from clusterkit.locks.status import LockStatus, status_of
 from clusterkit.store.scan import after
 
@@ -57,7 +57,7 @@ class StoredJob(NamedTuple):
 
     Attributes:
         name: Its name.
-        progress: Its `Progress` by kind. It has both kinds if its code has gained or lost
+        progress: Its `JobProgress` by kind. It has both kinds if its code has gained or lost
             `every`.
         schedule: Its `LastSchedule`.
         holder: The node that holds its lock.

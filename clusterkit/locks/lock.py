@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
     from clusterkit.locks.claim_registry import Locks
     from clusterkit.locks.status import LockStatus
-    from clusterkit.locks.terms import Terms
+    from clusterkit.locks.terms import LockOptions
 
 
 class Lock:
@@ -24,7 +24,7 @@ class Lock:
     `ClusterNode.lock` and `ClusterNode.semaphore` return it. Tasks may share one.
     """
 
-    def __init__(self, locks: Locks, options: Terms) -> None:
+    def __init__(self, locks: Locks, options: LockOptions) -> None:
         self._locks = locks
         self._options = options
         self._open: OpenBlocks[AbstractAsyncContextManager[Grant]] = OpenBlocks()

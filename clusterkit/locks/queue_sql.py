@@ -18,7 +18,7 @@ from clusterkit.store.lease_clock import adopt_clock
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from clusterkit.locks.terms import Terms
+    from clusterkit.locks.terms import LockOptions
     from clusterkit.store.engine import Transaction
 
 FREED: Final = "freed"
@@ -73,7 +73,10 @@ class QueuePlace(NamedTuple):
 
 
 def join(
-    options: Terms, owner: Owner, released: Sequence[Owner], transaction: Transaction
+    options: LockOptions,
+    owner: Owner,
+    released: Sequence[Owner],
+    transaction: Transaction,
 ) -> QueuePlace:
     """Add a claim to the queue; with a timeout of 0, only if it is granted.
 
@@ -102,7 +105,7 @@ def join(
 
 
 def advance(
-    options: Terms, owner: Owner, ticket: int, transaction: Transaction
+    options: LockOptions, owner: Owner, ticket: int, transaction: Transaction
 ) -> QueuePlace | None:
     """Remove expired claims, and renew or grant a waiting one; None if it has expired."""
     # In this order, or two expired waiters would each hold the row that the other needs.
@@ -112,7 +115,7 @@ def advance(
 
 
 def renew(
-    options: Terms, owner: Owner, place: QueuePlace, transaction: Transaction
+    options: LockOptions, owner: Owner, place: QueuePlace, transaction: Transaction
 ) -> bool:
     """Give a claim its whole lease again; return whether it is still there."""
     row = _row(options, owner, place)
@@ -120,7 +123,7 @@ def renew(
 
 
 def release(
-    options: Terms, owner: Owner, ticket: int, transaction: Transaction
+    options: LockOptions, owner: Owner, ticket: int, transaction: Transaction
 ) -> None:
     """Remove a claim, if it is there. `ticket` is 0 if its join was not answered."""
     if not ticket:
@@ -129,7 +132,7 @@ def release(
     transaction.notify(FREED, options.key)
 
 
-def size_differs(options: Terms, size: int) -> SizeDiffers:
+def size_differs(options: LockOptions, size: int) -> SizeDiffers:
     """Return the error for a semaphore that is in use with another size."""
     return SizeDiffers(
         f"{options} is in use with size {size}, not {options.size}; give it the same size "
@@ -137,20 +140,20 @@ def size_differs(options: Terms, size: int) -> SizeDiffers:
     )
 
 
-def _place(options: Terms, ticket: int, transaction: Transaction) -> QueuePlace:
+def _place(options: LockOptions, ticket: int, transaction: Transaction) -> QueuePlace:
     [(ahead,)] = transaction.execute(_AHEAD, name=options.key, ticket=ticket)
     if ahead + options.weight <= options.size:
         return QueuePlace(ticket, is_granted=True)
     return _behind(options, ticket, transaction)
 
 
-def _behind(options: Terms, ticket: int, transaction: Transaction) -> QueuePlace:
+def _behind(options: LockOptions, ticket: int, transaction: Transaction) -> QueuePlace:
     """Return a position that is not granted, and make sure earlier claims can expire."""
     shortened = transaction.execute(_SHORTEN, name=options.key)
     return QueuePlace(ticket, is_granted=False, clock_went_back=bool(shortened))
 
 
-def _row(options: Terms, owner: Owner, place: QueuePlace) -> dict[str, object]:
+def _row(options: LockOptions, owner: Owner, place: QueuePlace) -> dict[str, object]:
     return {
         "name": options.key,
         "ticket": place.ticket,

@@ -1,4 +1,4 @@
-"""`Terms`: the checked arguments of a lock or semaphore.
+"""`LockOptions`: the checked arguments of a lock or semaphore.
 
 Both are a queue of claims with weights. A semaphore has its size, and each claim weighs
 1. A lock has the size `MAX_SIZE`; a reader weighs 1, and a writer all of it.
@@ -30,7 +30,7 @@ WAITER_TTL: Final = 5.0
 
 
 @frozen
-class Terms:
+class LockOptions:
     """What a caller asks for. `kind` is "lock", "semaphore" or "job"."""
 
     kind: str
@@ -56,16 +56,16 @@ class Terms:
         return min(self.ttl, WAITER_TTL)
 
 
-def lock_terms(
+def lock_options(
     name: str, ttl: Duration, timeout: Duration, *, shared: bool, reentrant: bool
-) -> Terms:
+) -> LockOptions:
     """Check the arguments of `ClusterNode.lock`."""
     weight = 1 if shared else MAX_SIZE
     name, ttl, timeout = _check("lock", name, ttl, timeout)
-    return Terms("lock", name, MAX_SIZE, weight, ttl, timeout, reentrant)
+    return LockOptions("lock", name, MAX_SIZE, weight, ttl, timeout, reentrant)
 
 
-def semaphore_terms(
+def semaphore_options(
     name: str,
     size: int,
     previous_size: int | None,
@@ -73,19 +73,21 @@ def semaphore_terms(
     timeout: Duration,
     *,
     reentrant: bool,
-) -> Terms:
+) -> LockOptions:
     """Check the arguments of `ClusterNode.semaphore`."""
     _check_size("size", size)
     if previous_size is not None:
         _check_size("previous_size", previous_size)
     name, ttl, timeout = _check("semaphore", name, ttl, timeout)
-    return Terms("semaphore", name, size, 1, ttl, timeout, reentrant, previous_size)
+    return LockOptions(
+        "semaphore", name, size, 1, ttl, timeout, reentrant, previous_size
+    )
 
 
-def job_lock_options(name: str, ttl: Duration, timeout: float) -> Terms:
+def job_lock_options(name: str, ttl: Duration, timeout: float) -> LockOptions:
     """Check the arguments for the lock of a job."""
     name, ttl, timeout = _check("job", name, ttl, timeout)
-    return Terms("job", name, 1, 1, ttl, timeout, reentrant=False)
+    return LockOptions("job", name, 1, 1, ttl, timeout, reentrant=False)
 
 
 def is_between(value: object, least: float, most: float) -> bool:

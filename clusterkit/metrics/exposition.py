@@ -44,7 +44,7 @@ def families(nodes: Mapping[str, list[Sample]]) -> list[core.Metric]:
     return [*found.values()]
 
 
-class Page(Collector):
+class Exposition(Collector):
     """The samples of one node, and the CPU time and memory of its process."""
 
     def __init__(self, node: str, samples: list[Sample]) -> None:

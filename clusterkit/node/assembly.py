@@ -31,7 +31,7 @@ from clusterkit.feeds.server import FeedServer
 from clusterkit.frozen import frozen
 from clusterkit.inspection.receiver import Receiver
 from clusterkit.locks.claim_registry import Locks
-from clusterkit.locks.jobs import Jobs
+from clusterkit.locks.jobs.registry import Jobs
 from clusterkit.logs import log
 from clusterkit.names import FEEDS, Address, NodeInfo
 from clusterkit.net.kernel import Kernel

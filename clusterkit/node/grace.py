@@ -56,7 +56,7 @@ class Grace:
         runs = [run for tasks in self._awaited() for run in tasks.in_grace(began)]
         if runs:
             if self._features.entities is not None:  # it may be killed while it waits
-                self._runtime.spawn(self._features.entities.drain.refund_attempts)
+                self._runtime.spawn(self._features.entities.drain.release_attempts)
             left = began + max(run.spec.grace for run in runs) - now
             remedy = "a second signal ends the node at once"
             fields = {"n": len(runs), "seconds": f"{left:g}", "remedy": remedy}

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
     from clusterkit.locks.claim_registry import Locks
     from clusterkit.locks.grant import JobRun
-    from clusterkit.locks.jobs import Job, Jobs
+    from clusterkit.locks.jobs.registry import Job, Jobs
     from clusterkit.locks.lock import Lock
     from clusterkit.names import Duration
 

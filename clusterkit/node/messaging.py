@@ -8,12 +8,6 @@ from contextlib import suppress
 from inspect import iscoroutinefunction
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from clusterkit.actors.addressing import (
-    kind_and_key,
-    name_and_node,
-    node_name,
-    parse_target,
-)
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.handlers import no_event
 from clusterkit.actors.proxy import check_alone, proxy_for
@@ -24,6 +18,12 @@ from clusterkit.errors import ConfigError, NoSuchActor, NotAllReached
 from clusterkit.names import OWNER, Duration, check_actor_name, entity_name, to_seconds
 from clusterkit.node.multi_call import Answer, gather
 from clusterkit.node.search_methods import Search
+from clusterkit.runtime.addressing import (
+    kind_and_key,
+    name_and_node,
+    node_name,
+    parse_target,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from clusterkit.cluster.state.node_state import NodeState
     from clusterkit.core import HashRing
     from clusterkit.locks.claim_registry import Locks
-    from clusterkit.locks.jobs import Jobs
+    from clusterkit.locks.jobs.registry import Jobs
     from clusterkit.net.kernel import Kernel
     from clusterkit.node.offline_file import StatusFile
     from clusterkit.node.overview.overview import Overview

@@ -30,7 +30,7 @@ from clusterkit.cluster.state.sync import StateSync
 from clusterkit.core.phi import PhiAccrual
 from clusterkit.core.silence_detector import SilenceDetector
 from clusterkit.core.swim import UNHEARD, SwimState
-from clusterkit.entities.directory import Directory
+from clusterkit.entities.host_directory import HostDirectory
 from clusterkit.node.startup_wait import Arrival
 
 if TYPE_CHECKING:
@@ -151,7 +151,9 @@ class Features:
             neighbourhood,
             runtime,
         )
-        self.directory = Directory(self._announcements, self._liveness, gossip, runtime)
+        self.directory = HostDirectory(
+            self._announcements, self._liveness, gossip, runtime
+        )
         self.entities: EntityHost | None = None
         neighbourhood.on_change(self._follow_ring)
         self.services = Services(

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from clusterkit.cluster.joining.auto_join import AutoJoin
     from clusterkit.cluster.shutdown_once import Shutdown
-    from clusterkit.locks.jobs import Jobs
+    from clusterkit.locks.jobs.registry import Jobs
     from clusterkit.net.kernel import Kernel
     from clusterkit.node.grace import Grace
     from clusterkit.node.service_assembly import Features

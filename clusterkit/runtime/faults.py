@@ -23,9 +23,9 @@ from clusterkit.errors import (
 from clusterkit.runtime.crash_barrier import is_crash, leaves
 from clusterkit.text.tracebacks import MAX_TRACEBACK
 from clusterkit.wire import messages as m
-from clusterkit.wire.registration import same_source
 from clusterkit.wire.turn import Answered, WrongTime
 from clusterkit.wire.validation import MAX_DEPTH, holds_undecodable, too_deep
+from clusterkit.wire.values.registration import same_source
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence

@@ -10,11 +10,11 @@ from __future__ import annotations
 from itertools import count
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from clusterkit.actors.addressing import node_name, parse_target
 from clusterkit.actors.server import Down
 from clusterkit.errors import ConfigError, NodeUnknown
 from clusterkit.names import OWNER, check_name
 from clusterkit.net.link import Link
+from clusterkit.runtime.addressing import node_name, parse_target
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:

@@ -36,8 +36,8 @@ from clusterkit.runtime.process.lifecycle import Startup, StopRequest, stop_in_t
 from clusterkit.runtime.process.process import Process
 from clusterkit.runtime.process.stuck_handlers import StuckHandlers
 from clusterkit.runtime.process.supervised import SupervisedProcess
+from clusterkit.runtime.process.time_slices import TIME_SLICES
 from clusterkit.runtime.process.timers import Timers
-from clusterkit.runtime.process.turns import SHARED_TURNS
 from clusterkit.runtime.receive.inbound import Inbound
 from clusterkit.runtime.receive.open_calls import InboundCalls
 from clusterkit.runtime.registry import Registry
@@ -53,7 +53,7 @@ from clusterkit.runtime.start_gate import Ending
 from clusterkit.runtime.thread_guard import ForeignThread, ThreadGuard
 from clusterkit.wire import messages as m
 from clusterkit.wire.frame import array_header
-from clusterkit.wire.stream_values import encode_value
+from clusterkit.wire.values.stream_values import encode_value
 
 if TYPE_CHECKING:
     from collections.abc import (
@@ -66,9 +66,9 @@ if TYPE_CHECKING:
         Sequence,
     )
 
-    from clusterkit.actors.feeds import FeedKeeper
+    from clusterkit.actors.feeds import FeedBackend
     from clusterkit.actors.middleware import Middleware
-    from clusterkit.actors.subscription import WatchTerms
+    from clusterkit.actors.subscription import SubscribeOptions
     from clusterkit.config import Config
     from clusterkit.events import Event
     from clusterkit.net.kernel import Kernel
@@ -101,8 +101,8 @@ class Runtime:
         kernel: The node's links; see `attach`.
         thread: Guard for the thread that runs the node.
         foreign: Handles the use of references in other threads.
-        home: The `aio.home.Home` if an asyncio loop shares the thread, else None.
-        make_home: Makes `home` when it is first needed; a simulation sets this.
+        binding: The `LoopBinding` if an asyncio loop shares the thread, else None.
+        bind_loop: Makes `binding` when it is first needed; a simulation sets this.
         here: The peer that stands for this node itself.
         tools: The peer that stands for the tools whose calls and casts this node makes.
         for_tools: Sends the messages of tools. `outbound` sends those of actors and programs.
@@ -129,7 +129,7 @@ class Runtime:
         spent_at_once: Seconds that handlers have run without the mailbox since a message
             last went through it; see `fastpath/inline.py`.
         inlines: Whether the loop of an actor may run a handler without `dispatch`.
-        shared_turns: The time budget that busy actors share if trio runs as a guest of
+        time_slices: The time budget that busy actors share if trio runs as a guest of
             asyncio, else None.
         has_turns: Whether it hosts durable entities; see `hold_turns`.
         absent: The members of the ring that are dead or have left. It is a live view.
@@ -162,8 +162,8 @@ class Runtime:
         self.copies = copy_local
         self.thread = ThreadGuard.here()
         self.foreign = ForeignThread(self.thread)
-        self.home: Any = None
-        self.make_home: LoopBindingFactory | None = None
+        self.binding: Any = None
+        self.bind_loop: LoopBindingFactory | None = None
         self.here = LocalPeer(name)
         self.tools = LocalPeer(name)
         self.registry = Registry()
@@ -195,11 +195,11 @@ class Runtime:
         self.router = Router(self)
         self.resolver: Resolver = self.router
         self.entities: EntityActivator = NoEntities()
-        self.feeds: FeedKeeper | None = None
+        self.feeds: FeedBackend | None = None
         self.watcher: Watcher | None = None
         self.spent_at_once = 0.0
         self.inlines = shortcuts.is_on("loop")
-        self.shared_turns = SHARED_TURNS.get()
+        self.time_slices = TIME_SLICES.get()
         self.has_turns = False
         self.absent: Collection[str] = ()
         self.ending: Ending | None = None
@@ -443,17 +443,17 @@ class Runtime:
         """Return an event or a snapshot of a feed as it is sent."""
         return encode_value(self.kernel.codec, value)
 
-    def subscribe(self, terms: WatchTerms) -> Subscription[Any]:
+    def subscribe(self, options: SubscribeOptions) -> Subscription[Any]:
         """Return a subscription that `async with` opens; see `ActorRef.subscribe`."""
-        return Subscription(self.cursor(terms, call))
+        return Subscription(self.cursor(options, call))
 
     def cursor(
-        self, terms: WatchTerms, in_node: Callable[[Callable[[], None]], object]
+        self, options: SubscribeOptions, in_node: Callable[[Callable[[], None]], object]
     ) -> Cursor:
         """Return the cursor of a subscription, for trio, asyncio or any thread."""
         from clusterkit.runtime.watch.cursor import Cursor  # noqa: PLC0415 - seldom used
 
-        return Cursor(self, terms, in_node)
+        return Cursor(self, options, in_node)
 
     def ref(self, name: str, node: str) -> ActorRef[Any]:
         """Return an untyped reference."""

@@ -5,9 +5,9 @@ This list leads from each attribute to the code behind it.
 
 - `entities` is an `EntityActivator`, from `entities/host.py`.
 - `durable.post_in_turn` is a `PostInTurn`, from `entities/durable/posts/`.
-- `feeds` is an `actors.feeds.FeedKeeper`, from `feeds/host.py`.
+- `feeds` is an `actors.feeds.FeedBackend`, from `feeds/host.py`.
 - `foreign` is a subclass of `thread_guard.ForeignThread`, from `aio/` or `blocking/`.
-- `make_home` is a `LoopBindingFactory`, from `testing/process_loops.py`.
+- `bind_loop` is a `LoopBindingFactory`, from `testing/process_loops.py`.
 """
 
 from __future__ import annotations

@@ -19,7 +19,7 @@ from clusterkit.errors import RemoteFault
 from clusterkit.wire import messages as m
 from clusterkit.wire.frame import pack, unpack
 from clusterkit.wire.turn import CALLER_BYTES
-from clusterkit.wire.undecodable import UNDECODABLE
+from clusterkit.wire.values.undecodable import UNDECODABLE
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

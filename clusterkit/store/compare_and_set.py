@@ -17,13 +17,13 @@ import json
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
-from clusterkit.store.parts import to_json
+from clusterkit.store.statements import to_json
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from clusterkit.store.engine import Row, Transaction
-    from clusterkit.store.parts import Part
+    from clusterkit.store.statements import CommitStatement
 
 KEPT_US: Final = 86_400_000_000
 """Microseconds for which an unused row stays."""
@@ -53,7 +53,7 @@ class Save(NamedTuple):
     stamp: int
     data: bytes | None
     keeps: bool = False
-    rows: Mapping[Part, Sequence[Row]] | None = None
+    rows: Mapping[CommitStatement, Sequence[Row]] | None = None
 
 
 # One pass locks the rows in the order of their keys, so two batches do not deadlock. It
@@ -172,9 +172,11 @@ def save_with(
     return version
 
 
-def _rows_by_statement(saves: Iterable[tuple[Save, Row]]) -> dict[Part, list[Row]]:
+def _rows_by_statement(
+    saves: Iterable[tuple[Save, Row]],
+) -> dict[CommitStatement, list[Row]]:
     """Group the saves' rows by statement; put the columns given with a save before each."""
-    found: dict[Part, list[Row]] = {}
+    found: dict[CommitStatement, list[Row]] = {}
     for save, owner in saves:
         for statement, rows in (save.rows or {}).items():
             if rows:
@@ -185,7 +187,7 @@ def _rows_by_statement(saves: Iterable[tuple[Save, Row]]) -> dict[Part, list[Row
 
 
 @lru_cache(maxsize=256)
-def _postgres_save(statements: tuple[Part, ...]) -> str:
+def _postgres_save(statements: tuple[CommitStatement, ...]) -> str:
     """Return the SQL. The server runs its final query first, and then the statements."""
     locks = sorted({statement.lock for statement in statements if statement.lock})
     clauses = [f"locked_{n} as materialized ({lock})" for n, lock in enumerate(locks)]

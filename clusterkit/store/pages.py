@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from clusterkit.store.parts import to_json
 from clusterkit.store.scan import after as key_after
+from clusterkit.store.statements import to_json
 from clusterkit.wire.state.index import FIRST_CODE, LACKING, NO_STATE
 
 if TYPE_CHECKING:

@@ -11,13 +11,13 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from clusterkit.store.compare_and_set import DELETED
-from clusterkit.store.parts import to_json
+from clusterkit.store.statements import to_json
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from clusterkit.store.engine import Row, Transaction
-    from clusterkit.store.parts import Branch
+    from clusterkit.store.statements import LoadSubquery
 
 _WANTED: Final = {
     "postgresql": """select now, kind, key, n - 1 as n
@@ -72,13 +72,13 @@ class Snapshot(NamedTuple):
     now: int
     version: int | None
     data: bytes | None
-    rows: dict[Branch, list[Row]]
+    rows: dict[LoadSubquery, list[Row]]
     is_deleted: bool
 
 
 def read_snapshots(
     keys: Sequence[tuple[str, str]],
-    subqueries: tuple[Branch, ...],
+    subqueries: tuple[LoadSubquery, ...],
     room: int,
     transaction: Transaction,
 ) -> list[Snapshot]:
@@ -101,7 +101,7 @@ def read_snapshots(
 
 
 def read_subquery(
-    keys: Sequence[tuple[str, str]], subquery: Branch, transaction: Transaction
+    keys: Sequence[tuple[str, str]], subquery: LoadSubquery, transaction: Transaction
 ) -> list[list[Row]]:
     """Return the rows of one subquery for each kind and key."""
     engine = transaction.dialect.engine
@@ -109,7 +109,7 @@ def read_subquery(
     return [_rows(subquery, row[2]) for row in found]
 
 
-def _rows(subquery: Branch, found: str | list[list[Any]] | None) -> list[Row]:
+def _rows(subquery: LoadSubquery, found: str | list[list[Any]] | None) -> list[Row]:
     """PostgreSQL returns the JSON of a subquery as text, and null without rows."""
     return subquery.rows(json.loads(found) if isinstance(found, str) else found or [])
 

@@ -16,9 +16,9 @@ from clusterkit.store.rows import MAX_KIND, Rows, RowUpdates, check_text
 from clusterkit.store.scan import Scan
 from clusterkit.store.sweep import sweep_hourly
 from clusterkit.store.table import Table
-from clusterkit.wire.class_codecs import Findings
-from clusterkit.wire.stored_values import decode_stored, encode_stored
 from clusterkit.wire.validation import Undecodable
+from clusterkit.wire.values.class_codecs import Findings
+from clusterkit.wire.values.stored_values import decode_stored, encode_stored
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable

@@ -14,7 +14,7 @@ from clusterkit.actors.turn import earlier_turns
 from clusterkit.errors import ConfigError, WrongType
 from clusterkit.store.rows import check_text
 from clusterkit.store.scan import PAGE, Scan, after
-from clusterkit.wire.stored_values import encoded_entries
+from clusterkit.wire.values.stored_values import encoded_entries
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Hashable

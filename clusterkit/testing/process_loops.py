@@ -174,7 +174,7 @@ class ProcessLoops:
     def serve(self, runtime: Runtime) -> None:
         """Let a node or client use the loop of the current process."""
         self._runtimes[runtime] = process = self._process()
-        runtime.make_home = partial(self._home, runtime, process)
+        runtime.bind_loop = partial(self._bind_loop, runtime, process)
 
     def current(self) -> VirtualLoop:
         """Return the loop of the current process, in which its references work.
@@ -183,8 +183,8 @@ class ProcessLoops:
         """
         process = self._process()
         for runtime, owner in list(self._runtimes.items()):
-            if process in (None, owner) and runtime.home is None and runtime.nursery:
-                self._home(runtime, owner)
+            if process in (None, owner) and runtime.binding is None and runtime.nursery:
+                self._bind_loop(runtime, owner)
         return self._loop(process)
 
     def _process(self) -> Task | None:
@@ -194,11 +194,11 @@ class ProcessLoops:
             task = task.parent_nursery and task.parent_nursery.parent_task
         return task
 
-    def _home(self, runtime: Runtime, process: Task | None) -> Any:
-        from clusterkit.aio.home import attach  # noqa: PLC0415 - imports asyncio
+    def _bind_loop(self, runtime: Runtime, process: Task | None) -> Any:
+        from clusterkit.aio.loop_binding import bind_loop  # noqa: PLC0415 - imports asyncio
 
         nursery = runtime.nursery
-        return nursery and attach(runtime, self._loop(process), nursery)
+        return nursery and bind_loop(runtime, self._loop(process), nursery)
 
     def _loop(self, process: Task | None) -> VirtualLoop:
         from clusterkit.testing.asyncio_loop import VirtualLoop  # noqa: PLC0415 - same

@@ -12,7 +12,7 @@ from importlib import import_module
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.bridge.forwarding import Part
+from clusterkit.bridge.forwarding import Facade
 from clusterkit.client.client import ClusterClient
 from clusterkit.errors import ConfigError, StateError
 from clusterkit.httpcluster.cluster import HttpCluster
@@ -132,7 +132,7 @@ def app(
     """
     require_web()
     gate = BearerAuth(operator_secret)
-    if node is not None and not isinstance(node, Part):
+    if node is not None and not isinstance(node, Facade):
         return _on_trio(node, gate, ui=ui)
     from clusterkit.web.relay import Relay  # noqa: PLC0415 - an extra
 

@@ -57,6 +57,6 @@ def _samples(node: Hosted) -> list[Sample]:
 
 
 def _text(name: str, samples: list[Sample]) -> bytes:
-    from clusterkit.metrics.exposition import Page  # noqa: PLC0415 - an extra
+    from clusterkit.metrics.exposition import Exposition  # noqa: PLC0415 - an extra
 
-    return Page(name, samples).text()
+    return Exposition(name, samples).text()

@@ -16,8 +16,8 @@ import anyio
 import trio
 
 from clusterkit.blocking.lazy_bridge import LazyBridge
-from clusterkit.bridge.forwarding import Part
-from clusterkit.bridge.requests import Task
+from clusterkit.bridge.forwarding import Facade
+from clusterkit.bridge.requests import RunAsync
 from clusterkit.errors import ClusterError, ConfigError
 from clusterkit.node.exception_groups import collapsed_groups
 from clusterkit.web.responses import unable
@@ -55,7 +55,7 @@ class Relay:
         # first use must not start here: the server may still fork.
         if front is not None and not isinstance(front._bridge, LazyBridge):  # noqa: SLF001
             thread = front._bridge.thread  # noqa: SLF001
-            _post(thread, partial(self._pages_of, thread.node), lambda: None)
+            _submit(thread, partial(self._pages_of, thread.node), lambda: None)
 
     def __repr__(self) -> str:
         return f"<Relay to {self._built and self._built[0]!r}>"
@@ -65,7 +65,7 @@ class Relay:
         front = self._front or scope.get("state", {}).get("node")
         if front is None:
             raise ConfigError(NO_NODE)
-        if not isinstance(front, Part):  # it runs on the server's own trio
+        if not isinstance(front, Facade):  # it runs on the server's own trio
             await self._serve(front, scope, receive, send)
             return
         try:
@@ -73,7 +73,7 @@ class Relay:
         except (ClusterError, OSError):  # the start has logged it
             await unable("the node has not started")(scope, receive, send)
             return
-        if thread.is_copy:
+        if thread.is_forked:
             await unable("the node belongs to the parent process")(scope, receive, send)
             return
         pages = partial(self._serve, thread.node)
@@ -202,21 +202,21 @@ def _call_soon() -> Callable[[Callable[[], object]], object]:
     return trio.lowlevel.current_trio_token().run_sync_soon
 
 
-def _post(
+def _submit(
     thread: NodeThread, function: Callable[[], Awaitable[Any]], tell: Callable[[], None]
-) -> Task:
-    request = Task(function)
-    request.tell = tell
-    thread.post(request)
+) -> RunAsync:
+    request = RunAsync(function)
+    request.on_done = tell
+    thread.submit(request)
     return request
 
 
 @contextmanager
 def _posted(
     thread: NodeThread, function: Callable[[], Awaitable[Any]], tell: Callable[[], None]
-) -> Iterator[Task]:
+) -> Iterator[RunAsync]:
     """Run an async function in a node's loop, no longer than the block."""
-    request = _post(thread, function, tell)
+    request = _submit(thread, function, tell)
     try:
         yield request
     finally:

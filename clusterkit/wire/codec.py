@@ -23,17 +23,7 @@ from clusterkit.errors import (
     ProtocolError,
 )
 from clusterkit.shortcuts import is_on
-from clusterkit.wire import arrays, extensions as ext, registration
-from clusterkit.wire.class_codecs import MISSING, Aside, Reader
-from clusterkit.wire.encoding_hints import (
-    named_values,
-    paths_in,
-    plain_member,
-    remedy,
-    unawaited,
-)
 from clusterkit.wire.frame import MAX_FRAME, array_header, bin_header
-from clusterkit.wire.layout import pack_instance, unpack_instance
 from clusterkit.wire.messages import (
     ARGS,
     CAST,
@@ -45,8 +35,6 @@ from clusterkit.wire.messages import (
     REPLY,
     VALUE,
 )
-from clusterkit.wire.subclasses import as_base
-from clusterkit.wire.survey import CAN_SURVEY, most_levels, survey
 from clusterkit.wire.validation import (
     CONTAINERS,
     DEEPER,
@@ -61,6 +49,22 @@ from clusterkit.wire.validation import (
     is_too_deep,
     too_deep,
 )
+from clusterkit.wire.values import arrays, extensions as ext, registration
+from clusterkit.wire.values.class_codecs import MISSING, OptionalValue, Reader
+from clusterkit.wire.values.compiled_instances import pack_instance, unpack_instance
+from clusterkit.wire.values.encoding_hints import (
+    named_values,
+    paths_in,
+    plain_member,
+    remedy,
+    unawaited,
+)
+from clusterkit.wire.values.native_validation import (
+    HAS_ORMSGPACK,
+    check_and_pack,
+    most_levels,
+)
+from clusterkit.wire.values.subclasses import as_base
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -93,7 +97,7 @@ _LEVELS: Final = (ext.TUPLE, ext.SET, ext.FROZENSET)
 _SCALARS: Final = frozenset(
     (ext.DATETIME, ext.DATE, ext.TIMEDELTA, ext.UUID_, ext.DECIMAL)
 )
-_FLAT: Final = LEAVES | {cls for cls, row in ext.PARTS.items() if row[0] in _SCALARS}
+_FLAT: Final = LEAVES | {cls for cls, row in ext.ENCODERS.items() if row[0] in _SCALARS}
 # UnicodeEncodeError is a ValueError. A memoryview with gaps raises BufferError.
 _PACK_ERRORS = (TypeError, ValueError, OverflowError, BufferError)
 
@@ -126,7 +130,7 @@ class Codec:
         self._take_ref = take_ref
         self.reader = Reader(self._decode_optional)
         self._build: dict[int, Callable[[Any], Any]] = {
-            **ext.WHOLE,
+            **ext.DECODERS,
             ext.RECORD: partial(registration.record_whole, self.reader),
         }
         if make_ref is not None:
@@ -135,8 +139,8 @@ class Codec:
         self._in_optional = self._in_error = self._has_optional = False
         self._sends_optional = True
         self._depth = self._levels = 0  # of decoding, and of packing
-        self._use_native = is_on("survey")
-        self._use_compiled = is_on("layout")
+        self._use_native = is_on("native_validation")
+        self._use_compiled = is_on("compiled_codec")
         self._pause = 0
         self._compiled_bytes = 0  # from compiled codecs; ormsgpack never sees them
         self._depth_left = 0  # in a value that was validated natively; else 0
@@ -247,8 +251,8 @@ class Codec:
         self._compiled_bytes = 0
         if self._pause:
             self._pause -= 1
-        elif self._use_native and CAN_SURVEY:
-            data, depth_left = survey(whole, MAX_DEPTH)
+        elif self._use_native and HAS_ORMSGPACK:
+            data, depth_left = check_and_pack(whole, MAX_DEPTH)
             if data is None and depth_left:
                 outer, self._depth_left = self._depth_left, depth_left
                 try:
@@ -351,7 +355,7 @@ class Codec:
 
         This is its `default` hook.
         """
-        row = ext.PARTS.get(type(value))
+        row = ext.ENCODERS.get(type(value))
         if row is not None:
             code, parts = row[0], row[1](value)
             if code in (ext.SET, ext.FROZENSET):
@@ -374,7 +378,7 @@ class Codec:
         if record is not None:
             self._has_optional = True
             return _extension((ext.RECORD, self._pack_inside(record, id(value))))
-        if type(value) is Aside:
+        if type(value) is OptionalValue:
             return self._pack_optional(value)
         ref = self._take_ref(value) if self._take_ref is not None else None
         if ref is not None:
@@ -403,7 +407,7 @@ class Codec:
         findings.made_plain.add(type(value).__name__)
         return plain if base in (dict, list) else self._to_ext(plain)
 
-    def _pack_optional(self, optional: Aside) -> bytes | None:
+    def _pack_optional(self, optional: OptionalValue) -> bytes | None:
         """Return the encoding of a value, or None if it has none."""
         findings, label = self.reader.findings, optional.label
         if not self._sends_optional and (findings is None or label is None):
@@ -440,7 +444,7 @@ class Codec:
             raise _Cycle(DEEPER)
         depth_left = self._depth_left
         if depth_left and type(value) not in LEAVES:
-            packed, left = survey(value, depth_left)
+            packed, left = check_and_pack(value, depth_left)
             if packed is not None:
                 return packed
             if not left:
@@ -514,7 +518,7 @@ class Codec:
         return parts
 
     def _decode_optional(self, data: bytes) -> Any:
-        """Return the value of an `Aside`, or `MISSING` if it cannot be decoded."""
+        """Return the value of an `OptionalValue`, or `MISSING` if it cannot be decoded."""
         try:
             value = msgpack.unpackb(data, strict_map_key=False, ext_hook=self._of_ext)
         except ENDS_PROGRAM:

@@ -14,8 +14,8 @@ import msgpack
 from clusterkit.errors import ProtocolError
 from clusterkit.wire import messages as m
 from clusterkit.wire.reassembly import NoRoom
-from clusterkit.wire.undecodable import UNDECODABLE
 from clusterkit.wire.validation import MAX_DEPTH, holds_undecodable, too_deep
+from clusterkit.wire.values.undecodable import UNDECODABLE
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

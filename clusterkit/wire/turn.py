@@ -32,14 +32,14 @@ MAX_KEY_BYTES: Final = 512
 _LIMIT: Final = 2**62
 
 
-class Head(NamedTuple):
+class CallHeader(NamedTuple):
     """What each attempt of a call tells the entity, beside the arguments.
 
     Attributes:
         event: The event of the handler.
         caller: The random id of the calling node or client, new at each start.
         number: The number of the call; all its attempts have the same.
-        floor: The lowest call number that the caller still awaits from this
+        low_water_mark: The lowest call number that the caller still awaits from this
             entity. The entity may forget the answers below it.
         end: When the call expires, in milliseconds since 1970 by the store's clock. The
             entity keeps the answer until then, and refuses the call afterwards.
@@ -51,17 +51,17 @@ class Head(NamedTuple):
     event: str
     caller: bytes
     number: int
-    floor: int
+    low_water_mark: int
     end: int
     is_repeat: bool = False
     key: str | None = None
     is_post: bool = False
 
 
-_FIELDS: Final = len(Head._fields)
+_FIELDS: Final = len(CallHeader._fields)
 
 
-def unwrap(args: list[Any]) -> tuple[Head, list[Any]]:
+def unwrap(args: list[Any]) -> tuple[CallHeader, list[Any]]:
     """Split the arguments of a received `_turn` into its header and those of the handler.
 
     Further fields of the header come from a later release, and are ignored.
@@ -73,7 +73,7 @@ def unwrap(args: list[Any]) -> tuple[Head, list[Any]]:
     if type(fields) is list and len(fields) >= _FIELDS:
         known = fields[:_FIELDS]
         if _is_valid(known):
-            return tuple.__new__(Head, known), args[:-1]  # twice as fast
+            return tuple.__new__(CallHeader, known), args[:-1]  # twice as fast
     raise BadArguments(f"the last argument of {TURN} is not the head of a call")
 
 

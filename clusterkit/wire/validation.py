@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from clusterkit.wire import registration
 from clusterkit.wire.messages import LEAVES
-from clusterkit.wire.undecodable import Undecodable as Undecodable  # noqa: PLC0414
+from clusterkit.wire.values import registration
+from clusterkit.wire.values.undecodable import Undecodable as Undecodable  # noqa: PLC0414
 
 MAX_DEPTH: Final = 64
 """Levels to which containers may nest in a value. Both ends check it."""
@@ -52,7 +52,7 @@ def check_container(value: Any, room: int) -> None:
 def is_key(key: Any) -> bool:
     """Return whether a value is sent as one of `KEYS`."""
     # Imported late: its `decimal` and `uuid` would slow down `import clusterkit`.
-    from clusterkit.wire.subclasses import as_base  # noqa: PLC0415
+    from clusterkit.wire.values.subclasses import as_base  # noqa: PLC0415
 
     return type(as_base(key)) in KEYS and not registration.registered_name(type(key))
 

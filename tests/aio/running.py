@@ -14,7 +14,7 @@ from clusterkit import GenServer, call, cast, stream
 COOKIE = f"test-{os.getpid()}"
 HERE = {"port": 0, "cookie": COOKIE}
 
-FRAMEWORKS = bool(os.environ.get("CLUSTERKIT_FRAMEWORKS"))
+FRAMEWORKS = bool(os.environ.get("CLUSTERKIT_TEST_FRAMEWORKS"))
 """Whether the tests use the packages of the extra `frameworks`."""
 
 in_thread_and_loop = pytest.mark.usefixtures("run_in")

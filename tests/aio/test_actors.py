@@ -18,7 +18,7 @@ import trio
 
 import clusterkit
 from clusterkit import Config, aio, call, cast, later, stream
-from clusterkit.aio import runner
+from clusterkit.aio import handler_runner
 from clusterkit.errors import (
     BadArguments,
     CallingSelf,
@@ -325,7 +325,7 @@ async def test_a_handler_that_does_not_wait_ends_within_the_step_of_its_actor():
 @pytest.mark.parametrize("checks", [False, True])
 @on_asyncio
 async def test_plain_handlers_get_tasks_if_trio_cannot_be_hidden(monkeypatch, checks):
-    monkeypatch.setattr(runner, "CAN_HIDE_TRIO", False)
+    monkeypatch.setattr(handler_runner, "CAN_HIDE_TRIO", False)
 
     class Plain(aio.GenServer):
         @call
@@ -405,7 +405,7 @@ async def test_a_task_that_is_cancelled_before_its_first_step_is_a_crash():
 
 @on_asyncio
 async def test_a_cancelled_handler_is_cancelled_once_and_waited_for(monkeypatch):
-    monkeypatch.setattr(runner, "CANCEL_AGAIN", 0.001)
+    monkeypatch.setattr(handler_runner, "CANCEL_AGAIN", 0.001)
     began, steps = asyncio.Event(), []
 
     async def cleans_up(_):
@@ -427,7 +427,7 @@ async def test_a_cancelled_handler_is_cancelled_once_and_waited_for(monkeypatch)
 
 @on_asyncio
 async def test_the_end_of_the_node_cancels_a_handler_until_it_ends(monkeypatch):
-    monkeypatch.setattr(runner, "CANCEL_AGAIN", 0.001)
+    monkeypatch.setattr(handler_runner, "CANCEL_AGAIN", 0.001)
     tasks = []
 
     class Stubborn(aio.GenServer):
@@ -446,7 +446,7 @@ async def test_the_end_of_the_node_cancels_a_handler_until_it_ends(monkeypatch):
 
 @on_asyncio
 async def test_a_node_ends_without_a_handler_that_never_gives_in(monkeypatch):
-    monkeypatch.setattr(runner, "CANCEL_AGAIN", 0.001)
+    monkeypatch.setattr(handler_runner, "CANCEL_AGAIN", 0.001)
     released, tasks = asyncio.Event(), []
 
     class Deaf(aio.GenServer):

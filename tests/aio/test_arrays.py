@@ -13,7 +13,7 @@ from clusterkit.actors.display.values import shown
 from clusterkit.aio.web.messages import json_of
 from clusterkit.errors import BadArguments
 from clusterkit.node.commands.json_values import json_value
-from clusterkit.wire.declared_types import fits
+from clusterkit.wire.values.declared_types import fits
 from tests.marks import few_seeds
 
 from .running import HERE, on_asyncio

@@ -288,7 +288,7 @@ async def test_the_node_answers_while_its_program_holds_the_loop():
 @on_asyncio
 async def test_a_call_and_a_cast_start_no_trio_task(monkeypatch):
     async with aio.create_cluster("a", **HERE, actors={"store": Store}) as node:
-        monkeypatch.delattr("clusterkit.bridge.requests.Task._run")
+        monkeypatch.delattr("clusterkit.bridge.requests.RunAsync._run")
         await node.cast("store", "note", "x")
         assert await node.call("store", "read") == {"x": True}
 

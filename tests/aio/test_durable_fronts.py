@@ -46,7 +46,7 @@ async def test_asyncio_repeats_calls_and_needs_no_task_otherwise(tmp_path, monke
         aio.create_cluster("a", **HERE, **options, **patient) as a,
         aio.create_client("c", nodes=[a.address], cookie=COOKIE, **patient) as c,
     ):
-        heads = script(a._itself, NotSaved("lost"), None, NotSaved("lost"))
+        heads = script(a._target, NotSaved("lost"), None, NotSaved("lost"))
         assert await c.call("till/k", "sign", ["a"]) == ["a", "signed"]
         with pytest.raises(Short):
             await c.entity(Till, "k").call(Till.add, -1)
@@ -66,7 +66,7 @@ async def test_asyncio_repeats_calls_and_needs_no_task_otherwise(tmp_path, monke
         slow = asyncio.create_task(till.call(Till.add_slowly, 0.05))
         await until(lambda: heads[-1].event == "add_slowly")
         slow.cancel()
-        await until(lambda: not c._itself._runtime.durable._awaited)
+        await until(lambda: not c._target._runtime.durable._awaited)
 
 
 @on_asyncio

@@ -25,7 +25,7 @@ from clusterkit.errors import (
     MessageTooLarge,
     NotSaved,
 )
-from clusterkit.wire import registration
+from clusterkit.wire.values import registration
 from tests.durable.tills import Money, script
 
 from .running import COOKIE, HERE, Gate, Store, in_thread_and_loop, on_asyncio
@@ -159,7 +159,7 @@ async def test_each_try_of_a_durable_call_sends_the_same_bytes(work, tmp_path):
     ):
         depot, crate = client.entity(Depot, "k"), Crate(["tea"])
         await depot.call(Depot.count, crate)
-        heads = script(hub._itself, NotSaved("lost"), None)
+        heads = script(hub._target, NotSaved("lost"), None)
         work()
         assert await depot.call(Depot.count, crate, more=1) == 2
         assert [head.is_repeat for head in heads] == [False, True]

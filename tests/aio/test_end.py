@@ -20,7 +20,7 @@ def die(node, error):
     async def fail():
         raise error
 
-    return node._bridge.ask(node._itself.kernel.spawn, fail)
+    return node._bridge.run_sync(node._target.kernel.spawn, fail)
 
 
 @on_asyncio

@@ -21,7 +21,7 @@ from clusterkit.errors import (
     Stale,
     WrongType,
 )
-from clusterkit.locks.jobs import Job
+from clusterkit.locks.jobs.registry import Job
 from clusterkit.locks.lock import Lock
 from clusterkit.store.table import Table
 from tests.aio.running import (

@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from clusterkit import Rejected, aio, blocking, call
-from clusterkit.core.placement import Placement
+from clusterkit.core.key_placement import Placement
 
 from .running import on_asyncio
 

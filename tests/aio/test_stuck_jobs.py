@@ -9,7 +9,7 @@ import pytest
 from clusterkit import Config, aio, blocking
 from clusterkit.errors import JobFailed
 from tests.aio.running import HERE
-from tests.locks.test_stuck_runs import DB, line_of, warnings
+from tests.locks.jobs.test_stuck_runs import DB, line_of, warnings
 
 
 @pytest.fixture
@@ -22,7 +22,7 @@ def warned(monkeypatch):
             event.set()
         return True
 
-    monkeypatch.setattr("clusterkit.locks.job_time_limit.logger.filters", [note])
+    monkeypatch.setattr("clusterkit.locks.jobs.time_limit.logger.filters", [note])
     return event
 
 

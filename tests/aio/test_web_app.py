@@ -13,7 +13,7 @@ from fastapi import FastAPI
 from starlette.responses import PlainTextResponse
 
 from clusterkit import aio, blocking, create_client, create_cluster, web
-from clusterkit.bridge.requests import Task
+from clusterkit.bridge.requests import RunAsync
 from clusterkit.errors import ConfigError, NodeDown
 from clusterkit.web import application as web_application
 from tests.aio.running import COOKIE, HERE, Gate, Store, on_asyncio, until
@@ -261,8 +261,8 @@ def test_a_node_that_was_not_entered_is_refused():
 async def test_a_request_that_comes_as_the_node_ends_is_refused_like_a_later_one():
     async with trio.open_nursery() as closed:
         pass
-    request = Task(trio.lowlevel.checkpoint)
-    request.tell = lambda: None
-    request.take_turn(closed)
+    request = RunAsync(trio.lowlevel.checkpoint)
+    request.on_done = lambda: None
+    request.advance(closed)
     with pytest.raises(NodeDown, match="has ended"):
         request.outcome()

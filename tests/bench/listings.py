@@ -17,7 +17,7 @@ import trio
 from clusterkit import create_cluster
 from clusterkit.cli.client import Destination, open_client
 from clusterkit.cli.parsing.parser import parse_line
-from clusterkit.locks.job_progress import Progress
+from clusterkit.locks.jobs.progress import JobProgress
 from clusterkit.names import Address
 from tests.store.postgres import Postgres, find_programs
 
@@ -48,7 +48,7 @@ def fill(rows, progress, transaction):
 
 async def measure(engine, url, rows):
     async with create_cluster("a", port=0, cookie="bench", store=url) as node:
-        progress = node.store.encode(asdict(Progress(1, attempt=1, ended=1)))
+        progress = node.store.encode(asdict(JobProgress(1, attempt=1, ended=1)))
         work = partial(fill, rows, progress)
         await node.store.database().transact(work, timeout=600)
         to = Destination(address=Address(node.host, node.port), cookies=(b"bench",))

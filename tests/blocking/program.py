@@ -95,7 +95,7 @@ def signalled_elsewhere(seed):
 
     def signal_self():
         main = threading.main_thread().ident
-        while sys._current_frames()[main].f_code.co_name != "carry":
+        while sys._current_frames()[main].f_code.co_name != "execute":
             time.sleep(0.001)
         signal.pthread_kill(threading.get_ident(), signal.SIGTERM)
 

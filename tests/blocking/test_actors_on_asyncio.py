@@ -89,7 +89,7 @@ def test_a_class_a_function_or_a_supervisor_makes_the_actor(actors):
 
 def test_the_node_has_no_loop_until_an_actor_needs_it():
     with blocking.create_cluster("a", actors={"plain": Plain}, **OPTIONS) as node:
-        assert runtime_of(node._itself).home is None
+        assert runtime_of(node._target).binding is None
         node.start("worker", Worker)
         assert works(node)
 

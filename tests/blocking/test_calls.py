@@ -212,7 +212,7 @@ def test_the_block_of_a_node_that_has_died_raises_the_cause():
 
     block = blocking.create_cluster("a", **HERE)
     node = block.__enter__()
-    node._bridge.ask(node._itself.kernel.spawn, fail)
+    node._bridge.run_sync(node._target.kernel.spawn, fail)
     node._bridge.thread._thread.join()
     with pytest.raises(NodeDown) as later:
         node.members.alive()

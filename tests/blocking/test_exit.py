@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from clusterkit.events import MemberDown, MemberSuspect, ServiceUp
-from tests.cluster.nodes import COOKIE, running
+from tests.integration.nodes import COOKIE, running
 from tests.waiting import until
 
 PROGRAM = str(Path(__file__).with_name("program.py"))

@@ -10,7 +10,7 @@ import trio
 from clusterkit import GenServer, blocking
 from clusterkit.blocking.setups import FEW, Setups
 from tests.aio.running import HERE
-from tests.cluster.nodes import COOKIE, running
+from tests.integration.nodes import COOKIE, running
 from tests.marks import some_long
 
 PROGRAM = str(Path(__file__).with_name("preloaded.py"))

@@ -62,7 +62,7 @@ async def test_reminders_are_paged_filtered_and_dropped(foo, client, at_foo):
         for n, which in enumerate((key, name) for key in NAMES for name in NAMES[:2]):
             cron, failures = "UTC 02:00:00" * (n % 2), n % 3 // 2
             kept = Schedule(10**15, 0, n - 8, failures, 10**15, cron)
-            requests.append(sql.Request(which, lambda *_, kept=kept: kept))
+            requests.append(sql.ChangeRequest(which, lambda *_, kept=kept: kept))
             everything.append((kind, *which))
             failed += [(kind, *which)] * failures
         await foo.store.database().transact(partial(sql.change_all, kind, requests))

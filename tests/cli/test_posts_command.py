@@ -251,7 +251,7 @@ async def test_actions_and_kinds_are_completed(client):
 async def test_a_post_that_is_hurried_after_it_was_read_runs_once(
     at_foo, foo, monkeypatch
 ):
-    count_try = delivery.Delivery._count_try
+    count_try = delivery.PostDelivery._count_try
 
     async def hurry_first(self, with_count):
         sql = f"update ck_post set due = {HURRIED} where due > 0"
@@ -259,7 +259,7 @@ async def test_a_post_that_is_hurried_after_it_was_read_runs_once(
         await database.request(lambda t: t.execute(sql), "transaction")
         return await count_try(self, with_count)
 
-    monkeypatch.setattr(delivery.Delivery, "_count_try", hurry_first)
+    monkeypatch.setattr(delivery.PostDelivery, "_count_try", hurry_first)
     await send(foo, "to", ["a", "b"], {"a": "crash"})
     await eventually(lambda: at_foo("posts"), lambda ran: "KeyError" in ran.out)
     await foo.entity(Box, "to").call(Box.fail, {})

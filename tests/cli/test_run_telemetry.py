@@ -17,7 +17,7 @@ from tests.marks import some_long
 TELEMETRY = """
 from opentelemetry.sdk.trace import TracerProvider
 from clusterkit.tracing import Tracing
-from tests.telemetry.actors import Worker
+from tests.metrics.actors import Worker
 
 def tracing():
     return Tracing(TracerProvider())

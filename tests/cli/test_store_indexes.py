@@ -3,7 +3,7 @@
 import sqlite3
 from contextlib import closing
 
-from tests.inspect.test_index_builds import STORED, Order
+from tests.inspection.test_index_builds import STORED, Order
 
 PLACE = f"{Order.__module__}:Order"
 

@@ -31,9 +31,9 @@ RECOVERY = 20.0
 """Seconds after the last fault from which on no call may time out."""
 
 TIGHT = {
-    "answers.answers.PRUNE_INTERVAL": 1_000_000,
-    "answers.callers.ROW_BYTES": 40,
-    "answers.keys.MAX_KNOWN": 2,
+    "answers.deduplication_cache.PRUNE_INTERVAL": 1_000_000,
+    "answers.caller_row.ROW_BYTES": 40,
+    "answers.idempotency_keys.MAX_KNOWN": 2,
     "committer.BATCH": 2,
     "gate.MAX_TURNS": 3,
     "tables.PRUNE_INTERVAL": 2.0,

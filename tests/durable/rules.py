@@ -30,16 +30,16 @@ from clusterkit.entities.durable import (
     tables,
 )
 from clusterkit.entities.durable.activation import DurableActivation
-from clusterkit.entities.durable.answers import callers
-from clusterkit.entities.durable.answers.answers import Answers
-from clusterkit.entities.durable.answers.ticket import Ticket
+from clusterkit.entities.durable.answers import caller_row
+from clusterkit.entities.durable.answers.call_attempt import CallAttempt
+from clusterkit.entities.durable.answers.deduplication_cache import DeduplicationCache
 from clusterkit.entities.durable.encoded_answer import encode_value
-from clusterkit.entities.durable.gate import Gate
+from clusterkit.entities.durable.output_gate import OutputGate
 from clusterkit.entities.durable.posts import delivery
 from clusterkit.entities.durable.posts.inbox import Inbox
-from clusterkit.entities.durable.posts.office import PostOffice
-from clusterkit.entities.durable.tasks import keeper, takeover
-from clusterkit.entities.durable.tasks.marks import Progress
+from clusterkit.entities.durable.posts.post_poller import PostPoller
+from clusterkit.entities.durable.tasks import durable_tasks, takeover
+from clusterkit.entities.durable.tasks.task_record import TaskProgress
 from clusterkit.entities.durable.turn import Turn
 from clusterkit.entities.reminders import schedule as reminder_schedule, scheduler
 from clusterkit.errors import Stale
@@ -122,14 +122,14 @@ def around(owner, name):
     )
 
 
-@around(Gate, "add")
+@around(OutputGate, "add")
 def answer_at_once(gate, add, turn):
     gate.release(turn)
     turn.answer, turn.is_call = None, False
     add(gate, turn)
 
 
-@around(Gate, "fail")
+@around(OutputGate, "fail")
 def fail_only_the_sent_turns(gate, fail, error):
     if gate.sent is None or isinstance(error, Stale):
         fail(gate, error)
@@ -168,7 +168,7 @@ def write_retries_again(patch):
 
 
 def encode_answers_when_they_leave(patch):
-    values, keep_answer, release = {}, outcome.keep_answer, Gate.release
+    values, keep_answer, release = {}, outcome.keep_answer, OutputGate.release
 
     def remember(turn, value):
         keep_answer(turn, values.setdefault(turn, value))
@@ -182,7 +182,7 @@ def encode_answers_when_they_leave(patch):
 
     patch.setattr(outcome, "renew_state", lambda _: None)
     patch.setattr(outcome, "keep_answer", remember)
-    patch.setattr(Gate, "release", encode)
+    patch.setattr(OutputGate, "release", encode)
 
 
 def read_reminders_at_once(patch):
@@ -195,13 +195,13 @@ def keep_undone_changes(patch):
 
 
 def run_duplicates(patch):
-    returns_later(Answers, "_earlier_answer")(patch)
-    patch.setattr(callers, "ROW_BYTES", inf)  # a number can be in only one page
+    returns_later(DeduplicationCache, "_earlier_answer")(patch)
+    patch.setattr(caller_row, "ROW_BYTES", inf)  # a number can be in only one page
 
 
 def forget_unchanged_repeats(patch):
-    returns(Answers, "_may_have_rival", False)(patch)
-    returns(Answers, "_is_awaited_by_repeat", False)(patch)
+    returns(DeduplicationCache, "_may_have_rival", False)(patch)
+    returns(DeduplicationCache, "_is_awaited_by_repeat", False)(patch)
 
 
 def hold_nothing(patch):
@@ -209,14 +209,14 @@ def hold_nothing(patch):
 
 
 def new_message_ids(patch):
-    patch.setattr(Ticket, "message_id", lambda _, __: str(next(numbers)))
+    patch.setattr(CallAttempt, "message_id", lambda _, __: str(next(numbers)))
     numbers = iter(range(10**9))
 
 
 def repeat_slow_tries(patch):
     timeout = DurableCall.timeout
     patch.setattr(DurableCall, "timeout", lambda *args: min(timeout(*args), 5))
-    returns(Answers, "_is_awaited_by_repeat", False)(patch)
+    returns(DeduplicationCache, "_is_awaited_by_repeat", False)(patch)
 
 
 async def wait_only_for_earlier_turns(activation, _):
@@ -232,7 +232,7 @@ def cut_tasks_after_the_turn(patch):
 
 
 def new_hook_ids(patch):
-    patch.setattr(keeper, "message_id", lambda *_: str(next(numbers)))
+    patch.setattr(durable_tasks, "message_id", lambda *_: str(next(numbers)))
     numbers = iter(range(10**9))
 
 
@@ -273,10 +273,10 @@ RULES = {
         returns(reminders, "clear"), "reminders", mix="hold close"
     ),
     "answers are loaded with the state": Rule(
-        returns(Answers, "_load_callers"), "once", "lost_answers"
+        returns(DeduplicationCache, "_load_callers"), "once", "lost_answers"
     ),
-    "a number below the floor is refused": Rule(
-        returns(Answers, "_refuse_below_floor"),
+    "a number below the low-water mark is refused": Rule(
+        returns(DeduplicationCache, "_refuse_unawaited"),
         "once",
         "pause slow partition",
         "note",
@@ -292,7 +292,7 @@ RULES = {
         {"accounts": 12, "seconds": 8},
     ),
     "a call is refused after its end": Rule(
-        returns(Answers, "_refuse_past_end"),
+        returns(DeduplicationCache, "_refuse_past_end"),
         "once",
         "store_clock store_clock lost_answers",
         "note",
@@ -310,13 +310,13 @@ RULES = {
         options={"has_init": True, "accounts": 6},
     ),
     "an idempotency key keeps its answer": Rule(
-        returns_later(Answers, "_answer_of_key"), "once keys", mix="note"
+        returns_later(DeduplicationCache, "_answer_of_key"), "once keys", mix="note"
     ),
     "each run has the same message id": Rule(
         new_message_ids, "direct-calls", "crash", "report"
     ),
     "hosts look for posts": Rule(
-        returns_later(PostOffice, "look"), "posts", mix="flaky"
+        returns_later(PostPoller, "poll"), "posts", mix="flaky"
     ),
     "posts are read after their commit": Rule(read_posts_before_the_commit, "posts"),
     "posts are not ordered by the clock": Rule(
@@ -336,7 +336,7 @@ RULES = {
     ),
     "a try has the whole deadline": WorkRule(repeat_slow_tries, "waste", mix="call"),
     "a repeat joins the running try": WorkRule(
-        returns(Answers, "_is_awaited_by_repeat", False),
+        returns(DeduplicationCache, "_is_awaited_by_repeat", False),
         "waste",
         "reset",
         "call",
@@ -399,7 +399,7 @@ RULES = {
         options=QUICK | {"fates": ("fails",), "seconds": 2},
     ),
     "a task that its hook restarts pauses": WorkRule(
-        returns(Progress, "pause", 0.0),
+        returns(TaskProgress, "pause", 0.0),
         "pauses",
         mix="task",
         options=QUICK | {"fates": ("fails",), "seconds": 2},
@@ -411,16 +411,16 @@ RULES = {
         count_no_reminder_first, "pauses", mix="reminder", options=ONE_KILLER
     ),
     "a task that kills its host pauses": WorkRule(
-        returns(Progress, "pause", 0.0), "pauses", mix="task", options=ONE_KILLER
+        returns(TaskProgress, "pause", 0.0), "pauses", mix="task", options=ONE_KILLER
     ),
     "a task outlasts a post that kills its host": WorkRule(
-        returns(Progress, "pause", 0.0),
+        returns(TaskProgress, "pause", 0.0),
         "given-up",
         mix="task post",
         options={"lengths": (25,), "fates": ("kills",), "seconds": 2, "keys": 1},
     ),
     "a task is not given up before it has begun": WorkRule(
-        replaces(keeper, "ATTEMPTS", 0),
+        replaces(durable_tasks, "ATTEMPTS", 0),
         "given-up",
         "crash",
         "task",
@@ -434,7 +434,7 @@ RULES = {
         {"lengths": (25,), "seconds": 2},
     ),
     "a contested task has a heartbeat": WorkRule(
-        returns(keeper.DurableTasks, "heartbeat"),
+        returns(durable_tasks.DurableTasks, "heartbeat"),
         "waste progress",
         "split",
         "task",
@@ -455,7 +455,7 @@ RULES = {
         {"lengths": (25,), "seconds": 2},
     ),
     "a lost race is no try of a post": WorkRule(
-        returns(PostOffice, "note_loss"),
+        returns(PostPoller, "note_loss"),
         "tries",
         "split",
         "post",
@@ -469,27 +469,27 @@ RULES = {
         {"lengths": (12,), "works": 1} | STEADY,
     ),
     "a shutdown is no try of a post": WorkRule(
-        returns(delivery.Delivery, "refund"),
+        returns(delivery.PostDelivery, "release_try"),
         "tries",
         "restart",
         "post",
         {"lengths": (25,), "seconds": 40, "keys": 1, "works": 2},
     ),
     "a task follows the side that writes": WorkRule(
-        returns(keeper.DurableTasks, "has_fenced_rival", False),
+        returns(durable_tasks.DurableTasks, "has_fenced_rival", False),
         "progress",
         "split",
         "task",
         {"lengths": (25,), "callers": CLIENTS[1:], "works": 9} | STEADY,
     ),
     "a crash waits for the tasks": WorkRule(
-        returns(keeper.DurableTasks, "is_working", False),
+        returns(durable_tasks.DurableTasks, "is_working", False),
         "waste",
         mix="task call",
         options={"lengths": (0, 3), "tempo": 2},
     ),
     "a task that has crashed waits for no other": WorkRule(
-        returns(keeper.DurableTasks, "_after_crash"),
+        returns(durable_tasks.DurableTasks, "_after_crash"),
         "progress",
         mix="task",
         options={"lengths": (0, 50), "fates": ("crashes",), "seconds": 3, "works": 6},

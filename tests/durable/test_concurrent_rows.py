@@ -5,8 +5,8 @@ from functools import partial
 import pytest
 import trio
 
-from clusterkit.entities.durable.posts.parts import POSTED, POSTPONED, TAKEN
 from clusterkit.entities.durable.posts.post import HURRIED
+from clusterkit.entities.durable.posts.statements import POSTED, POSTPONED, TAKEN
 from clusterkit.entities.durable.reminders import reminder_rows
 from clusterkit.entities.reminders import sql
 from clusterkit.entities.reminders.rows import rows_of
@@ -91,7 +91,7 @@ async def test_the_scheduler_does_not_revive_a_reminder(postgres, postgres_url, 
     async with opened(postgres_url) as (tables, database):
         rows = reminder_rows("k", "a", {"r": rows_of("k", ("a", "r"), DAILY)})
         await commit(tables, "a", rows=rows)
-        work = partial(sql.change_all, "k", [sql.Request(("a", "r"), change)])
+        work = partial(sql.change_all, "k", [sql.ChangeRequest(("a", "r"), change)])
         record = partial(database.transact, work)
         await overtaken(postgres, database, "delete from ck_reminder", record)
         assert await database.read("select name from ck_reminder") == []

@@ -8,7 +8,7 @@ import trio
 from clusterkit.entities.durable.reminders import reminder_rows
 from clusterkit.entities.durable.tables import Commit
 from clusterkit.entities.reminders.rows import Row
-from clusterkit.entities.reminders.sql import Request, change_all
+from clusterkit.entities.reminders.sql import ChangeRequest, change_all
 from clusterkit.errors import Stale
 from tests.durable.test_tables import commit, opened
 from tests.waiting import until
@@ -71,7 +71,7 @@ async def test_a_commit_and_the_scheduler_of_reminders(
 
     async with opened(postgres_url) as (tables, database):
         await commit(tables, "a", rows=parts("amz"))
-        requests = [Request(("a", name), lambda old, _: old) for name in "amz"]
+        requests = [ChangeRequest(("a", name), lambda old, _: old) for name in "amz"]
         await meet(
             postgres,
             database,

@@ -1,6 +1,6 @@
 """The simulator, real nodes and a plain model agree on random programs.
 
-For more programs: `CLUSTERKIT_LONG=1 bin/test tests/durable/test_differential.py --seeds 50`.
+For more programs: `CLUSTERKIT_TEST_LONG=1 bin/test tests/durable/test_differential.py --seeds 50`.
 """
 
 import pytest

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from clusterkit import call
-from clusterkit.entities.durable import gate
+from clusterkit.entities.durable import output_gate
 from clusterkit.entities.durable.tables import Tables
 from clusterkit.errors import CallTimeout, NotSaved, RemoteFault
 
@@ -96,7 +96,7 @@ async def test_the_keys_of_a_host_share_a_batch(sim, commits):
 async def test_an_entity_pauses_while_its_gate_is_full(sim, monkeypatch, limit, most):
     node = await slow_host(sim)
     await plain(node, "note", "x" * 100)
-    monkeypatch.setattr(gate, limit, most)
+    monkeypatch.setattr(output_gate, limit, most)
 
     async def look():
         return len(activation(node).mailbox.queue)

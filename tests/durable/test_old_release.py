@@ -4,13 +4,13 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, call, feed
-from clusterkit.entities.directory import RESTART, VERSIONS
 from clusterkit.entities.durable.versions import INTERVAL, SAMPLE
+from clusterkit.entities.host_directory import RESTART, VERSIONS
 from clusterkit.errors import NewerState, NodeDown
 from clusterkit.metrics import Metrics
 from tests.durable.diaries import STORE, after, in_order, once
-from tests.durable.test_posts_through_clients import client_of
-from tests.telemetry.samples import total
+from tests.durable.posts.test_posts_through_clients import client_of
+from tests.metrics.samples import total
 
 SAID = "store_has_newer_rows"
 

@@ -21,7 +21,7 @@ from tests.waiting import until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 
-ROUNDS = int(os.environ.get("CLUSTERKIT_STORE_FAULTS", "1"))
+ROUNDS = int(os.environ.get("CLUSTERKIT_TEST_STORE_FAULTS", "1"))
 NAMES = ("one", "two", "three")
 
 

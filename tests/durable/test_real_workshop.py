@@ -17,7 +17,7 @@ from .workshop_audit import Audit, Fault
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 
-ROUNDS = int(os.environ.get("CLUSTERKIT_STORE_FAULTS", "1"))
+ROUNDS = int(os.environ.get("CLUSTERKIT_TEST_STORE_FAULTS", "1"))
 NAMES = ("one", "two")
 MIX = {"task": 12, "call": 1, "post": 1, "relay": 1, "reminder": 1}
 LENGTHS = (0.05, 0.1, 0.2, 0.4)

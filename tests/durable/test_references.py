@@ -18,7 +18,7 @@ from clusterkit.errors import (
 )
 from clusterkit.runtime.faults import from_fault
 from clusterkit.testing import simulated
-from clusterkit.wire.turn import Head, unwrap
+from clusterkit.wire.turn import CallHeader, unwrap
 
 from .tills import STORE, Money, PlainTill, Seen, Till, cluster, script
 
@@ -187,9 +187,16 @@ async def test_each_run_of_a_node_is_another_caller(sim):
 
 
 def test_a_head_may_grow_but_must_be_valid():
-    head = Head("add", bytes(12), 2, 1, 5)
+    head = CallHeader("add", bytes(12), 2, 1, 5)
     assert unwrap([7, [*head, "later"]]) == (head, [7])
-    wrong = {"caller": b"", "floor": 3, "end": -1, "number": 2.0, "key": "", "event": 1}
+    wrong = {
+        "caller": b"",
+        "low_water_mark": 3,
+        "end": -1,
+        "number": 2.0,
+        "key": "",
+        "event": 1,
+    }
     heads = [[*head._replace(**{name: value})] for name, value in wrong.items()]
     for args in ([], [7], [[*head][:-1]], *([fields] for fields in heads)):
         with pytest.raises(BadArguments):

@@ -18,7 +18,7 @@ def url(request, tmp_path):
 
 
 async def store(database, kind, key, kept):
-    request = sql.Request((key, "r"), lambda *_: kept)
+    request = sql.ChangeRequest((key, "r"), lambda *_: kept)
     await database.transact(partial(sql.change_all, kind, [request]))
 
 

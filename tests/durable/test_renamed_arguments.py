@@ -14,7 +14,11 @@ from clusterkit.errors import DecodeError
 from clusterkit.store.store import Store
 from clusterkit.testing import simulated
 from clusterkit.wire.codec import Codec
-from clusterkit.wire.renames import RenamedField, Renames, refuse_renamed_keys
+from clusterkit.wire.state.rename_detector import (
+    RenameDetector,
+    RenamedField,
+    refuse_renamed_keys,
+)
 from tests.waiting import until
 
 pytestmark = pytest.mark.usefixtures("own_names")
@@ -73,7 +77,7 @@ def named_tuple(*names):
 def stored(value):
     store = Store(None, Codec(2**20), lambda: None)
     data = store.encode(value)
-    return lambda findings=lambda: Renames({}): store.decode(
+    return lambda findings=lambda: RenameDetector({}): store.decode(
         "post", "pay", data, findings()
     )
 

@@ -20,7 +20,7 @@ def test_a_promise_breaks_without_the_rule(name):
 
 
 @pytest.mark.skipif(
-    not os.environ.get("CLUSTERKIT_RULES"), reason="set CLUSTERKIT_RULES=1"
+    not os.environ.get("CLUSTERKIT_TEST_RULES"), reason="set CLUSTERKIT_TEST_RULES=1"
 )
 @pytest.mark.parametrize("name", RULES)
 def test_no_promise_breaks_with_the_rule(name, sim_seed):

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from clusterkit.entities.durable.parts import ANSWERED
+from clusterkit.entities.durable.answers.statements import ANSWERED
 from clusterkit.errors import StoreError, StoreReadOnly
 from clusterkit.store.check import check
 from clusterkit.store.dialect import DURABLE_TABLES, TABLES, TASK_TABLES, Dialect

@@ -9,8 +9,8 @@ import trio
 
 from clusterkit import DurableEntity, Rejected, call, create_client, task
 from clusterkit.entities.durable.late_restart import LONGEST_WAIT
-from clusterkit.entities.durable.posts import office
-from clusterkit.entities.revalidation import INTERVAL
+from clusterkit.entities.durable.posts import post_poller
+from clusterkit.entities.saving.revalidation import INTERVAL
 from clusterkit.errors import (
     BadArguments,
     ClusterError,
@@ -167,7 +167,7 @@ async def test_a_post_passes_a_call_that_arrived_with_it(sim):
 
 @once
 async def test_posts_beside_a_turn_keep_their_keys_and_their_bound(sim, monkeypatch):
-    monkeypatch.setattr(office, "MAX_BACKLOG", 2)
+    monkeypatch.setattr(post_poller, "MAX_BACKLOG", 2)
     cls = desk_with(Seen())
     desk = await sim.entity(cls)
     quick = desk.within(0.5)

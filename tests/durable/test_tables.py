@@ -6,7 +6,7 @@ from operator import methodcaller
 
 import pytest
 
-from clusterkit.entities.durable.parts import (
+from clusterkit.entities.durable.answers.statements import (
     ANSWERED,
     CALLERS,
     FORGOTTEN,
@@ -19,12 +19,12 @@ from clusterkit.entities.reminders.rows import Row
 from clusterkit.errors import Stale, StoreDown, StoreError
 from clusterkit.store.compare_and_set import KEPT_US
 from clusterkit.store.engine import Unavailable
-from clusterkit.store.parts import Part
+from clusterkit.store.statements import CommitStatement
 from clusterkit.store.sweep import sweep
 from tests.store.nodes import node_with, together
 
 LATER = 2**62
-LOGGED = Part(
+LOGGED = CommitStatement(
     "logged",
     {"data": bytes},
     """insert into ck_post (kind, key, due, sender, posted, tries, data)
@@ -138,7 +138,7 @@ async def test_a_repeated_commit_writes_no_row_again(url, monkeypatch):
 
 
 async def test_a_part_that_fails_undoes_the_commit(url):
-    broken = Part(
+    broken = CommitStatement(
         "broken", {"n": int}, "insert into ck_lock (size) select n from given"
     )
     async with opened(url) as (tables, _):

@@ -6,7 +6,7 @@ import trio
 
 from clusterkit import DurableEntity, call
 from clusterkit.errors import ClusterError, Rejected
-from clusterkit.wire.turn import TURN, Answered, Head
+from clusterkit.wire.turn import TURN, Answered, CallHeader
 
 STORE = "app.db"
 HOUR = 3600
@@ -84,7 +84,7 @@ class Tries:
 
     async def send(self, number, event, *args, floor=0, end=None, repeat=False, **more):
         end = self.end() if end is None else end
-        head = Head(event, self.caller, number, floor, end, repeat, **more)
+        head = CallHeader(event, self.caller, number, floor, end, repeat, **more)
         return await self.raw(*args, list(head))
 
     async def reload(self):

@@ -19,9 +19,10 @@ from typing import TYPE_CHECKING, Any
 import msgpack
 import pydantic
 
-from clusterkit.wire import arrays, messages as m
+from clusterkit.wire import messages as m
 from clusterkit.wire.reassembly import MIN_PIECE
-from clusterkit.wire.registration import record_parts, register
+from clusterkit.wire.values import arrays
+from clusterkit.wire.values.registration import record_parts, register
 from tests.property.wire_values import Pair
 from tests.unit.wire.protocol_vectors import (
     CHALLENGE,
@@ -244,7 +245,7 @@ def instance(value: Any) -> Any:
 
 @register
 class FuzzedModel(pydantic.BaseModel):
-    """A model that the shortcuts `layout` and `model` build."""
+    """A model that the shortcuts `compiled_codec` and `model` build."""
 
     price: float
     tags: list[str] = []
@@ -265,7 +266,7 @@ def model(rng: Random) -> Any:
 @register
 @dataclass
 class FuzzedTree:
-    """Instances and other extension values inside an instance that has a layout."""
+    """Instances and other extension values inside an instance that has a codec."""
 
     models: list[FuzzedModel]
     pairs: dict[str, Pair | None]

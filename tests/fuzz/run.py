@@ -49,7 +49,7 @@ their own."""
 
 def inputs_wanted() -> int:
     """Return the number of inputs per target in a test run."""
-    return int(os.environ.get("CLUSTERKIT_FUZZ", "2000"))
+    return int(os.environ.get("CLUSTERKIT_TEST_FUZZ", "2000"))
 
 
 def fuzz(target: str, inputs: int, *, seed: int = 0, first: int = 0) -> float:

@@ -7,7 +7,7 @@ from contextlib import suppress
 import pytest
 import trio
 
-from tests.cluster.nodes import linked, stranger
+from tests.integration.nodes import linked, stranger
 from tests.waiting import until
 
 from .mutator import mutated

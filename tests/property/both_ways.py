@@ -7,12 +7,12 @@ from unittest.mock import patch
 
 from clusterkit import shortcuts
 from clusterkit.errors import EncodeError, MessageTooLarge, ProtocolError
-from clusterkit.wire import layout
-from clusterkit.wire.class_codecs import Findings
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.receiver import check_records
-from clusterkit.wire.stored_values import decode_stored, encode_stored
-from clusterkit.wire.stream_values import decode_value
+from clusterkit.wire.values import compiled_instances
+from clusterkit.wire.values.class_codecs import Findings
+from clusterkit.wire.values.stored_values import decode_stored, encode_stored
+from clusterkit.wire.values.stream_values import decode_value
 from tests.property.wire_values import strictly
 
 REFUSALS = (EncodeError, MessageTooLarge, ProtocolError)
@@ -40,7 +40,9 @@ class BothWays:
 
     def agree(self, action):
         """Return what `action(codec)` returns for both; None if both refuse alike."""
-        with patch.object(layout, "PAUSE", 0):  # one odd value would hide the next ones
+        with patch.object(
+            compiled_instances, "PAUSE", 0
+        ):  # one odd value would hide the next ones
             short, long = _outcome(action, self.short), _outcome(action, self.long)
         assert short == long, f"\nshort way: {short!r:.2000}\nlong way: {long!r:.2000}"
         return long[0]

@@ -39,10 +39,10 @@ class Late(NodeThread):
 class Front(BaseBridge):
     """Lets a trio task stand for a caller in another thread."""
 
-    async def carry(self, request, timeout=inf, undo=None):
+    async def execute(self, request, timeout=inf, undo=None):
         over = trio.Event()
-        request.tell = over.set
-        self.thread.post(request)
+        request.on_done = over.set
+        self.thread.submit(request)
         await over.wait()
         return request.outcome()
 
@@ -177,7 +177,7 @@ async def play(rng, target, fault, on_credit):
                 await trio.sleep(0.0001 + rng.random() / 10)
                 await (rival() if fault == "rival" else disturb(fault, a, owner, front))
             await trio.sleep(3)
-        assert front._credit._posted_bytes == front._credit.taken_bytes
+        assert front._credit._sent_bytes == front._credit.taken_bytes
     lost = counted(*{a, owner})
 
     for name in ("x", "y", "rival"):

@@ -18,14 +18,17 @@ import msgpack
 import pytest
 from hypothesis import given
 
-from clusterkit.wire import messages as m, survey
-from clusterkit.wire.registration import register
+from clusterkit.wire import messages as m
+from clusterkit.wire.values import native_validation
+from clusterkit.wire.values.registration import register
 from tests.fuzz.mutator import EDGES, TEARS
 from tests.property.both_ways import BothWays, codec_without
 from tests.property.wire_values import ANYTHING, Pair
 
 pytestmark = pytest.mark.usefixtures("own_names")
-with_ormsgpack = pytest.mark.skipif(not survey.CAN_SURVEY, reason="needs ormsgpack")
+with_ormsgpack = pytest.mark.skipif(
+    not native_validation.HAS_ORMSGPACK, reason="needs ormsgpack"
+)
 
 
 class Size(enum.IntEnum):
@@ -55,7 +58,7 @@ class Unknown:
 
 @dataclass
 class Cached:
-    """Its cache travels as an `Aside`, which is not checked."""
+    """Its cache travels as an `OptionalValue`, which is not checked."""
 
     cache: object = field(init=False, default=None)
 
@@ -213,11 +216,11 @@ def test_a_usual_value_needs_no_walk(ways, rows):
 @with_ormsgpack
 def test_the_own_types_of_ormsgpack_are_refused(ways):
     for name, args in (("Ext", (1, b"a")), ("Fragment", (b"\x01",))):
-        if hasattr(survey.ormsgpack, name):
-            items = [getattr(survey.ormsgpack, name)(*args)]
+        if hasattr(native_validation.ormsgpack, name):
+            items = [getattr(native_validation.ormsgpack, name)(*args)]
             assert ways.encode([m.REPLY, 1, {"a": items}]) is None
             items.clear()
-    assert survey.survey([1], 2) == (b"\x91\x01", 2)
+    assert native_validation.check_and_pack([1], 2) == (b"\x91\x01", 2)
 
 
 @with_ormsgpack

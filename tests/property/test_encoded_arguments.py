@@ -3,10 +3,10 @@
 from hypothesis import given, strategies as st
 
 from clusterkit.wire.codec import Codec
-from clusterkit.wire.encoded import EncodedArguments
 from clusterkit.wire.frame import array_header
 from clusterkit.wire.messages import CALL, CAST
 from clusterkit.wire.turn import TURN
+from clusterkit.wire.values.encoded import EncodedArguments
 
 numbers = st.integers(0, 2**63)
 leaves = st.none() | numbers | st.text() | st.dates() | st.just(b"x" * 70_000)

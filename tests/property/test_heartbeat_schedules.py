@@ -1,6 +1,6 @@
 """Heartbeat counters under random partitions, while nodes end and restart.
 
-`CLUSTERKIT_SCHEDULES` sets how many schedules there are. A failure prints its seed.
+`CLUSTERKIT_TEST_SCHEDULES` sets how many schedules there are. A failure prints its seed.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from clusterkit.core.heartbeats import Heartbeats
 from clusterkit.httpcluster.peer_selection import Candidate, select_peers
 from tests.marks import some_long
 
-SCHEDULES = int(os.environ.get("CLUSTERKIT_SCHEDULES", "200"))
+SCHEDULES = int(os.environ.get("CLUSTERKIT_TEST_SCHEDULES", "200"))
 
 
 class World:

@@ -1,4 +1,4 @@
-"""The shortcut `layout` gives the bytes, values and errors of the general way."""
+"""The shortcut `compiled_codec` gives the bytes, values and errors of the general way."""
 
 import datetime as dt
 import enum
@@ -23,19 +23,19 @@ from pydantic import (
     field_validator,
 )
 
-from clusterkit.wire import (
-    extensions as ext,
-    layout,
-    messages as m,
-    registration,
-    value_layouts,
-)
-from clusterkit.wire.class_layouts import layout_of
+from clusterkit.wire import messages as m
 from clusterkit.wire.codec import MAX_PACKED
-from clusterkit.wire.registration import register
-from clusterkit.wire.stream_values import decode_value, encode_value
-from clusterkit.wire.survey import CAN_SURVEY
 from clusterkit.wire.validation import MAX_DEPTH, Undecodable
+from clusterkit.wire.values import (
+    compiled_codec,
+    compiled_instances,
+    extensions as ext,
+    registration,
+)
+from clusterkit.wire.values.codec_compiler import compile_codec
+from clusterkit.wire.values.native_validation import HAS_ORMSGPACK
+from clusterkit.wire.values.registration import register
+from clusterkit.wire.values.stream_values import decode_value, encode_value
 from tests.fuzz.mutator import TEARS
 from tests.property.both_ways import BothWays, codec_without
 from tests.property.wire_values import strictly
@@ -114,7 +114,7 @@ TYPES = [
     (frozenset[Point], [frozenset({Point(2), Point(1)})]),
     (list[Point | Item], [[Item(), Point(1)]]),
 ]
-"""Annotations that have a layout, each with values that it takes."""
+"""Annotations that have a codec, each with values that it takes."""
 
 ODD = (
     *(
@@ -185,16 +185,16 @@ def record(name, content):
 
 
 @pytest.mark.parametrize("is_model", [False, True])
-def test_each_type_takes_its_layout_and_other_values_fare_alike(
+def test_each_type_takes_its_codec_and_other_values_fare_alike(
     ways, monkeypatch, is_model
 ):
-    monkeypatch.setattr(layout, "PAUSE", 0)
+    monkeypatch.setattr(compiled_instances, "PAUSE", 0)
     for annotation, values in TYPES:
         make = holder(annotation, is_model=is_model)
         for value in values:
-            packed = layout.pack_instance(make(x=value), MAX_DEPTH)
+            packed = compiled_instances.pack_instance(make(x=value), MAX_DEPTH)
             assert msgpack.packb(packed) == compare(ways, make(x=value)), annotation
-            instance = layout.unpack_instance(packed.data, MAX_DEPTH)
+            instance = compiled_instances.unpack_instance(packed.data, MAX_DEPTH)
             assert seen(instance) == seen(
                 decode_value(ways.long, msgpack.packb(packed))
             )
@@ -240,7 +240,7 @@ def test_random_classes_and_their_damaged_bytes_fare_alike(ways, sim_seed, class
     rng, taken = Random(sim_seed), 0
     for _ in range(classes):
         instance = any_instance(rng)
-        taken += layout.pack_instance(instance, MAX_DEPTH) is not None
+        taken += compiled_instances.pack_instance(instance, MAX_DEPTH) is not None
         registration.derived.clear()  # ends a pause
         ways.store(instance)
         data = compare(ways, instance)
@@ -251,7 +251,7 @@ def test_random_classes_and_their_damaged_bytes_fare_alike(ways, sim_seed, class
 
 
 @pytest.mark.parametrize("wrap", [lambda v: [v], lambda v: (v,), Point])
-def test_the_levels_of_a_layout_count_towards_the_limit(ways, wrap):
+def test_the_levels_of_a_codec_count_towards_the_limit(ways, wrap):
     for annotation, values in (TYPES[0], TYPES[-4], TYPES[-6]):
         value = holder(annotation)(values[-1])
         packed, sent = msgpack.unpackb(compare(ways, value)), set()
@@ -269,11 +269,11 @@ def test_the_levels_of_a_layout_count_towards_the_limit(ways, wrap):
         assert sent == {True, False}
 
 
-def test_a_deep_layout_gets_only_the_levels_that_the_survey_leaves(ways):
+def test_a_deep_codec_gets_only_the_levels_that_native_validation_leaves(ways):
     instance = Point(1)
     for _ in range(21):
         instance = holder(type(instance))(instance)
-    assert layout_of(type(instance)).levels == 22
+    assert compile_codec(type(instance)).levels == 22
     sent = set()
     for inner in range(12, 16):
         value = instance
@@ -331,15 +331,15 @@ class Validated(BaseModel):
         return x
 
 
-def test_a_class_has_no_layout_if_it_or_a_part_runs_code_or_is_unknown():
+def test_a_class_has_no_codec_if_it_or_a_part_runs_code_or_is_unknown():
     for cls in (Tree, Checked, Cached, Finalized, Validated):
-        assert layout_of(register(cls)) is None
-        assert layout_of(holder(list[cls])) is None
+        assert compile_codec(register(cls)) is None
+        assert compile_codec(holder(list[cls])) is None
     for annotation in ("Undefined", complex, list[list[int]], dict[Size, int]):
-        assert layout_of(holder(annotation)) is None
+        assert compile_codec(holder(annotation)) is None
 
 
-def test_a_layout_follows_a_new_registration_of_a_part(ways):
+def test_a_codec_follows_a_new_registration_of_a_part(ways):
     value = holder(Point)(Point(1))
     before = compare(ways, value)
     register(Point, encode=lambda point: point.x, decode=Point)
@@ -356,20 +356,20 @@ def test_a_model_inside_may_be_completed_later(ways, monkeypatch):
 
 
 def test_a_class_inside_others_gets_its_code_once():
-    inner = layout_of(register(Point))
+    inner = compile_codec(register(Point))
     outer = holder(Point)
-    assert layout_of(Point) is not inner  # a registration may have changed it
-    inner = layout_of(Point)
-    assert layout_of(outer) is not None
-    assert layout_of(Point) is inner
+    assert compile_codec(Point) is not inner  # a registration may have changed it
+    inner = compile_codec(Point)
+    assert compile_codec(outer) is not None
+    assert compile_codec(Point) is inner
 
 
 def test_a_union_tries_only_the_member_of_the_value():
     def untried(*_):
         pytest.fail("another member was tried")
 
-    other = layout_of(Item)._replace(pack=untried, unpack=untried)
-    union = value_layouts.of_union([other, layout_of(Point)])
+    other = compile_codec(Item)._replace(pack=untried, unpack=untried)
+    union = compiled_codec.of_union([other, compile_codec(Point)])
     packed = union.pack(Point(1), msgpack.packb)
     assert union.unpack(slice(*packed)) == Point(1)
 
@@ -377,14 +377,14 @@ def test_a_union_tries_only_the_member_of_the_value():
 @pytest.mark.parametrize(
     ("annotation", "items"), [(Sequence[int], [0] * 100), (Mapping[str, int], {"a": 1})]
 )
-def test_abstract_containers_and_long_lists_arrive_by_a_layout(ways, annotation, items):
+def test_abstract_containers_and_long_lists_arrive_by_a_codec(ways, annotation, items):
     value = holder(annotation)(items)
     data = msgpack.unpackb(compare(ways, value)).data
-    assert layout.unpack_instance(data, MAX_DEPTH) == value
+    assert compiled_instances.unpack_instance(data, MAX_DEPTH) == value
 
 
-@pytest.mark.skipif(not CAN_SURVEY, reason="needs ormsgpack")
-def test_many_instances_do_not_pause_the_survey(monkeypatch):
+@pytest.mark.skipif(not HAS_ORMSGPACK, reason="needs ormsgpack")
+def test_many_instances_do_not_pause_native_validation(monkeypatch):
     monkeypatch.setattr(
         "clusterkit.wire.codec._check", lambda *_: pytest.fail("walked")
     )
@@ -405,7 +405,7 @@ class Printed(str):
 )
 def test_the_name_of_a_field_never_becomes_code(ways, name):
     cls = register(create_model(f"Odd{next(NUMBERS)}", **{name: int}))
-    assert layout_of(cls) is None
+    assert compile_codec(cls) is None
     compare(ways, cls(**{name: 1}))
 
 
@@ -426,12 +426,17 @@ def test_text_that_lenient_validation_makes_a_member_fares_alike(ways, declared,
 
 def test_a_class_pauses_after_an_instance_was_declined():
     make = holder(int)
-    assert layout.pack_instance(make("a"), MAX_DEPTH) is None
-    packed = [layout.pack_instance(make(1), MAX_DEPTH) for _ in range(layout.PAUSE + 1)]
-    assert [each is not None for each in packed] == [False] * layout.PAUSE + [True]
+    assert compiled_instances.pack_instance(make("a"), MAX_DEPTH) is None
+    packed = [
+        compiled_instances.pack_instance(make(1), MAX_DEPTH)
+        for _ in range(compiled_instances.PAUSE + 1)
+    ]
+    assert [each is not None for each in packed] == [
+        False
+    ] * compiled_instances.PAUSE + [True]
 
 
-@pytest.mark.parametrize(("off", "expected"), [("", 0), ("layout", 4)])
+@pytest.mark.parametrize(("off", "expected"), [("", 0), ("compiled_codec", 4)])
 def test_only_the_general_way_builds_each_instance_by_itself(
     monkeypatch, off, expected
 ):

@@ -1,7 +1,7 @@
 """The ring's protocol under random schedules, and the need for each of its rules.
 
 The same schedules run with a small model and with the real `Membership`.
-`CLUSTERKIT_SCHEDULES` sets how many there are. A failure prints its seed and trace.
+`CLUSTERKIT_TEST_SCHEDULES` sets how many there are. A failure prints its seed and trace.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from tests.marks import some_long
 from .membership_model import ModelNode, Rules
 from .membership_world import RealNode, Weather, World
 
-SCHEDULES = int(os.environ.get("CLUSTERKIT_SCHEDULES", "400"))
+SCHEDULES = int(os.environ.get("CLUSTERKIT_TEST_SCHEDULES", "400"))
 
 KINDS = {"real": (RealNode, 1), "model": (ModelNode, 4)}
 """The kinds of node, and how many times more schedules each can run."""

@@ -14,7 +14,7 @@ from clusterkit.core.bucket_hashes import BUCKETS, bucket_of
 from clusterkit.core.replica import DELETED
 from clusterkit.core.scuttlebutt import Scuttlebutt
 
-SCHEDULES = int(os.environ.get("CLUSTERKIT_SCHEDULES", "300"))
+SCHEDULES = int(os.environ.get("CLUSTERKIT_TEST_SCHEDULES", "300"))
 ALL = range(BUCKETS)
 NODES = ["a", "b", "c", "d"]
 KEYS = ["k0", "k1", "k2", "k3", "k4"]

@@ -1,6 +1,6 @@
 """The takeover protocol under random schedules, and the need for each of its rules.
 
-`CLUSTERKIT_SCHEDULES` sets how many schedules run. A failure prints its seed and trace.
+`CLUSTERKIT_TEST_SCHEDULES` sets how many schedules run. A failure prints its seed and trace.
 The real implementation is tested in `test_wire_machine`.
 """
 
@@ -22,7 +22,7 @@ from .takeover_world import End, World
 if TYPE_CHECKING:
     from .takeover_model import Session
 
-SCHEDULES = int(os.environ.get("CLUSTERKIT_SCHEDULES", "3000"))
+SCHEDULES = int(os.environ.get("CLUSTERKIT_TEST_SCHEDULES", "3000"))
 
 # Random schedules: nothing is lost or duplicated, and Links are up 5 s after the last
 # fault.

@@ -16,7 +16,7 @@ from pydantic import AfterValidator, Base64Bytes, BeforeValidator, Field, Json
 
 from clusterkit import register
 from clusterkit.errors import EncodeError
-from clusterkit.wire import registration
+from clusterkit.wire.values import registration
 from tests.unit.wire.carrying import carry, loaded, stored
 
 Size = Enum("Size", ["SMALL", "LARGE"])

@@ -7,7 +7,7 @@ from clusterkit.wire.codec import Codec
 from clusterkit.wire.http_message import Answer, HttpKeys, Statement, read_request
 from clusterkit.wire.http_verifier import RemoteNode
 from clusterkit.wire.seal import stretch
-from clusterkit.wire.stream_values import decode_value, encode_value
+from clusterkit.wire.values.stream_values import decode_value, encode_value
 
 from .http_world import COOKIE, url
 

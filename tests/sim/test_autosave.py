@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from clusterkit import Entity, call, cast
-from clusterkit.entities.autosave import INTERVAL
+from clusterkit.entities.saving.autosave import INTERVAL
 from clusterkit.errors import NotSaved, RemoteFault
 from clusterkit.testing import simulated
 

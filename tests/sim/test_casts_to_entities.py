@@ -159,7 +159,7 @@ def test_casts_wait_for_room_on_a_full_host(sim_seed):
 def test_casts_from_the_full_host_itself_wait_until_its_list_is_full(
     sim_seed, monkeypatch
 ):
-    monkeypatch.setattr(waiting_list, "MARK", 2)
+    monkeypatch.setattr(waiting_list, "LIMIT", 2)
 
     async def main(sim):
         cls = gated()
@@ -178,7 +178,7 @@ def test_casts_from_the_full_host_itself_wait_until_its_list_is_full(
 
 
 def test_a_full_waiting_list_stops_casts_to_the_whole_kind(sim_seed, monkeypatch):
-    monkeypatch.setattr(waiting_list, "MARK", 10)
+    monkeypatch.setattr(waiting_list, "LIMIT", 10)
 
     async def main(sim):
         cls = gated()

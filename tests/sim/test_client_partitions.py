@@ -12,7 +12,7 @@ from clusterkit.client.contact import Contact
 from clusterkit.errors import NodeDown
 from clusterkit.events import LinkUp, MemberDown
 from clusterkit.node.client_server import ClientServer
-from tests.live.counters import Board, Wall, client_of, read
+from tests.feeds.counters import Board, Wall, client_of, read
 from tests.marks import few_seeds
 
 from .rings import form, listening, until

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from clusterkit import Config, GenServer, call
-from clusterkit.entities.handover_actor import Exchange
+from clusterkit.entities.handover.actor import HandoverActor
 from clusterkit.errors import ActorDown, RemoteFault
 from clusterkit.events import EntityLost
 from clusterkit.testing import simulated
@@ -115,7 +115,7 @@ async def after(seconds, function, *args):
 @once
 async def test_a_lost_answer_neither_loses_nor_doubles_a_value(sim, monkeypatch):
     web, a, b = await hosts(sim, "ab", config=Config(down_after=0.2))
-    accept = Exchange._accept
+    accept = HandoverActor._accept
 
     def accept_and_cut(self, transfer):
         if accepted := accept(self, transfer):
@@ -124,7 +124,7 @@ async def test_a_lost_answer_neither_loses_nor_doubles_a_value(sim, monkeypatch)
             sim.cut("a", "b")
         return accepted
 
-    monkeypatch.setattr(Exchange, "_accept", accept_and_cut)
+    monkeypatch.setattr(HandoverActor, "_accept", accept_and_cut)
     await fill(web)
     a.set_online(False)
     await trio.sleep(1)

@@ -344,5 +344,9 @@ async def test_the_answers_for_repeats_are_kept_as_bytes(sim):
     assert await has_hibernated(node)
     [(same, kept)] = process(node).answers._callers.items()
     assert kept is not row
-    assert (same, kept.floor, kept.expires) == (caller, row.floor, row.expires)
+    assert (same, kept.low_water_mark, kept.expires) == (
+        caller,
+        row.low_water_mark,
+        row.expires,
+    )
     assert kept.answers == row.answers

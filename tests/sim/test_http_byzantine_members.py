@@ -35,7 +35,7 @@ def tell(node, byzantine, state, *, version=1, beat=1):
 
 def encoded(value):
     from clusterkit.wire.codec import Codec
-    from clusterkit.wire.stream_values import encode_value
+    from clusterkit.wire.values.stream_values import encode_value
 
     return encode_value(Codec(2**20), value)
 

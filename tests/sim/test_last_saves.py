@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from clusterkit import Config, call
-from clusterkit.entities.handover_protocol import read_transfer
+from clusterkit.entities.handover.protocol import read_transfer
 from clusterkit.errors import MailboxFull, NotSaved, RemoteFault, StoreReadOnly
 from clusterkit.events import EntityLost
 from clusterkit.testing import simulated

@@ -7,8 +7,8 @@ import trio
 
 from clusterkit import Config, create_cluster
 
-ROUNDS = int(os.environ.get("CLUSTERKIT_STORE_FAULTS") or 0)
-long_only = pytest.mark.skipif(not ROUNDS, reason="set CLUSTERKIT_STORE_FAULTS")
+ROUNDS = int(os.environ.get("CLUSTERKIT_TEST_STORE_FAULTS") or 0)
+long_only = pytest.mark.skipif(not ROUNDS, reason="set CLUSTERKIT_TEST_STORE_FAULTS")
 
 
 def node_with(store, name="a", *, timeout=30.0, **options):

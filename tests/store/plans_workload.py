@@ -7,15 +7,15 @@ from functools import partial
 import trio
 
 from clusterkit import DurableEntity, Entity, call, feed, task
-from clusterkit.entities import revalidation
-from clusterkit.entities.durable.answers.pruning import prune
+from clusterkit.entities.durable.answers.expiry import prune
 from clusterkit.entities.durable.posts import scan
 from clusterkit.entities.durable.posts.post import SET_ASIDE
 from clusterkit.entities.reminders import clock_watch
+from clusterkit.entities.saving import revalidation
 from clusterkit.errors import Rejected, Stale
 from clusterkit.locks import queue_sql
 from clusterkit.locks.owner import Owner
-from clusterkit.locks.terms import Terms
+from clusterkit.locks.terms import LockOptions
 from clusterkit.metrics import Metrics
 from clusterkit.store.compare_and_set import Save, find_saved
 from clusterkit.store.pages import read_kinds
@@ -313,7 +313,7 @@ async def _after_faults(node):
     """Run what follows a lost answer of the store."""
     database = node.store.database()
     await database.transact(partial(find_saved, [Save("order", "o3", 1, 1, None)]))
-    terms = Terms("lock", "report", 1, 1, 30, 30, reentrant=False)
+    terms = LockOptions("lock", "report", 1, 1, 30, 30, reentrant=False)
     await database.transact(partial(queue_sql.release, terms, Owner("word", "foo"), 0))
 
 

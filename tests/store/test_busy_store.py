@@ -8,8 +8,8 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, call, task
-from clusterkit.entities.durable.parts import CALLERS
-from clusterkit.entities.durable.tasks.parts import MARKS
+from clusterkit.entities.durable.answers.statements import CALLERS
+from clusterkit.entities.durable.tasks.statements import TASK_RECORDS
 from clusterkit.errors import StoreDown
 from clusterkit.store import batch
 from clusterkit.store.engine import Attempt
@@ -71,7 +71,7 @@ async def test_a_load_ends_where_its_room_does(store):
     async with node_with(store, entities=[Page]) as node:
         for key, size, note in ("a", 100, ""), ("b", 5000, ""), ("c", 0, "x" * 5000):
             await node.entity(Page, key).call(Page.write, "x" * size, note)
-        branches = CALLERS, MARKS
+        branches = CALLERS, TASK_RECORDS
 
         async def sizes(keys, room):
             names = [("page", key) for key in keys]

@@ -1,6 +1,6 @@
 """Entities on real engines."""
 
-from clusterkit.entities.revalidation import close_stale
+from clusterkit.entities.saving.revalidation import close_stale
 from tests.sim.carts import Cart, cart, counts, each
 from tests.store.nodes import node_with
 from tests.waiting import until

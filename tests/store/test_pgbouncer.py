@@ -8,7 +8,8 @@ import trio
 
 from tests.locks import test_engines
 from tests.locks.holders import holding, take, waiting
-from tests.store import test_entities, test_reminders, test_store
+from tests.reminders import test_reminders
+from tests.store import test_entities, test_store
 from tests.store.nodes import node_with
 from tests.store.pgbouncer import PgBouncer
 

@@ -33,7 +33,7 @@ from clusterkit.cluster.state.node_state import NodeState
 from clusterkit.httpcluster.cluster import HttpCluster
 from clusterkit.httpcluster.members import HttpMembers
 from clusterkit.httpcluster.state import HttpState
-from clusterkit.locks.jobs import Job
+from clusterkit.locks.jobs.registry import Job
 from clusterkit.locks.lock import Lock
 from clusterkit.locks.status import Claimant, LockStatus
 from clusterkit.net.kernel import Kernel

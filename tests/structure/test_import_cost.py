@@ -69,7 +69,7 @@ FOR_A_NODE = (
     "clusterkit.locks.claim_registry",
     "clusterkit.net.kernel",
     "clusterkit.store.store",
-    "clusterkit.wire.extensions",
+    "clusterkit.wire.values.extensions",
     "clusterkit.wire.session",
     "decimal",
     "msgpack",

@@ -23,6 +23,7 @@ DOCUMENTED = [
     "clusterkit.errors:ClusterError",
     "clusterkit.events:LinkUp",
     "clusterkit.json_logs:JsonFormatter",
+    "clusterkit.locks.jobs:Job",
     "clusterkit.metrics:Metrics",
     "clusterkit.testing:simulate",
     "clusterkit.tracing:Tracing",

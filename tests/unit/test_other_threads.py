@@ -10,7 +10,7 @@ import types
 import pytest
 
 from clusterkit.introspection import stack_of
-from clusterkit.locks.job_time_limit import coroutine_probe
+from clusterkit.locks.jobs.time_limit import coroutine_probe
 
 
 def set_gil(monkeypatch, enabled):

@@ -12,8 +12,8 @@ from contextlib import asynccontextmanager
 import httpx
 import trio
 
-from tests.cluster.nodes import COOKIE
 from tests.docs.checkouts import ROOT
+from tests.integration.nodes import COOKIE
 
 EXAMPLES = ROOT / "docs" / "examples" / "web"
 

@@ -14,7 +14,7 @@ import trio
 from clusterkit import create_cluster, web
 from clusterkit.errors import ConfigError
 from clusterkit.web.application import MAX_BODY
-from tests.cluster.nodes import running
+from tests.integration.nodes import running
 from tests.waiting import until
 
 SECRET = "an operator's secret"

@@ -18,8 +18,8 @@ from playwright.sync_api import expect
 
 from clusterkit import Rejected
 from clusterkit.testing import simulated
-from tests.cluster.nodes import COOKIE
 from tests.docs.checkouts import ROOT
+from tests.integration.nodes import COOKIE
 from tests.web.dashboard.chromium import PROGRAM, chromium
 
 from .servers import EXAMPLES, load

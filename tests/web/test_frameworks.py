@@ -1,6 +1,6 @@
 """The web examples under uvicorn and gunicorn, with two workers and real requests.
 
-With CLUSTERKIT_FRAMEWORKS=1 also Django, aiohttp, Celery, gevent and a notebook.
+With CLUSTERKIT_TEST_FRAMEWORKS=1 also Django, aiohttp, Celery, gevent and a notebook.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ import trio
 
 from clusterkit.events import MemberDown, MemberSuspect, ServiceUp
 from tests.aio.running import FRAMEWORKS
-from tests.cluster.nodes import running
+from tests.integration.nodes import running
 from tests.marks import some_long
 from tests.waiting import until
 
@@ -30,7 +30,8 @@ HERE = Path(__file__).parent
 AIO, BLOCKING = HERE.with_name("aio"), HERE.with_name("blocking")
 
 optional = pytest.mark.skipif(
-    not FRAMEWORKS, reason="needs CLUSTERKIT_FRAMEWORKS=1 and the extra `frameworks`"
+    not FRAMEWORKS,
+    reason="needs CLUSTERKIT_TEST_FRAMEWORKS=1 and the extra `frameworks`",
 )
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from clusterkit import GenServer
-from tests.cluster.nodes import running
+from tests.integration.nodes import running
 from tests.web.test_application import SECRET, bearer, served
 
 ROUTES = ("/livez", "/startupz", "/readyz", "/health", "/list")

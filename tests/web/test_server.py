@@ -12,7 +12,7 @@ import trio
 
 from clusterkit import web
 from clusterkit.errors import ConfigError
-from tests.cluster.nodes import running
+from tests.integration.nodes import running
 from tests.waiting import until
 from tests.web.test_application import served
 

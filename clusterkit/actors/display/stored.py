@@ -13,7 +13,7 @@ from clusterkit.actors.display.values import HIDDEN, without_passwords
 from clusterkit.actors.durable import DurableEntity, state_codec
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.errors import ConfigError
-from clusterkit.wire.state.form import shown
+from clusterkit.wire.state.schema import shown
 from clusterkit.wire.state.secrets import secret_paths
 
 if TYPE_CHECKING:
@@ -102,7 +102,7 @@ def _url_behind(mask: str, path: Path, urls: dict[str, dict[Path, str]]) -> str 
 def _paths(cls: type[GenServer] | None, plain: Any) -> list[Path]:
     form = None
     if cls is not None and issubclass(cls, DurableEntity) and not is_secret(cls, None):
-        form = state_codec(cls)._form  # noqa: SLF001
+        form = state_codec(cls)._schema  # noqa: SLF001
     return list(secret_paths(form, plain))[::-1]
 
 

@@ -28,8 +28,8 @@ from clusterkit.actors.display.objects import (
     package_of,
 )
 from clusterkit.actors.ref import ActorRef
-from clusterkit.wire import arrays
-from clusterkit.wire.class_fields import unshown_fields
+from clusterkit.wire.values import arrays
+from clusterkit.wire.values.class_fields import unshown_fields
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence

@@ -35,7 +35,7 @@ from clusterkit.actors.typecheck.values import (
     annotation_text,
     shortened,
 )
-from clusterkit.wire.declared_types import (
+from clusterkit.wire.values.declared_types import (
     aliased,
     evaluated,
     is_typed_dict,

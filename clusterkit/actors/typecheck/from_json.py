@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING, Any, Final, Union, get_args, get_origin
 from clusterkit.actors.typecheck.annotations import MAX_DEPTH, compile_test, plain_type
 from clusterkit.actors.typecheck.values import annotation_text, shortened
 from clusterkit.errors import BadArguments
-from clusterkit.wire.class_fields import fields_of, is_named_tuple
-from clusterkit.wire.declared_types import evaluated, is_typed_dict
-from clusterkit.wire.state.form import Reading
 from clusterkit.wire.state.leaves import leaf_of
+from clusterkit.wire.state.schema import ReadContext
+from clusterkit.wire.values.class_fields import fields_of, is_named_tuple
+from clusterkit.wire.values.declared_types import evaluated, is_typed_dict
 
 if TYPE_CHECKING:
     from clusterkit.actors.handlers import Handler
@@ -124,7 +124,7 @@ def _instance(cls: Any, inside: tuple[Any, ...], value: Any, path: str) -> Any:
     if cls in (int, float, bool, str, type(None)):
         return value
     if (leaf := leaf_of(cls, enum_values=False)) is not None:
-        return leaf.read(value, Reading())
+        return leaf.read(value, ReadContext())
     return _container(cls, inside, value, path)
 
 

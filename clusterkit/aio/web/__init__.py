@@ -19,12 +19,12 @@ It needs Starlette and pydantic, which FastAPI brings along, and a server on asy
 from clusterkit.errors import not_installed
 
 try:
+    from clusterkit.aio.web.app_lifespan import lifespan as lifespan
     from clusterkit.aio.web.dependencies import (
         entity as entity,
         idempotent as idempotent,
     )
     from clusterkit.aio.web.event_stream import EventStream as EventStream
-    from clusterkit.aio.web.node import lifespan as lifespan
     from clusterkit.aio.web.statuses import ERRORS as ERRORS
     from clusterkit.aio.web.websocket import send_events as send_events
 except ModuleNotFoundError as error:

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, TypeVar, overl
 
 from starlette.requests import HTTPConnection
 
-from clusterkit.actors.addressing import kind_and_key
 from clusterkit.actors.durable import DurableEntity
 from clusterkit.actors.entity import Entity
 from clusterkit.aio.web.statuses import refuse
 from clusterkit.errors import ConfigError
 from clusterkit.names import entity_name
+from clusterkit.runtime.addressing import kind_and_key
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

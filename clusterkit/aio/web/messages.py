@@ -13,8 +13,8 @@ from clusterkit.actors.ref import ActorRef
 from clusterkit.aio.web.statuses import refuse
 from clusterkit.errors import ConfigError, EncodeError
 from clusterkit.logs import log
-from clusterkit.wire import arrays
-from clusterkit.wire.class_fields import fields_of
+from clusterkit.wire.values import arrays
+from clusterkit.wire.values.class_fields import fields_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable

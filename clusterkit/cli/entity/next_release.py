@@ -16,7 +16,7 @@ from clusterkit.actors.typecheck.handlers import checked
 from clusterkit.config import MAX_MESSAGE
 from clusterkit.entities.durable.field_history import retired_of
 from clusterkit.entities.durable.posts.post import Content
-from clusterkit.entities.durable.tasks.marks import RUNNING, Mark
+from clusterkit.entities.durable.tasks.task_record import RUNNING, TaskRecord
 from clusterkit.errors import DecodeError, NoSuchHandler
 from clusterkit.store.store import Store
 from clusterkit.wire.codec import Codec
@@ -24,7 +24,7 @@ from clusterkit.wire.codec import Codec
 if TYPE_CHECKING:
     from clusterkit.entities.kind import EntityFactory
     from clusterkit.runtime.runtime import Runtime
-    from clusterkit.wire.state.form import Retired
+    from clusterkit.wire.state.schema import Retired
 
 
 class NextRelease:
@@ -85,7 +85,7 @@ class NextRelease:
             )
 
     def bind_task(self, name: str, state: str, data: bytes) -> None:
-        """Decode the mark of a durable task, and bind its arguments to its method."""
+        """Decode the record of a durable task, and bind its arguments to its method."""
         spec = self.cls._clusterkit_tasks.get(name)  # noqa: SLF001
         if spec is None or not spec.durable:
             raise NoSuchHandler(
@@ -93,7 +93,9 @@ class NextRelease:
                 "its runs have ended"
             )
         if state == RUNNING:  # otherwise only its hook runs, without the arguments
-            spec.check(*Mark(spec, "", 0, data).decode(self._store, self._retired))
+            spec.check(
+                *TaskRecord(spec, "", 0, data).decode(self._store, self._retired)
+            )
 
 
 class _Named(NoProcess):

@@ -29,8 +29,8 @@ from clusterkit.core.channel_pattern import check_channel, check_pattern, matche
 from clusterkit.core.election import read_epoch
 from clusterkit.errors import ClusterError, ConfigError
 from clusterkit.logs import LogThrottle, log
-from clusterkit.wire.stream_values import decode_value, encode_value
 from clusterkit.wire.validation import Undecodable
+from clusterkit.wire.values.stream_values import decode_value, encode_value
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator

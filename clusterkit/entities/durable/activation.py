@@ -21,31 +21,31 @@ from clusterkit.actors.server import Caller, GenServer
 from clusterkit.actors.turn import WAKE, current_turn
 from clusterkit.entities.activation import Activation
 from clusterkit.entities.durable import creation, outcome, reminders
-from clusterkit.entities.durable.answers.answers import Answers
-from clusterkit.entities.durable.answers.ticket import unwrap
-from clusterkit.entities.durable.gate import Gate
+from clusterkit.entities.durable.answers.call_attempt import unwrap
+from clusterkit.entities.durable.answers.deduplication_cache import DeduplicationCache
 from clusterkit.entities.durable.late_restart import restart_after_crash
 from clusterkit.entities.durable.mailbox import DurableMailbox
+from clusterkit.entities.durable.output_gate import OutputGate
 from clusterkit.entities.durable.outside_posts import store_beside_turn, store_post
 from clusterkit.entities.durable.posts.inbox import Inbox
-from clusterkit.entities.durable.sharing import constants_of
-from clusterkit.entities.durable.tasks.keeper import DurableTasks
-from clusterkit.entities.durable.tasks.parts import MARKS
+from clusterkit.entities.durable.shared_objects import constants_of
+from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
+from clusterkit.entities.durable.tasks.statements import TASK_RECORDS
 from clusterkit.entities.durable.turn import Turn
-from clusterkit.entities.stored_value import StoredValue
+from clusterkit.entities.saving.stored_value import StoredValue
 from clusterkit.errors import BadArguments, DecodeError, NewerState, NotSaved
 from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.runtime.process.dispatch import is_wanted
-from clusterkit.runtime.process.loop import INFO, STEP
+from clusterkit.runtime.process.loop import CALLBACK, INFO
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from clusterkit.actors.durable import DurableEntity, DurableKeeper
+    from clusterkit.actors.durable import DurableBackend, DurableEntity
     from clusterkit.actors.entity import Entity, Reminder
     from clusterkit.entities.activation import RowEdit
-    from clusterkit.entities.durable.answers.ticket import Ticket
+    from clusterkit.entities.durable.answers.call_attempt import CallAttempt
     from clusterkit.entities.durable.host import DurableHost
     from clusterkit.entities.durable.late_restart import LateRestart
     from clusterkit.entities.kind import Kind
@@ -88,18 +88,17 @@ class DurableActivation(Activation):
         "withheld",
     )
 
-    has_gate: ClassVar[bool] = True
     needs_dispatch: ClassVar[bool] = True
     self_call_advice: ClassVar[str] = ", or post to self.ref for a turn of its own"
 
-    answers: Answers
+    answers: DeduplicationCache
     kept: State
     mailbox: DurableMailbox
 
     def __init__(self, durables: DurableHost, kind: Kind, name: str) -> None:
         super().__init__(durables.host, kind, name)
         self.durables = durables
-        self.gate = Gate(self, 0)
+        self.gate = OutputGate(self, 0)
         self.inbox: Inbox | None = None
         self.late_restart: LateRestart | None = None
         self.mailbox = DurableMailbox(self.mailbox.mark, self.mailbox.byte_mark)
@@ -131,35 +130,39 @@ class DurableActivation(Activation):
         """Return whether a task was started, and its end is not committed."""
         if self.withheld is not None:
             return super().has_tasks()
-        return (tasks := self.tasks) is not None and tasks.has_marks()
+        return (tasks := self.tasks) is not None and tasks.has_records()
 
     # Start.
 
     async def _start(self) -> None:
         """Load the row, and run `init` as the first turn."""
         loaded = await self.durables.load(self.kind.name, self.key)
-        finder = self.durables.finders.get(self.kind.name)
-        if finder is not None and not loaded.rows[MARKS]:
-            finder.resumed(self.name)
-        self.gate = Gate(self, loaded.version, is_deleted=loaded.is_deleted)
+        recovery = self.durables.task_recoveries.get(self.kind.name)
+        if recovery is not None and not loaded.rows[TASK_RECORDS]:
+            recovery.resumed(self.name)
+        self.gate = OutputGate(self, loaded.version, is_deleted=loaded.is_deleted)
         self.kept = self.state_of(loaded.data)
         if self.runtime.copies:
             constants_of(self.kind.cls)
-        self.answers = Answers(self, loaded)
+        self.answers = DeduplicationCache(self, loaded)
         turn = self.begin()
         try:
-            if finder is not None and (marks := loaded.rows[MARKS]):
-                typed("DurableTasks", self.tasks_of(self.server)).resume(turn, marks)
+            if recovery is not None and (records := loaded.rows[TASK_RECORDS]):
+                typed("DurableTasks", self.tasks_of(self.server)).resume(turn, records)
             await run_method(self.server, self.server.init)
             await outcome.finish(turn)
         except BaseException:
             turn.drop_effects()
             if self.tasks is not None and self.runtime.ending is None:
-                self.tasks.hand_back()
+                self.tasks.request_recovery()
             raise
         finally:
             self._leave(turn)
-        if turn.has_changes and loaded.data is None and not loaded.rows.get(MARKS):
+        if (
+            turn.has_changes
+            and loaded.data is None
+            and not loaded.rows.get(TASK_RECORDS)
+        ):
             creation.withhold(self, turn)
         elif turn.has_effects:  # otherwise the load has confirmed it
             self.gate.add(turn)
@@ -184,30 +187,30 @@ class DurableActivation(Activation):
             self.runtime.inbound_calls.reply_now(origin, record, self.wake_for_posts())
             return
         try:
-            ticket = unwrap(record)
+            attempt = unwrap(record)
         except BadArguments as error:
             self.runtime.inbound_calls.fail(origin, record, error)
             origin.wake()
             return
-        if ticket is not None and ticket.head.is_post:
+        if attempt is not None and attempt.header.is_post:
             (self.mailbox.posts or {}).pop(id(record), None)
-            await store_post(self, record, origin, ticket)
+            await store_post(self, record, origin, attempt)
         else:
             turn = self.begin(record, origin)
             turn.is_call, turn.is_cast = is_call, not is_call
-            if ticket is None:
+            if attempt is None:
                 await outcome.run_turn(turn)
             else:
-                await self._run_once(turn, ticket)
+                await self._run_once(turn, attempt)
             self.end(turn)
         if self.gate.is_full:
             await self.wait_for_room()
 
-    async def _run_once(self, turn: Turn, ticket: Ticket) -> None:
+    async def _run_once(self, turn: Turn, attempt: CallAttempt) -> None:
         """Run an attempt of a call unless its answer is cached, and cache the answer."""
-        turn.message_id = partial(ticket.message_id, self.name)
-        await outcome.run_turn(turn, partial(self.answers.recall, turn, ticket))
-        self.answers.record(turn, ticket)
+        turn.message_id = partial(attempt.message_id, self.name)
+        await outcome.run_turn(turn, partial(self.answers.recall, turn, attempt))
+        self.answers.record(turn, attempt)
 
     def handle_call(self, event: str, args: list[Any], kwargs: dict[str, Any]) -> Any:
         """Answer the calls that every entity has, or pass a call to the entity."""
@@ -264,7 +267,7 @@ class DurableActivation(Activation):
         """
         gate = self.gate
         await gate.wait_for_ended()
-        gate.require_sound()
+        gate.raise_if_failed()
 
     def open_turn(self, entity: object, what: str) -> Turn:
         """Return the turn of the current task, for an instance that uses `what`.
@@ -452,7 +455,7 @@ class DurableActivation(Activation):
             await self.storing.wait()
         await self.gate.wait_until_empty()
         if tasks is not None:
-            tasks.hand_back()
+            tasks.request_recovery()
         return reason
 
     def _abort_turn(self) -> None:
@@ -492,7 +495,7 @@ class _EditTurn:
 
     async def run(self) -> tuple[int, int] | None:
         """Let the entity's task make the edit, and wait for it in the request's task."""
-        activation, callback = self._activation, [STEP, self._run_in_entity]
+        activation, callback = self._activation, [CALLBACK, self._run_in_entity]
         activation.mailbox.put_first(callback)
         try:
             await self._edit.wait_for(
@@ -557,4 +560,4 @@ class _GatedCaller(Caller):
 
 
 if TYPE_CHECKING:
-    _: type[DurableKeeper] = DurableActivation
+    _: type[DurableBackend] = DurableActivation

@@ -18,7 +18,7 @@ from clusterkit.errors import StoreDown, StoreError, StoreReadOnly
 from clusterkit.store.batch import BATCH, BATCH_BYTES, BatchLimit
 
 if TYPE_CHECKING:
-    from clusterkit.entities.durable.gate import Gate, Group
+    from clusterkit.entities.durable.output_gate import CommitGroup, OutputGate
     from clusterkit.entities.durable.tables import Tables
 
 
@@ -26,15 +26,15 @@ class _GateQueue:
     """The output gates that wait for a commit, or for a check, in order of arrival."""
 
     def __init__(self) -> None:
-        self.gates: dict[Gate, None] = {}
+        self.gates: dict[OutputGate, None] = {}
         self._idle = trio.lowlevel.ParkingLot()
 
-    def add(self, gate: Gate) -> None:
+    def add(self, gate: OutputGate) -> None:
         self.gates[gate] = None
         if self._idle:
             self._idle.unpark()
 
-    async def next_gates(self, most: int) -> list[Gate]:
+    async def next_gates(self, most: int) -> list[OutputGate]:
         """Wait for gates, and return those that fit into a batch; they stay queued."""
         while not self.gates:
             await self._idle.park()
@@ -52,7 +52,7 @@ class Committer:
     def __repr__(self) -> str:
         return f"<Committer {len(self._commits.gates)} + {len(self._checks.gates)}>"
 
-    def enlist(self, gate: Gate, waiting: Group) -> None:
+    def enlist(self, gate: OutputGate, waiting: CommitGroup) -> None:
         """Queue a gate that has waiting turns, and no commit or check under way."""
         if waiting.needs_commit:
             self._checks.gates.pop(gate, None)
@@ -60,7 +60,7 @@ class Committer:
         else:
             self._checks.add(gate)
 
-    def withdraw(self, gate: Gate) -> None:
+    def withdraw(self, gate: OutputGate) -> None:
         """Forget a gate that has failed."""
         self._commits.gates.pop(gate, None)
         self._checks.gates.pop(gate, None)
@@ -79,7 +79,7 @@ class Committer:
         while True:
             await self._check(await self._checks.next_gates(BATCH))
 
-    def _take_commits(self, gates: list[Gate]) -> dict[Gate, Commit]:
+    def _take_commits(self, gates: list[OutputGate]) -> dict[OutputGate, Commit]:
         batch, size = {}, 0
         for gate in gates:
             del self._commits.gates[gate]
@@ -92,7 +92,7 @@ class Committer:
                 break
         return batch
 
-    async def _commit(self, batch: dict[Gate, Commit]) -> None:
+    async def _commit(self, batch: dict[OutputGate, Commit]) -> None:
         results: list[int | StoreError]
         try:
             results = await self._tables.commit(list(batch.values()))
@@ -108,7 +108,7 @@ class Committer:
                 versions.note_stored(commit.kind, commit.key, commit.value)
             gate.settle(result)
 
-    async def _check(self, gates: list[Gate]) -> None:
+    async def _check(self, gates: list[OutputGate]) -> None:
         for gate in gates:
             del self._checks.gates[gate]
             gate.seal()
@@ -125,6 +125,6 @@ class Committer:
                 gate.fail_as_stale()
 
 
-def _row_of(gate: Gate) -> tuple[str, str, int]:
+def _row_of(gate: OutputGate) -> tuple[str, str, int]:
     activation = gate.activation
     return activation.kind.name, activation.key, gate.version

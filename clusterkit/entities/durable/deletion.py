@@ -12,8 +12,8 @@ import logging
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from clusterkit.entities.durable.posts.parts import CLEARED, SET_ASIDE_POSTS
 from clusterkit.entities.durable.posts.post import event_of
+from clusterkit.entities.durable.posts.statements import CLEARED, SET_ASIDE_POSTS
 from clusterkit.errors import StoreError
 from clusterkit.logs import log
 

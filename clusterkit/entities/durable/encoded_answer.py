@@ -15,16 +15,16 @@ from clusterkit.errors import EncodeError, MessageTooLarge, RemoteFault
 from clusterkit.runtime.faults import fault_forms, from_fault
 from clusterkit.runtime.local_peer import LocalPeer
 from clusterkit.wire import messages as m
-from clusterkit.wire.renames import Renames
-from clusterkit.wire.stored_values import decode_stored
-from clusterkit.wire.stream_values import decode_value
+from clusterkit.wire.state.rename_detector import RenameDetector
 from clusterkit.wire.turn import Answered
-from clusterkit.wire.undecodable import UNDECODABLE
 from clusterkit.wire.validation import Undecodable
+from clusterkit.wire.values.stored_values import decode_stored
+from clusterkit.wire.values.stream_values import decode_value
+from clusterkit.wire.values.undecodable import UNDECODABLE
 
 if TYPE_CHECKING:
     from clusterkit.runtime.runtime import Runtime
-    from clusterkit.wire.state.form import Retired
+    from clusterkit.wire.state.schema import Retired
 
 _NUMBER_BYTES: Final = 8
 """Most bytes by which an answer grows when the real call number replaces the 0."""
@@ -65,7 +65,7 @@ def unless_renamed(
     runtime: Runtime, origin: Any, answer: bytes, retired: Retired
 ) -> bytes:
     """Return a stored answer, or an error if a renamed field would lose its value."""
-    renames = Renames(retired)
+    renames = RenameDetector(retired)
     decode_stored(runtime.kernel.codec, answer, renames)
     if not renames.found:
         return answer

@@ -20,12 +20,12 @@ import trio
 from clusterkit.actors.durable import state_codec
 from clusterkit.entities.durable.versions import INTERVAL
 from clusterkit.errors import StoreError
-from clusterkit.wire.renames import annotations_of, classes_in
+from clusterkit.wire.state.rename_detector import annotations_of, classes_in
 
 if TYPE_CHECKING:
     from clusterkit.entities.host import EntityHost
     from clusterkit.store.engine import Transaction
-    from clusterkit.wire.state.form import Retired
+    from clusterkit.wire.state.schema import Retired
 
 _READ: Final = "select value from ck_state where kind = '_fields' and key = :kind"
 _WRITE: Final = """

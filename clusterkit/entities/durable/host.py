@@ -12,13 +12,13 @@ from clusterkit.entities.durable.activation import DurableActivation
 from clusterkit.entities.durable.committer import Committer
 from clusterkit.entities.durable.field_history import FieldHistory
 from clusterkit.entities.durable.indexes import Indexes
-from clusterkit.entities.durable.posts.office import PostOffice
+from clusterkit.entities.durable.posts.post_poller import PostPoller
 from clusterkit.entities.durable.posts.sending import post_in_turn
 from clusterkit.entities.durable.tables import Tables
-from clusterkit.entities.durable.tasks.finder import Finder
-from clusterkit.entities.durable.tasks.refund import refund_attempts
+from clusterkit.entities.durable.tasks.attempt_release import release_attempts
+from clusterkit.entities.durable.tasks.task_recovery import TaskRecovery
 from clusterkit.entities.durable.versions import Versions
-from clusterkit.entities.revalidation import BATCH, are_current, revalidate
+from clusterkit.entities.saving.revalidation import BATCH, are_current, revalidate
 from clusterkit.errors import StoreDown
 
 if TYPE_CHECKING:
@@ -37,23 +37,23 @@ class DurableHost:
         committer: Confirms the turns of its entities.
         indexes: Builds their indexes, and reads by them.
         posts: Polls the store for their posts.
-        finders: Resume interrupted durable tasks; one for each kind that has such tasks.
+        task_recoveries: Resume interrupted durable tasks; one for each kind that has such tasks.
     """
 
     def __init__(self, host: EntityHost) -> None:
         self.host = host
-        self.finders = {
-            name: Finder(self, kind)
+        self.task_recoveries = {
+            name: TaskRecovery(self, kind)
             for name, kind in host.kinds.items()
             if kind.is_durable
             and any(spec.durable for spec in kind.cls._clusterkit_tasks.values())  # noqa: SLF001
         }
-        self.tables = Tables(host.store, has_tasks=bool(self.finders))
+        self.tables = Tables(host.store, has_tasks=bool(self.task_recoveries))
         self.versions = Versions(host)
         self.history = FieldHistory(host)
         self.committer = Committer(self.tables)
         self.indexes = Indexes(host.store.database(), host.kinds)
-        self.posts = PostOffice(host, self.tables)
+        self.posts = PostPoller(host, self.tables)
         host.runtime.durable.post_in_turn = post_in_turn
 
     def __repr__(self) -> str:
@@ -77,15 +77,15 @@ class DurableHost:
         runtime.spawn(self.posts.run)
         runtime.spawn(self.versions.run)
         runtime.spawn(self.history.run)
-        for finder in self.finders.values():
-            runtime.spawn(finder.run)
+        for recovery in self.task_recoveries.values():
+            runtime.spawn(recovery.run)
         for kind in self.host.kinds.values():
             if kind.is_durable:
                 runtime.spawn(revalidate, self.host, kind, end_stale)
 
-    async def refund_attempts(self) -> None:
+    async def release_attempts(self) -> None:
         """Let the shutdown of this host use up no attempt of the tasks that run now."""
-        await refund_attempts(self.host)
+        await release_attempts(self.host)
 
     def activation(self, kind: Kind, name: str) -> DurableActivation:
         """Return a new activation."""
@@ -108,7 +108,7 @@ async def end_stale(host: EntityHost, kind: Kind) -> None:
     """End the running entities of a kind whose row another node has changed.
 
     A turn would find that out only with its commit, and a task only with its next turn.
-    `entities.revalidation` decides when to compare the revisions.
+    `entities.saving.revalidation` decides when to compare the revisions.
     """
     active = list(kind.activations.values())
     for start in range(0, len(active), BATCH):

@@ -14,7 +14,7 @@ import trio
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.activation import DurableActivation
-    from clusterkit.entities.durable.tasks.keeper import DurableTasks
+    from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
 
 LONGEST_WAIT: Final = 600.0
 """Seconds for which a restart waits for a task, unless the task's `grace` is longer."""
@@ -52,7 +52,7 @@ class LateRestart:
                 await finished.wait()
         activation = self._tasks.activation
         if activation.tasks is self._tasks and activation.state == "running":
-            activation.queue_step(partial(self._restart, activation))
+            activation.queue_callback(partial(self._restart, activation))
 
     async def _restart(self, activation: DurableActivation) -> None:
         await activation.gate.wait_until_empty()  # a task begins after its commit

@@ -9,14 +9,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from clusterkit.entities.durable.answers.ticket import head_of
+from clusterkit.entities.durable.answers.call_attempt import header_of
 from clusterkit.runtime.process.mailbox import Mailbox
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.runtime.process.mailbox import Item
-    from clusterkit.wire.turn import Head
+    from clusterkit.wire.turn import CallHeader
 
 
 class DurableMailbox(Mailbox):
@@ -40,16 +40,16 @@ class DurableMailbox(Mailbox):
         if not self.queue:
             self.posts = self._repeats = None
         super().put(item)
-        if (head := head_of(item[0])) is None:
+        if (header := header_of(item[0])) is None:
             return
-        if head.is_post:
+        if header.is_post:
             self.posts = self.posts or {}
             self.posts[id(item[0])] = item
             if self.on_post is not None:
                 self.on_post()
-        elif head.is_repeat:
+        elif header.is_repeat:
             self._repeats = self._repeats or set()
-            self._repeats.add((head.caller, head.number))
+            self._repeats.add((header.caller, header.number))
 
     def take_post(self) -> Item | None:
         """Remove and return the oldest post from outside; None if none is queued."""
@@ -62,9 +62,9 @@ class DurableMailbox(Mailbox):
                     return item
         return None
 
-    def forget_repeat(self, head: Head) -> bool:
+    def forget_repeat(self, header: CallHeader) -> bool:
         """Return whether a repeat of a call has arrived, and drop the note of it."""
-        if self._repeats is None or (head.caller, head.number) not in self._repeats:
+        if self._repeats is None or (header.caller, header.number) not in self._repeats:
             return False
-        self._repeats.remove((head.caller, head.number))
+        self._repeats.remove((header.caller, header.number))
         return True

@@ -16,7 +16,7 @@ from clusterkit.actors.handlers import LATER
 from clusterkit.actors.runner import call_method
 from clusterkit.entities.durable.deletion import finish_deletion
 from clusterkit.entities.durable.encoded_answer import encode_error, encode_value
-from clusterkit.entities.durable.sharing import has_alias, refuse_shared
+from clusterkit.entities.durable.shared_objects import has_alias, refuse_shared
 from clusterkit.errors import CallError, EncodeError, MessageTooLarge
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.faults import is_an_answer, ungrouped

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from clusterkit.actors.turn import current_turn
-from clusterkit.entities.durable.answers.ticket import unwrap
+from clusterkit.entities.durable.answers.call_attempt import unwrap
 from clusterkit.entities.durable.outcome import Refusal, answer_with
 from clusterkit.entities.durable.posts.sending import accept_post
 from clusterkit.entities.durable.turn import Turn
@@ -25,23 +25,23 @@ from clusterkit.runtime.process.dispatch import is_wanted
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.activation import DurableActivation
-    from clusterkit.entities.durable.answers.ticket import Ticket
+    from clusterkit.entities.durable.answers.call_attempt import CallAttempt
     from clusterkit.wire.messages import Record
 
 
 async def store_post(
-    activation: DurableActivation, record: Record, origin: object, ticket: Ticket
+    activation: DurableActivation, record: Record, origin: object, attempt: CallAttempt
 ) -> None:
     """Add a turn to the output gate that stores a post, or that answers with an error.
 
     Middleware does not see this turn, but only the later delivery of the post.
     """
-    answers, gate, event = activation.answers, activation.gate, ticket.head.event
+    answers, gate, event = activation.answers, activation.gate, attempt.header.event
     turn = Turn(activation, record, origin)
     turn.is_call = turn.is_outside_post = turn.has_ended = True
     handler = activation.server._clusterkit_handlers.get(event)  # noqa: SLF001
     try:
-        if not await answers.recall(turn, ticket, handler):
+        if not await answers.recall(turn, attempt, handler):
             accept_post(turn, record, origin)
     except Exception as raised:  # noqa: BLE001 - no handler has run, so the entity is sound
         if not isinstance(raised, (Refusal, CallError)):
@@ -49,7 +49,7 @@ async def store_post(
         turn.error = raised.error if isinstance(raised, Refusal) else raised
         turn.drop_effects()
         answer_with(turn, turn.error)
-    answers.record(turn, ticket)
+    answers.record(turn, attempt)
     turn.error = None
     gate.add(turn)
 
@@ -75,9 +75,9 @@ async def _store_queued(activation: DurableActivation, done: trio.Event) -> None
             activation.handled += 1
             activation.release_senders()
             if is_wanted(activation, record, origin, deadline):
-                ticket = unwrap(record)
-                assert ticket is not None  # noqa: S101 - the mailbox has read its header
-                await store_post(activation, record, origin, ticket)
+                attempt = unwrap(record)
+                assert attempt is not None  # noqa: S101 - the mailbox has read its header
+                await store_post(activation, record, origin, attempt)
     finally:
         activation.storing = None
         done.set()

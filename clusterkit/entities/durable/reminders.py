@@ -11,7 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from clusterkit.actors.runner import run_method
-from clusterkit.entities.durable.answers.ticket import message_id
+from clusterkit.entities.durable.answers.call_attempt import message_id
 from clusterkit.entities.reminders.arguments import checked_name, checked_timing
 from clusterkit.entities.reminders.reminders import listed, name_in
 from clusterkit.entities.reminders.rows import rows_of
@@ -22,8 +22,8 @@ from clusterkit.entities.reminders.schedule import (
     replaced,
 )
 from clusterkit.errors import ConfigError, NoSuchHandler, StoreError
-from clusterkit.store.parts import Part, matching_ctids
 from clusterkit.store.schema import CRON, NEXT, SEPARATOR, extra_range
+from clusterkit.store.statements import CommitStatement, matching_ctids
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -45,7 +45,7 @@ select 1 from (select kind, key from won order by kind, key) saved, lateral (
   select 1 from ck_reminder where kind = saved.kind and key = saved.key
   order by name for update) kept"""
 
-REMINDED: Final = Part(
+REMINDED: Final = CommitStatement(
     "reminded",
     {"row_kind": str, "row_key": str, "name": str}
     | {"due": int, "every": int, "stamp": int, "retry": int},
@@ -66,7 +66,7 @@ and (given.which = {_ALL} or (given.which = {_NAMED} and found.name = given.name
 and (found.kind, found.key, found.name) not in
   (select row_kind, low, name from given spared where which = {_SPARED})"""  # noqa: S608
 
-CANCELLED: Final = Part(
+CANCELLED: Final = CommitStatement(
     "cancelled",
     {"which": int, "row_kind": str, "low": str, "high": str, "name": str},
     f"delete from ck_reminder where {matching_ctids('ck_reminder', _IS_CANCELLED)}",  # noqa: S608
@@ -84,7 +84,7 @@ def reminder_rows(
     changes: Mapping[str, Sequence[ReminderRow]],
     *,
     cleared: bool = False,
-) -> dict[Part, list[Row]]:
+) -> dict[CommitStatement, list[Row]]:
     """Return the rows of each statement by which a commit changes an entity's reminders.
 
     Args:
@@ -136,7 +136,9 @@ class ReminderChanges:
 class _ReminderRows:
     """The `RowSource` for reminders. It has no state, so all entities share one."""
 
-    def take_rows(self, turns: Sequence[Turn]) -> Mapping[Part, Sequence[Row]]:
+    def take_rows(
+        self, turns: Sequence[Turn]
+    ) -> Mapping[CommitStatement, Sequence[Row]]:
         changes, last = ReminderChanges(), turns[-1]
         for turn in turns:
             if turn.reminders is not None:

@@ -60,7 +60,7 @@ class Starter:
             self._queue[name] = None
             self._start_next()
 
-    def keep_rests(self, names: Iterable[str]) -> None:
+    def keep_backoffs(self, names: Iterable[str]) -> None:
         """Forget the failures of all entities but these."""
         self._backoffs = {n: self._backoffs[n] for n in names if n in self._backoffs}
 

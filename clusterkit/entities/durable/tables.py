@@ -1,7 +1,7 @@
 """`Tables`: the requests by which a host loads, commits and checks durable entities.
 
 Each request serves a batch of entities. The SQL that creates the tables is in
-`store.schema`, and `answers.pruning` deletes expired answers.
+`store.schema`, and `answers.expiry` deletes expired answers.
 """
 
 from __future__ import annotations
@@ -11,16 +11,16 @@ from functools import partial
 from struct import unpack
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
-from clusterkit.entities.durable.answers.pruning import prune_regularly
-from clusterkit.entities.durable.parts import CALLERS, KEYS, PAGES
-from clusterkit.entities.durable.tasks.parts import MARKS
+from clusterkit.entities.durable.answers.expiry import prune_regularly
+from clusterkit.entities.durable.answers.statements import CALLERS, KEYS, PAGES
+from clusterkit.entities.durable.tasks.statements import TASK_RECORDS
 from clusterkit.store.batch import BatchQueue
 from clusterkit.store.compare_and_set import Save, holds, stamp_for
 from clusterkit.store.engine import OneStatement
-from clusterkit.store.parts import to_json
 from clusterkit.store.rows import MAX_KIND, check_text
 from clusterkit.store.schema import DURABLE, TASKS, Addition, add_view, prepare_addition
 from clusterkit.store.snapshots import read_snapshots, read_subquery, read_versions
+from clusterkit.store.statements import to_json
 from clusterkit.store.store_clock import StoreClock
 
 if TYPE_CHECKING:
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
     from clusterkit.errors import StoreError
     from clusterkit.store.engine import Row, Transaction
-    from clusterkit.store.parts import Branch, Part
+    from clusterkit.store.statements import CommitStatement, LoadSubquery
     from clusterkit.store.store import Store
 
 PRUNE_INTERVAL: Final = 300.0
@@ -74,7 +74,7 @@ class Commit(NamedTuple):
     key: str
     version: int
     value: bytes | Literal[_Keep.KEEP] | None
-    rows: Mapping[Part, Sequence[Row]] | None = None
+    rows: Mapping[CommitStatement, Sequence[Row]] | None = None
 
     @property
     def size(self) -> int:
@@ -98,7 +98,7 @@ class Loaded(NamedTuple):
 
     version: int
     data: bytes | None
-    rows: dict[Branch, list[Row]]
+    rows: dict[LoadSubquery, list[Row]]
     now: int
     is_deleted: bool = False
 
@@ -113,10 +113,10 @@ class Tables:
         self.database = database = store.database()
         self._rows = store.rows()
         self._additions = (DURABLE, TASKS) if has_tasks else (DURABLE,)
-        self._subqueries = (*_SUBQUERIES, MARKS) if has_tasks else _SUBQUERIES
+        self._subqueries = (*_SUBQUERIES, TASK_RECORDS) if has_tasks else _SUBQUERIES
         self._loads = BatchQueue(database, self._load_batch)
         self._look_ups = BatchQueue(database, self._look_up_batch)
-        self._reads: dict[Branch, BatchQueue[tuple[str, str], list[Row]]] = {}
+        self._reads: dict[LoadSubquery, BatchQueue[tuple[str, str], list[Row]]] = {}
         self._clock = StoreClock()
         self._is_prepared = False
         database.add_clock_user(self._clock)
@@ -153,7 +153,7 @@ class Tables:
         names = check_text(kind, "kind", MAX_KIND), check_text(key, "key")
         return await self._loads.submit(names)
 
-    async def read(self, subquery: Branch, kind: str, key: str) -> list[Row]:
+    async def read(self, subquery: LoadSubquery, kind: str, key: str) -> list[Row]:
         """Return the rows of an entity for a subquery that is not part of its load.
 
         Raises:
@@ -221,7 +221,7 @@ class Tables:
         ]
 
     async def _read_batch(
-        self, subquery: Branch, keys: list[tuple[str, str]]
+        self, subquery: LoadSubquery, keys: list[tuple[str, str]]
     ) -> list[list[Row]]:
         work = OneStatement(read_subquery, keys, subquery)
         return (await self.database.request(work, "read"))[0]

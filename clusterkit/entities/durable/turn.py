@@ -16,14 +16,16 @@ if TYPE_CHECKING:
     from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.errors import NotSaved
     from clusterkit.store.engine import Row
-    from clusterkit.store.parts import Part
+    from clusterkit.store.statements import CommitStatement
     from clusterkit.wire.messages import Record
 
 
-class Source(Protocol):
+class RowSource(Protocol):
     """Makes rows when a commit begins, once for all of its turns; see `add_source`."""
 
-    def take_rows(self, turns: Sequence[Turn]) -> Mapping[Part, Sequence[Row]]:
+    def take_rows(
+        self, turns: Sequence[Turn]
+    ) -> Mapping[CommitStatement, Sequence[Row]]:
         """Return the rows for a commit of these turns. No ended turn is left out."""
 
 
@@ -100,8 +102,8 @@ class Turn:
         self.crash: str | None = None
         self.value: bytes | None = None
         self.deleted: bytes | None = None
-        self.rows: list[tuple[Part, Row]] = []
-        self.sources: tuple[Source, ...] = ()
+        self.rows: list[tuple[CommitStatement, Row]] = []
+        self.sources: tuple[RowSource, ...] = ()
         self.size = 0
         self.reminders: Any = None
         self._message_id: str | Callable[[], str] | None = None
@@ -145,9 +147,9 @@ class Turn:
         gate = self.activation.gate
         return not self.has_ended and (gate.holds_changes or gate.failure is not None)
 
-    def require_sound(self) -> None:
+    def raise_if_failed(self) -> None:
         """Raise `NotSaved` if an earlier turn has failed."""
-        self.activation.gate.require_sound()
+        self.activation.gate.raise_if_failed()
 
     async def wait_for_earlier(self) -> None:
         """Wait until the earlier changes are committed or have failed."""
@@ -167,12 +169,12 @@ class Turn:
                 "the entity"
             )
 
-    def add(self, statement: Part, row: Row) -> None:
+    def add(self, statement: CommitStatement, row: Row) -> None:
         """Let the commit run a statement for a row."""
         self.rows.append((statement, row))
         self.size += statement.size((row,))
 
-    def add_source(self, source: Source) -> None:
+    def add_source(self, source: RowSource) -> None:
         """Ask a source for rows when the commit begins; once for all its turns."""
         if source not in self.sources:
             self.sources += (source,)

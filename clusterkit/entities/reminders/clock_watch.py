@@ -52,7 +52,7 @@ class ClockWatch:
         self,
         database: Database,
         kind: str,
-        change_all: Callable[[list[sql.Request]], Awaitable[object]],
+        change_all: Callable[[list[sql.ChangeRequest]], Awaitable[object]],
     ) -> None:
         self._database = database
         self._kind = kind
@@ -98,7 +98,7 @@ class ClockWatch:
             if not ids:
                 continue
             change = partial(corrected, latest)
-            await self._change_all([sql.Request(id_, change) for id_ in ids])
+            await self._change_all([sql.ChangeRequest(id_, change) for id_ in ids])
             log(
                 logger,
                 logging.WARNING,

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from clusterkit.entities.host import EntityHost
     from clusterkit.entities.reminders.schedule import Schedule
     from clusterkit.entities.reminders.table import ReminderTable
-    from clusterkit.entities.stored_value import StoredValue
+    from clusterkit.entities.saving.stored_value import StoredValue
 
 logger = logging.getLogger("clusterkit.entities")
 
@@ -132,10 +132,10 @@ class Reminders:
         database = self._host.store.database()
         return await database.read_in_background(partial(next_claims, kinds))
 
-    def refund_tries(self) -> None:
+    def release_tries(self) -> None:
         """Start to release the running tries, so that the shutdown counts no failure."""
         for scheduler in self._schedulers:
-            self._host.runtime.spawn(scheduler.refund_tries)
+            self._host.runtime.spawn(scheduler.release_tries)
 
     async def set(
         self,

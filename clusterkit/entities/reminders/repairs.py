@@ -29,7 +29,7 @@ delete from ck_reminder where kind = :kind
 and (key, name) >= (:first_key, :first_name) and (key, name) <= (:key, :name)"""
 
 
-class Selection(NamedTuple):
+class ReminderFilter(NamedTuple):
     """A filter for reminders.
 
     Attributes:
@@ -43,7 +43,7 @@ class Selection(NamedTuple):
     only_failed: bool = False
 
 
-class Place(NamedTuple):
+class FullName(NamedTuple):
     """The full name of a reminder, by which pages are ordered."""
 
     kind: str
@@ -60,20 +60,20 @@ class ReminderPage(NamedTuple):
         now: The store's time.
     """
 
-    reminders: dict[Place, Schedule]
-    last: Place | None
+    reminders: dict[FullName, Schedule]
+    last: FullName | None
     now: int
 
 
 def select(
-    which: Selection, last: Place, limit: int, transaction: Transaction
+    which: ReminderFilter, last: FullName, limit: int, transaction: Transaction
 ) -> ReminderPage:
     """Return up to `limit` reminders that follow `last`."""
-    places: list[Place] = []
+    places: list[FullName] = []
     for kind in _kinds(which, last.kind, transaction):
-        start = last if kind == last.kind else Place(kind, "", "")
+        start = last if kind == last.kind else FullName(kind, "", "")
         ids = ids_after(which, start, limit + 1 - len(places), transaction)
-        places += (Place(kind, *each) for each in ids)
+        places += (FullName(kind, *each) for each in ids)
         if places[limit:]:
             break
     found = {}
@@ -81,7 +81,7 @@ def select(
         ids = [place[1:] for place in places[:limit] if place.kind == kind]
         for each, stored in of_ids(kind, ids, transaction).items():
             if stored is not None and (stored.failures or not which.only_failed):
-                found[Place(kind, *each)] = stored
+                found[FullName(kind, *each)] = stored
     now = int(transaction.execute("select {wall}")[0][0])
     return ReminderPage(found, places[limit - 1] if places[limit:] else None, now)
 
@@ -94,14 +94,16 @@ def row_kinds(kind: str) -> tuple[str, ...]:
     return kind, kind + CRON, kind + NEXT
 
 
-def drop(first: Id, last: Place, transaction: Transaction) -> None:
+def drop(first: Id, last: FullName, transaction: Transaction) -> None:
     """Delete the rows of one of the `row_kinds`, from `first` to `last`."""
     transaction.execute_by_index(
         _DROP, first_key=first[0], first_name=first[1], **last._asdict()
     )
 
 
-def _kinds(which: Selection, first: str, transaction: Transaction) -> Iterator[str]:
+def _kinds(
+    which: ReminderFilter, first: str, transaction: Transaction
+) -> Iterator[str]:
     """Yield the selected kinds from `first` on. Each takes one index lookup."""
     if which.kind is not None:
         if which.kind >= first:
@@ -115,7 +117,7 @@ def _kinds(which: Selection, first: str, transaction: Transaction) -> Iterator[s
 
 
 def ids_after(
-    which: Selection, last: Place, limit: int, transaction: Transaction
+    which: ReminderFilter, last: FullName, limit: int, transaction: Transaction
 ) -> list[Id]:
     """Return key and name of up to `limit` selected rows that follow `last` in its kind."""
     kind, (key, name) = last.kind, max(last[1:], (which.key or "", ""))

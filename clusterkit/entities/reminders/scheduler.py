@@ -27,14 +27,14 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 import trio
 
 from clusterkit.actors.entity import REMIND
-from clusterkit.entities.contention import LOSSES, Contention
+from clusterkit.entities.contention import UNCOUNTED_ERRORS, Contention
 from clusterkit.entities.reminders.schedule import (
     LEASE,
     SECOND,
     postponed,
     renewed,
 )
-from clusterkit.entities.reminders.sql import Request, next_claims
+from clusterkit.entities.reminders.sql import ChangeRequest, next_claims
 from clusterkit.entities.reminders.table import ReminderTable
 from clusterkit.entities.retry_pause import retry_pause
 from clusterkit.errors import (
@@ -313,7 +313,7 @@ class Scheduler:
     ) -> tuple[Schedule, Change | None]:
         """Count and deliver; return the schedule during the try, and what to record."""
         claimed, entity = names[name], f"{self._kind}/{key}"
-        if not self._is_host() or self._contention.left(entity):
+        if not self._is_host() or self._contention.seconds_left(entity):
             return claimed, self._released(entity, claimed, claimed)
         if not claimed.is_suspect:
             return claimed, await self._deliver(entity, name, claimed, claimed)
@@ -333,9 +333,9 @@ class Scheduler:
         finally:
             del self._releases[release]
 
-    async def refund_tries(self) -> None:
+    async def release_tries(self) -> None:
         """Release the running tries, so that the shutdown of this host counts no failure."""
-        changes = [Request(at, change) for change, at in self._releases.items()]
+        changes = [ChangeRequest(at, change) for change, at in self._releases.items()]
         if changes:
             with suppress(StoreError):  # then each has one longer pause
                 await self.table.change_all(changes)
@@ -382,7 +382,7 @@ class Scheduler:
 
         Other hosts may claim the reminder while this one backs off.
         """
-        pause = min(self._contention.left(entity), LEASE / 3)
+        pause = min(self._contention.seconds_left(entity), LEASE / 3)
         return partial(postponed, tried, claimed.failures, pause)
 
     def _adapt(self, claimed: Schedule, *, has_failed: bool) -> None:
@@ -413,7 +413,7 @@ class Scheduler:
         while True:
             await trio.sleep(LEASE / 3)
             changes = [
-                Request((key, name), partial(renewed, claimed))
+                ChangeRequest((key, name), partial(renewed, claimed))
                 for (key, _), names in self._claimed.items()
                 for name, claimed in names.items()
             ]
@@ -436,4 +436,4 @@ def is_loss(error: ClusterError) -> bool:
     The error of a load or a save reaches the caller only as its class and text.
     """
     words = describe(error).split()
-    return any(f"{cls.__name__}:" in words for cls in (*LOSSES, NewerState))
+    return any(f"{cls.__name__}:" in words for cls in (*UNCOUNTED_ERRORS, NewerState))

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 from clusterkit.entities.reminders.rows import COUNTS, Row, rows_of, schedule_of
 from clusterkit.entities.reminders.schedule import SECOND
 from clusterkit.entities.retry_pause import LONGEST_PAUSE
-from clusterkit.entities.revalidation import read_versions
+from clusterkit.entities.saving.revalidation import read_versions
 from clusterkit.store.schema import CRON, NEXT, SEPARATOR
 
 if TYPE_CHECKING:
@@ -57,7 +57,7 @@ select * from (
 ) marked where is_ahead or is_last"""
 
 
-class Request(NamedTuple):
+class ChangeRequest(NamedTuple):
     """A change of one reminder.
 
     Attributes:
@@ -72,7 +72,7 @@ class Request(NamedTuple):
 
 
 class ChangeResult(NamedTuple):
-    """The answer to a `Request`.
+    """The answer to a `ChangeRequest`.
 
     Attributes:
         stored: The schedule after all changes of the transaction.
@@ -165,7 +165,7 @@ def ahead(
 
 
 def change_all(
-    kind: str, requests: Sequence[Request], transaction: Transaction
+    kind: str, requests: Sequence[ChangeRequest], transaction: Transaction
 ) -> list[ChangeResult]:
     """Apply changes in order, and remove the orphaned rows of these reminders."""
     ids = sorted({request.id for request in requests})

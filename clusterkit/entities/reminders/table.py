@@ -62,10 +62,12 @@ class ReminderTable:
     async def change(
         self, id: Id, change: sql.Change, version: int | None = None
     ) -> sql.ChangeResult:
-        """Apply a change in the next batch; see `sql.Request`."""
-        return await self._changes.submit(sql.Request(id, change, version))
+        """Apply a change in the next batch; see `sql.ChangeRequest`."""
+        return await self._changes.submit(sql.ChangeRequest(id, change, version))
 
-    async def change_all(self, requests: list[sql.Request]) -> list[sql.ChangeResult]:
+    async def change_all(
+        self, requests: list[sql.ChangeRequest]
+    ) -> list[sql.ChangeResult]:
         """Apply changes in one transaction."""
         work = partial(sql.change_all, self._kind, requests)
         results = await self._database.transact(work)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.cluster.reserved_names import NODE
 from clusterkit.errors import ConfigError, NodeDown
-from clusterkit.locks.job_repairs import change_job, list_jobs, show_job
+from clusterkit.locks.jobs.repairs import change_job, list_jobs, show_job
 from clusterkit.logs import log
 from clusterkit.node.commands.paging import cursor, cursor_in, limit_in, prefix_in
 from clusterkit.node.lock_and_job_methods import locks_of

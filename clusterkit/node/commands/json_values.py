@@ -20,8 +20,8 @@ from uuid import UUID
 from clusterkit.actors.ref import ActorRef
 from clusterkit.core import HashRing
 from clusterkit.errors import EncodeError
-from clusterkit.wire import arrays
-from clusterkit.wire.registration import record_parts
+from clusterkit.wire.values import arrays
+from clusterkit.wire.values.registration import record_parts
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -7,8 +7,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.entities.durable.posts import repairs
-from clusterkit.entities.durable.posts.office import send_wake_ups
 from clusterkit.entities.durable.posts.post import SET_ASIDE
+from clusterkit.entities.durable.posts.post_poller import send_wake_ups
 from clusterkit.errors import ConfigError
 from clusterkit.logs import log
 from clusterkit.node.commands.paging import entities_in, limit_in, number_in
@@ -81,7 +81,7 @@ def _refusal(action: str, number: int, *, is_retrying: bool) -> str:
     return f"{cause}; only a post that {rule}, and `posts --failed` lists them"
 
 
-def _selection(action: str, values: Mapping[str, Any]) -> repairs.Selection:
+def _selection(action: str, values: Mapping[str, Any]) -> repairs.PostFilter:
     kind, key = entities_in(values, "to")
     number = number_in(values, "id", 1, _MAX_ID)
     least_due = int(action == "retry" or values.get("failed") is True)
@@ -90,7 +90,7 @@ def _selection(action: str, values: Mapping[str, Any]) -> repairs.Selection:
     if action != "list" and not (kind or number or values.get("all") is True):
         raise ConfigError(f"say which posts to {action}: --id, --to or --all")
     after = number_in(values, "after", 0, _MAX_ID)
-    return repairs.Selection(kind, key, number, after, least_due)
+    return repairs.PostFilter(kind, key, number, after, least_due)
 
 
 async def _change(

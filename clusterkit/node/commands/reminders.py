@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.entities.reminders import repairs
-from clusterkit.entities.reminders.repairs import Place, Selection
+from clusterkit.entities.reminders.repairs import FullName, ReminderFilter
 from clusterkit.entities.reminders.schedule import SECOND
 from clusterkit.errors import (
     CallError,
@@ -69,7 +69,7 @@ class RemindersCommand:
         self._values = values
         self._action = values.get("action") or "list"
         kind, key = entities_in(values, "of")
-        self._which = Selection(kind, key, values.get("failed") is True)
+        self._which = ReminderFilter(kind, key, values.get("failed") is True)
         self._dropped = 0
 
     async def run(self) -> dict[str, Any]:
@@ -89,7 +89,7 @@ class RemindersCommand:
         return {"action": self._action, **result}
 
     async def _list(self) -> dict[str, Any]:
-        start, limit = Place(*cursor_in(self._values, 3)), limit_in(self._values)
+        start, limit = FullName(*cursor_in(self._values, 3)), limit_in(self._values)
         work = partial(repairs.select, self._which, start, limit)
         found, last, now = await self._database.read_in_background(work)
         keys: dict[str, set[str]] = {}
@@ -101,7 +101,7 @@ class RemindersCommand:
             if answer.value is None:
                 errors, keys[kind] = [_cause(answer.error)], set()
                 if last is not None and last.kind == kind:
-                    last = Place(f"{kind} ", "", "")  # before all later kinds
+                    last = FullName(f"{kind} ", "", "")  # before all later kinds
             else:
                 errors = list(dict.fromkeys(answer.value.values()))
                 keys[kind].difference_update(answer.value)
@@ -136,19 +136,19 @@ class RemindersCommand:
         """Drop the selected reminders; return whether none is left."""
         await self._require_gone(kind)
         for row_kind in repairs.row_kinds(kind):
-            last = Place(row_kind, "", "")
+            last = FullName(row_kind, "", "")
             while step := await self._next_step(last):
                 if row_kind == kind:
                     await self._require_admission(kind, {key for key, _ in step})
                 _require_no_host(kind, self._directory.possible_holders(kind))
-                last = Place(row_kind, *step[-1])
+                last = FullName(row_kind, *step[-1])
                 await self._database.transact(partial(repairs.drop, step[0], last))
                 self._dropped += len(step) if row_kind == kind else 0
                 if len(step) == STEP and trio.current_time() > deadline:
                     return False
         return True
 
-    async def _next_step(self, last: Place) -> list[tuple[str, str]]:
+    async def _next_step(self, last: FullName) -> list[tuple[str, str]]:
         work = partial(repairs.ids_after, self._which, last, STEP)
         return await self._database.read_in_background(work)
 
@@ -209,7 +209,9 @@ def _cause(error: ClusterError | None) -> str:
     )
 
 
-def _shown(place: Place, kept: Schedule, now: int, *, has_host: bool) -> dict[str, Any]:
+def _shown(
+    place: FullName, kept: Schedule, now: int, *, has_host: bool
+) -> dict[str, Any]:
     zone, _, cron = kept.cron.partition(" ")
     state = "retrying" if kept.failures else "due" if kept.due <= now else "waiting"
     return {

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from clusterkit.actors.addressing import parse_target
 from clusterkit.cluster.reserved_names import COMMAND, NODE
 from clusterkit.cluster.ring.member_addresses import as_listed
 from clusterkit.errors import NotInRing, RingError
@@ -47,6 +46,7 @@ from clusterkit.node.commands.table import KEYS
 from clusterkit.node.overview.overview import overview_of
 from clusterkit.node.overview.queries import QUERIES
 from clusterkit.node.overview.serialization import to_plain
+from clusterkit.runtime.addressing import parse_target
 from clusterkit.runtime.faults import describe
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ from clusterkit.net.peer import GATHER
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.middleware.sampler import NO_PASS
 from clusterkit.runtime.process.dispatch import complete
-from clusterkit.runtime.process.loop import FAILED, FAST, STRIDE, TURN_SECONDS, Loop
+from clusterkit.runtime.process.loop import FAILED, FAST, SLICE_SECONDS, STRIDE, Loop
 from clusterkit.trio_internals import is_parked
 from clusterkit.wire.messages import ARGS, CALL, EVENT, is_burst
 
@@ -23,8 +23,8 @@ if TYPE_CHECKING:
     from clusterkit.actors.handlers import Handler
     from clusterkit.wire.messages import Record
 
-AT_ONCE: Final = TURN_SECONDS / 256
-"""Seconds that one `take_now` counts at least. When they add up to `TURN_SECONDS`, the next
+AT_ONCE: Final = SLICE_SECONDS / 256
+"""Seconds that one `take_now` counts at least. When they add up to `SLICE_SECONDS`, the next
 call takes the mailbox, so that a busy caller on this node lets other tasks run."""
 
 
@@ -58,7 +58,7 @@ def take_now(
         or mailbox.bytes >= mailbox.byte_mark
     ):
         return 0
-    if runtime.spent_at_once >= TURN_SECONDS:
+    if runtime.spent_at_once >= SLICE_SECONDS:
         runtime.spent_at_once = 0.0
         return 0
     calls = records if len(records) == 1 else records[first : first + GATHER]
@@ -180,7 +180,7 @@ def _run_casts(
     passes = runtime.middleware.passes_for(loop)
     stride, read_at = 1, runtime.now()
     while length_hint(rest):
-        if runtime.spent_at_once >= TURN_SECONDS:
+        if runtime.spent_at_once >= SLICE_SECONDS:
             runtime.spent_at_once = 0.0
             break
         casts: Iterator[Record] = islice(rest, stride)

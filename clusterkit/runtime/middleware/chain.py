@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.wire.feeds import Watch
 
-MARKS: Final[dict[int, Any]] = {m.CALL: "call", m.CAST: "cast", m.OPEN: "stream"}
+KIND_NAMES: Final[dict[int, Any]] = {m.CALL: "call", m.CAST: "cast", m.OPEN: "stream"}
 """The decorator of the handler for each kind of record."""
 
 _TOOL: Final = re.compile(r"client-[0-9a-f]{8}")
@@ -139,7 +139,7 @@ class MiddlewareChain:
         """Return the incoming sides for a message."""
         runtime, server, metadata = self._runtime, actor.server, metadata_of(record)
         message = Message(
-            MARKS[record[m.KIND]],
+            KIND_NAMES[record[m.KIND]],
             actor.name,
             record[m.EVENT],
             record[m.ARGS],

@@ -21,7 +21,7 @@ from clusterkit.errors import CallError, EncodeError, MessageTooLarge, NoSuchHan
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.faults import is_an_answer, ungrouped
 from clusterkit.runtime.local_peer import LocalPeer
-from clusterkit.runtime.middleware.chain import MARKS
+from clusterkit.runtime.middleware.chain import KIND_NAMES
 from clusterkit.runtime.middleware.sampler import NO_PASS
 from clusterkit.runtime.process import crash_log
 from clusterkit.runtime.process.mailbox import abandoned
@@ -78,7 +78,7 @@ def handler_for(loop: Loop, record: Record) -> Handler | None:
         NoSuchHandler: The actor takes no such message.
         BadArguments: The arguments do not fit the handler.
     """
-    event, kind = record[EVENT], MARKS[record[KIND]]
+    event, kind = record[EVENT], KIND_NAMES[record[KIND]]
     handler = loop.server._clusterkit_handlers.get(event)  # noqa: SLF001
     if handler is not None:
         if handler.decorator != kind:

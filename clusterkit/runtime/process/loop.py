@@ -51,12 +51,12 @@ T = TypeVar("T")
 
 # Record kinds that never leave the process: [INFO, message], [STOP],
 # [FAILED, error, event], [BETWEEN, function], which runs between two handlers, and
-# [STEP, async function, event]; see `queue_step`.
+# [CALLBACK, async function, event]; see `queue_callback`.
 INFO: Final = 0
 STOP: Final = -1
 FAILED: Final = -2
 BETWEEN: Final = -3
-STEP: Final = -4
+CALLBACK: Final = -4
 
 IDLE: Final = "(idle)"
 """What `handle_messages` returns in place of a reason if the actor `hibernates`."""
@@ -64,8 +64,8 @@ IDLE: Final = "(idle)"
 NOTHING: Final[list[Any]] = []
 """Stands in for the last message while the actor is idle."""
 
-TURN_MESSAGES: Final = 4096
-TURN_SECONDS: Final = 0.005
+SLICE_MESSAGES: Final = 4096
+SLICE_SECONDS: Final = 0.005
 """A busy actor lets other tasks run after so many messages, or after so many
 seconds."""
 
@@ -74,9 +74,9 @@ STRIDE: Final = 32
 loop reads it each time. A read costs a tenth of a fast message."""
 
 READS: Final = 16
-"""The least reads of the clock within `TURN_SECONDS`, if the messages are fast."""
+"""The least reads of the clock within `SLICE_SECONDS`, if the messages are fast."""
 
-FAST: Final = TURN_SECONDS / READS
+FAST: Final = SLICE_SECONDS / READS
 """Seconds that the messages between two reads may take to count as fast."""
 
 # The kinds of messages whose handlers the loop runs without `dispatch`.
@@ -215,13 +215,15 @@ class Loop:
 
         return Tasks(typed("Process", self), server)
 
-    def queue_step(self, step: Callable[[], Awaitable[object]], *event: str) -> None:
+    def queue_callback(
+        self, callback: Callable[[], Awaitable[object]], *event: str
+    ) -> None:
         """Let the actor's task await a function between two messages.
 
         It counts as a message. It is dropped if this run ends first. If it raises, the
         actor crashes, and the log names the `event`.
         """
-        self.mailbox.put_internal([STEP, step, *event])
+        self.mailbox.put_internal([CALLBACK, callback, *event])
 
     def calling_turn(self) -> object | None:
         """Return what identifies the turn of this actor that the calling code runs in.
@@ -293,10 +295,10 @@ class Loop:
         passes = chain.passes_for(self) if chain.is_active else None
         inlines = self.runtime.inlines and not self.needs_dispatch
         cast, call = _INLINED if inlines else _NONE
-        turn, since, stride = 0, 0, 1
-        turn_began = read_at = time()
+        in_slice, since, stride = 0, 0, 1
+        slice_began = read_at = time()
         if self.runtime.inbound_calls.batch.peers:
-            self.runtime.inbound_calls.batch.before_turn(self, turn_began)
+            self.runtime.inbound_calls.batch.before_slice(self, slice_began)
         while self.exit_reason is None:
             if not queue or self.paused:
                 self.handled += since
@@ -318,10 +320,10 @@ class Loop:
                     self.awaits_message = False
                 queue = mailbox.queue
                 passes = chain.passes_for(self) if chain.is_active else None
-                turn, since, stride = 0, 0, 1
-                turn_began = read_at = time()
+                in_slice, since, stride = 0, 0, 1
+                slice_began = read_at = time()
                 if self.runtime.inbound_calls.batch.peers:
-                    self.runtime.inbound_calls.batch.before_turn(self, turn_began)
+                    self.runtime.inbound_calls.batch.before_slice(self, slice_began)
                 continue
             self.current = record, origin, size, deadline = queue.popleft()
             mailbox.bytes -= size
@@ -373,20 +375,20 @@ class Loop:
                 self.release_senders()
             if since >= stride and queue:
                 self.handled += since
-                turn, since, now = turn + since, 0, time()
-                shared = self.runtime.shared_turns
-                limit = TURN_SECONDS if shared is None else shared.seconds
+                in_slice, since, now = in_slice + since, 0, time()
+                shared = self.runtime.time_slices
+                limit = SLICE_SECONDS if shared is None else shared.seconds
                 stride = min(4 * stride, STRIDE) if now - read_at < limit / READS else 1
                 self.open_nurseries = len(me.child_nurseries)
-                # Time stands still during a turn of a simulation: there only the
+                # Time stands still during a time slice of a simulation: there only the
                 # number of messages ends it.
-                if turn >= TURN_MESSAGES or now >= turn_began + limit:
+                if in_slice >= SLICE_MESSAGES or now >= slice_began + limit:
                     # What arrives after `exit` is for the next run.
                     if self.exit_reason is not None:
                         break  # type: ignore[unreachable]
                     await (shared.give_way if shared else trio.lowlevel.checkpoint)()
                     passes = chain.passes_for(self) if chain.is_active else None
-                    turn, stride, turn_began = 0, 1, (now := time())
+                    in_slice, stride, slice_began = 0, 1, (now := time())
                 read_at = now
         self.handled += since
         return self.exit_reason
@@ -400,7 +402,7 @@ class Loop:
             self.exit_reason = "shutdown"
         elif record[0] == BETWEEN:
             record[1]()
-        elif record[0] == STEP:
+        elif record[0] == CALLBACK:
             await record[1]()
         else:
             await run_method(self.server, self.server.handle_info, record[1])

@@ -248,8 +248,8 @@ class Process(Loop):
 
     def own_context(self) -> None:
         """Make the context variables of the current task those of an actor."""
-        if self.runtime.home is not None:
-            self.runtime.home.enter_actor()
+        if self.runtime.binding is not None:
+            self.runtime.binding.enter_actor()
         if concurrent_caller.get() is not None:  # inherited from a concurrent handler
             concurrent_caller.set(None)
         if current_turn.get() is not None:  # a durable entity has started it

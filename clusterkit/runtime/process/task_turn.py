@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 class TaskTurn:
     """One turn of a task.
 
-    `lend` runs in the actor's trio task. The other methods run in that of the block.
+    `run_block` runs in the actor's trio task. The other methods run in that of the block.
 
     Attributes:
         run: The run of the task that has requested the turn.
@@ -48,7 +48,7 @@ class TaskTurn:
         self._require_possible()
         self.task = tasks.process.runtime.thread.task()
         run.turns[self] = None
-        tasks.process.queue_step(self._take_turn, run.name)
+        tasks.process.queue_callback(self._take_turn, run.name)
         try:
             await tasks.wait(self._decided)
         except BaseException:
@@ -123,9 +123,9 @@ class TaskTurn:
 
     async def _take_turn(self) -> None:
         if not self._decided.is_set():
-            await self.lend()
+            await self.run_block()
 
-    async def lend(self) -> None:
+    async def run_block(self) -> None:
         """Let the block run, and wait for its end; raise its error."""
         tasks = self.run.tasks
         self.is_open, tasks.open_turn = True, self

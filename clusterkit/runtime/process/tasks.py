@@ -25,7 +25,7 @@ from clusterkit.errors import TaskRunning
 from clusterkit.logs import log
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.process.crash_log import log_node_ended, logger
-from clusterkit.runtime.process.loop import FAILED, STEP
+from clusterkit.runtime.process.loop import CALLBACK, FAILED
 from clusterkit.runtime.process.task_run import Run
 from clusterkit.runtime.process.task_turn import TaskTurn
 
@@ -157,7 +157,7 @@ class Tasks:
             self.finish(run)
         else:
             event = run.spec.hook or run.name
-            self.process.queue_step(partial(self._end, run), event)
+            self.process.queue_callback(partial(self._end, run), event)
 
     def needs_turn(self, run: Run) -> bool:
         """Return whether the end of a run needs a turn, in which `report` runs."""
@@ -283,7 +283,7 @@ class Tasks:
                 if not is_crash(error):
                     log_node_ended(process, run.name, error)
                     raise
-                reason = process.report_crash(error, [STEP, None, run.spec.hook])
+                reason = process.report_crash(error, [CALLBACK, None, run.spec.hook])
         return reason
 
     def _cut(self, runs: list[Run]) -> None:

@@ -61,7 +61,7 @@ class AnswerBatch:
                 self._due = self._now() + LINGER
             peers[peer] = None
 
-    def before_turn(self, loop: Loop, now: float) -> None:
+    def before_slice(self, loop: Loop, now: float) -> None:
         """Send the answers that must not wait for an actor that has just woken."""
         self._end_slice(now)
         server, queue = loop.server, loop.mailbox.queue

@@ -26,12 +26,12 @@ from clusterkit.runtime.receive.answer_batch import AnswerBatch
 from clusterkit.runtime.streams.server import SERVER_END
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import too_large
-from clusterkit.wire.encoded import renumbered
 from clusterkit.wire.frame import array_header
 from clusterkit.wire.messages import REPLY
 from clusterkit.wire.stream_flow_control import ASKED, about
-from clusterkit.wire.undecodable import UNDECODABLE
 from clusterkit.wire.validation import holds_undecodable
+from clusterkit.wire.values.encoded import renumbered
+from clusterkit.wire.values.undecodable import UNDECODABLE
 
 if TYPE_CHECKING:
     from collections.abc import Container

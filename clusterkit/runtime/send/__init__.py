@@ -14,9 +14,9 @@ docs/explanation/architecture.md follows a remote call. Other messages differ li
   turn joins that turn's commit (`turn_posts`).
 - A client's resolver (`client.runtime`) also fills in the connected node, and waits for
   one if necessary.
-- Another thread encodes the arguments itself (`wire.encoded`), and `bridge.requests`
+- Another thread encodes the arguments itself (`wire.values.encoded`), and `bridge.requests`
   calls `try_send` for it. A cast with credit does not wait for that (`bridge.credit`).
-- An asyncio task in the node's thread calls `try_send` itself (`aio.near`).
+- An asyncio task in the node's thread calls `try_send` itself (`aio.same_thread_bridge`).
 
 If a caller is cancelled or times out, `outbound` takes the call out of the outbox, or
 sends a Cancel if it has left.

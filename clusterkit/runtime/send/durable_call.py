@@ -35,10 +35,10 @@ from clusterkit.errors import (
 from clusterkit.names import OWNER
 from clusterkit.runtime.faults import describe
 from clusterkit.wire.turn import LINGER, LONGEST_CALL, Answered, WrongTime
-from clusterkit.wire.undecodable import UNDECODABLE
+from clusterkit.wire.values.undecodable import UNDECODABLE
 
 if TYPE_CHECKING:
-    from clusterkit.actors.durable_terms import Terms
+    from clusterkit.actors.call_options import CallOptions
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.runtime.send.envelope import Envelope
 
@@ -73,7 +73,9 @@ class DurableCall:
     _failure: BaseException | None = None
     _cycle = ""
 
-    def __init__(self, runtime: Runtime, envelope: Envelope, options: Terms) -> None:
+    def __init__(
+        self, runtime: Runtime, envelope: Envelope, options: CallOptions
+    ) -> None:
         self._runtime = runtime
         self._calls = calls = runtime.durable
         self._options = options
@@ -81,7 +83,7 @@ class DurableCall:
         self._kind = envelope.actor.partition("/")[0]
         seconds = options.timeout
         seconds = runtime.config.durable_timeout if seconds is None else seconds
-        self._seconds = envelope.patience = min(seconds, LONGEST_CALL)
+        self._seconds = envelope.total_timeout = min(seconds, LONGEST_CALL)
         self._deadline = envelope.deadline
         self._expiry = self._new_expiry()
         self._number = calls.open(self._actor)
@@ -118,14 +120,14 @@ class DurableCall:
         """Return the seconds for a try that begins now."""
         return max(0.0, self._deadline - now)
 
-    def head(self) -> list[Any]:
+    def header(self) -> list[Any]:
         """Return the fields of `wire.turn.CallHeader` for a try."""
         calls, options = self._calls, self._options
         return [
             self._event,
             calls.caller,
             self._number,
-            calls.floor(self._actor),
+            calls.low_water_mark(self._actor),
             self._expiry,
             self._may_have_committed,
             options.key,
@@ -138,7 +140,7 @@ class DurableCall:
 
     # After a failed try
 
-    def meaning(self, envelope: Envelope, error: BaseException) -> BaseException:
+    def explain(self, envelope: Envelope, error: BaseException) -> BaseException:
         """Return the error of a try; a `NodeDown` if a plain entity has refused `_turn`."""
         is_refusal = type(error) is NoSuchHandler and envelope.pending is not None
         if not is_refusal or self.is_plain:

@@ -141,7 +141,7 @@ class DurableCalls:
         self._awaited.setdefault(actor, {})[self._last_number] = None
         return self._last_number
 
-    def floor(self, actor: str) -> int:
+    def low_water_mark(self, actor: str) -> int:
         """Return the low-water mark: the lowest call number still awaited from an entity."""
         return next(iter(self._awaited[actor]))
 

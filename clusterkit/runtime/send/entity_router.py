@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from clusterkit.actors.durable_terms import Terms
-from clusterkit.core.placement import Placement
+from clusterkit.actors.call_options import CallOptions
+from clusterkit.core.key_placement import Placement
 from clusterkit.errors import (
     ConfigError,
     Moved,
@@ -166,7 +166,7 @@ class Router:
             and self._durable.is_durable(envelope.actor)
             and not envelope.event.startswith("_")
         ):
-            options = Terms(envelope.asked)
+            options = CallOptions(envelope.given_timeout)
             envelope.durable = DurableCall(self._runtime, envelope, options)
 
     def _prepare(self, envelope: Envelope, host: str) -> bool:

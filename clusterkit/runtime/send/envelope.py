@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from clusterkit.names import OWNER
 from clusterkit.runtime.send.pending_calls import Pending
-from clusterkit.wire.encoded import EncodedArguments
 from clusterkit.wire.messages import EVENT
 from clusterkit.wire.turn import TURN
+from clusterkit.wire.values.encoded import EncodedArguments
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -58,12 +58,12 @@ class Envelope:
             resolver has replaced that.
         encoded: The arguments as another thread has encoded them, until `decode`.
         timeout: Seconds that a call has left, or for which a cast waits.
-        patience: Seconds from `began` to the deadline.
-        asked: The timeout that the sender has named; None for the default.
+        total_timeout: Seconds from `began` to the deadline.
+        given_timeout: The timeout that the sender has named; None for the default.
         durable: The state of a call to a durable entity.
         is_post: Whether it is a post. Outside of a turn a post is a call. In a turn it is a
             cast that only middleware sees, and that is never sent.
-        is_probe: Whether it ends as soon as it has a node; see `Terms`.
+        is_probe: Whether it ends as soon as it has a node; see `CallOptions`.
         began: When the message began to wait.
         metadata: What middleware has added.
         may_wait: Whether a cast waits, rather than raise, if it cannot be queued.
@@ -98,7 +98,7 @@ class Envelope:
     failed_at = ""
     redirects = 0
     pause = 0.0
-    asked: float | None = None
+    given_timeout: float | None = None
     durable: DurableCall | None = None
 
     def __init__(
@@ -120,7 +120,7 @@ class Envelope:
             self.encoded, args = args, ()
         self.args: Sequence[Any] = args
         self.kwargs = kwargs
-        self.timeout = self.patience = timeout
+        self.timeout = self.total_timeout = timeout
         self.began = now
         self.is_keyed = node == OWNER
 
@@ -130,7 +130,7 @@ class Envelope:
     @property
     def deadline(self) -> float:
         """When the sender stops waiting."""
-        return self.began + self.patience
+        return self.began + self.total_timeout
 
     def decode(self) -> None:
         """Put the values into `args` and `kwargs`, if they are still encoded.
@@ -150,7 +150,7 @@ class Envelope:
         record = [self.kind, self.actor, self.event, args, kwargs, *of_a_call]
         if self.durable is not None and not self.durable.is_plain:
             record[EVENT] = TURN
-            args.append(self.durable.head())
+            args.append(self.durable.header())
         if self.metadata:
             record.append(self.metadata)
         return record

@@ -27,7 +27,7 @@ def hold(runtime: Runtime, envelope: Envelope, turn: HeldTurn) -> Wait | None:
     """
     deadline = envelope.deadline if envelope.kind == m.CALL else inf
     try:
-        turn.require_sound()
+        turn.raise_if_failed()
         if runtime.now() >= deadline:
             raise _timed_out(envelope)
         if not envelope.may_wait:
@@ -46,7 +46,7 @@ async def _wait(turn: HeldTurn, deadline: float) -> None:
 
 def _timed_out(envelope: Envelope) -> CallTimeout:
     return CallTimeout(
-        f"not sent within {envelope.patience:g} s: the store has not committed the "
+        f"not sent within {envelope.total_timeout:g} s: the store has not committed the "
         "earlier turns of the entity that calls",
         to=envelope.actor,
         event=envelope.event,

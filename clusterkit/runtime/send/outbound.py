@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit import shortcuts
-from clusterkit.actors.durable_terms import HostFound, Terms, checked_timeout
+from clusterkit.actors.call_options import CallOptions, HostFound, checked_timeout
 from clusterkit.actors.metadata import Metadata, checked, stamp
 from clusterkit.actors.middleware import Message
 from clusterkit.actors.turn import WAKE, held_turn
@@ -30,7 +30,7 @@ from clusterkit.runtime.drop_counts import MAX_TEXT
 from clusterkit.runtime.fastpath.inline import take_now
 from clusterkit.runtime.faults import text_of
 from clusterkit.runtime.local_peer import LocalPeer
-from clusterkit.runtime.middleware.chain import MARKS
+from clusterkit.runtime.middleware.chain import KIND_NAMES
 from clusterkit.runtime.send.durable_call import DurableCall
 from clusterkit.runtime.send.envelope import Envelope
 from clusterkit.runtime.send.held_messages import hold
@@ -38,7 +38,7 @@ from clusterkit.trio_internals import give_way
 from clusterkit.wire import messages as m
 from clusterkit.wire.bulk import MAX_WHOLE
 from clusterkit.wire.codec import too_large
-from clusterkit.wire.encoded import are_immutable
+from clusterkit.wire.values.encoded import are_immutable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -82,21 +82,21 @@ class Outbound:
         event: str,
         args: Arguments,
         kwargs: Mapping[str, Any],
-        timeout: float | Terms | None = None,
+        timeout: float | CallOptions | None = None,
     ) -> Envelope:
         """Return the envelope for a message whose time begins now."""
-        runtime, terms = self._runtime, None
-        if isinstance(timeout, Terms):
-            terms, timeout = timeout, timeout.timeout
+        runtime, options = self._runtime, None
+        if isinstance(timeout, CallOptions):
+            options, timeout = timeout, timeout.timeout
         if (seconds := timeout) is None:
             config = runtime.config
             seconds = config.busy_wait if kind == m.CAST else config.call_timeout
         made = Envelope(kind, node, actor, event, args, kwargs, seconds, runtime.now())
         if node == OWNER:
-            made.asked = timeout
-            if terms is not None:
-                made.is_post, made.is_probe = terms.is_post, terms.is_probe
-                made.durable = DurableCall(runtime, made, terms)
+            made.given_timeout = timeout
+            if options is not None:
+                made.is_post, made.is_probe = options.is_post, options.is_probe
+                made.durable = DurableCall(runtime, made, options)
         return made
 
     def try_send(self, envelope: Envelope) -> Wait | None:  # noqa: C901 - as most messages pass
@@ -155,7 +155,7 @@ class Outbound:
             ClusterError: It is not, and its sender gets this in place of `error`.
         """
         router, durable = self._runtime.router, envelope.durable
-        failure = error if durable is None else durable.meaning(envelope, error)
+        failure = error if durable is None else durable.explain(envelope, error)
         verdict = router.verdict(envelope, failure)
         if verdict is None:
             envelope.end_try(failure)
@@ -173,7 +173,7 @@ class Outbound:
         event: str,
         args: Arguments,
         kwargs: Mapping[str, Any],
-        timeout: float | Terms | None,
+        timeout: float | CallOptions | None,
         sent: tuple[Pending, float] | None = None,
     ) -> Any:
         """Call an actor; see `ActorRef.call`.
@@ -248,7 +248,9 @@ class Outbound:
             return
         runtime, context = self._runtime, envelope.context
         what = envelope.actor, envelope.event, envelope.args, envelope.kwargs or {}
-        message = Message(MARKS[envelope.kind], *what, {}, runtime.name, envelope.node)
+        message = Message(
+            KIND_NAMES[envelope.kind], *what, {}, runtime.name, envelope.node
+        )
         around = runtime.middleware.around_sending(message)
         if context is None:
             around.__enter__()
@@ -304,7 +306,7 @@ class Outbound:
             if durable is None or durable.is_plain:
                 data = encoded.record(envelope.kind, envelope.actor, *of_a_call)
             else:
-                data = encoded.turn(envelope.actor, durable.head(), *of_a_call)
+                data = encoded.turn(envelope.actor, durable.header(), *of_a_call)
             if data is not None and len(data) <= link.max_message:
                 return data
         return self._runtime.encode(envelope.record(*of_a_call), link.max_message)

@@ -13,12 +13,12 @@ import trio
 from clusterkit.actors.turn import current_turn
 from clusterkit.errors import BadArguments, ConfigError
 from clusterkit.wire.messages import CAST
-from clusterkit.wire.stream_values import decode_value, encode_value
+from clusterkit.wire.values.stream_values import decode_value, encode_value
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Mapping, Sequence
 
-    from clusterkit.actors.handlers import Marked
+    from clusterkit.actors.handlers import DecoratedMethod
     from clusterkit.runtime.runtime import Runtime
 
 SLICE: Final = 100
@@ -37,14 +37,14 @@ class TurnPost:
         key: The idempotency key.
 
     Attributes:
-        needs_view: Whether the sender has to find a host before its cluster is known.
+        needs_host: Whether the sender has to find a host before its cluster is known.
     """
 
     def __init__(
         self,
         sender: Runtime,
         actor: str,
-        handler: Marked,
+        handler: DecoratedMethod,
         args: Sequence[Any],
         kwargs: Mapping[str, Any],
         key: str | None,
@@ -55,7 +55,7 @@ class TurnPost:
         self._args, self._kwargs, self._key = args, kwargs, key
         self._kind = actor.partition("/")[0]
         has_view = self._kind in sender.router.placement.kinds
-        self.needs_view = not (has_view or self._turn.has_ended or self._is_for_turn())
+        self.needs_host = not (has_view or self._turn.has_ended or self._is_for_turn())
 
     def __repr__(self) -> str:
         return f"<TurnPost to {self._actor} in {self._turn!r}>"
@@ -156,13 +156,13 @@ def _bare_yield() -> Generator[None, None, None]:
 
 
 def _check_arguments(
-    marked: Marked, args: Sequence[Any], kwargs: Mapping[str, Any]
+    method: DecoratedMethod, args: Sequence[Any], kwargs: Mapping[str, Any]
 ) -> None:
     """Raise `TypeError` for bad arguments; `BadArguments` would blame the sender's caller."""
     try:
-        marked.handler.check(args, kwargs)
+        method.handler.check(args, kwargs)
     except BadArguments as error:
-        name = f"{marked.owner}.{marked.event}"
+        name = f"{method.owner}.{method.event}"
         raise TypeError(f"the post does not fit {name}: {error}") from None
 
 

@@ -19,10 +19,10 @@ from clusterkit.runtime.watch.watcher import watcher_of
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from clusterkit.actors.subscription import Update, WatchTerms
+    from clusterkit.actors.subscription import SubscribeOptions, Update
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.runtime.watch.replica import Replica
-    from clusterkit.runtime.watch.stretch import Stretch
+    from clusterkit.runtime.watch.update_buffer import UpdateBuffer
 
 
 class Cursor:
@@ -57,16 +57,16 @@ class Cursor:
     def __init__(
         self,
         runtime: Runtime,
-        options: WatchTerms,
+        options: SubscribeOptions,
         call_in_node: Callable[[Callable[[], None]], object],
     ) -> None:
-        self.buffer: Stretch | None = None
+        self.buffer: UpdateBuffer | None = None
         self.number = 0
         self.is_unplaced = True
         self.since = options.since
         self.refusal: Exception | None = None
         self._runtime = runtime
-        self._options: WatchTerms | None = options
+        self._options: SubscribeOptions | None = options
         self._who = options.who
         self._call_in_node = call_in_node
         self._replica: Replica | None = None
@@ -200,7 +200,9 @@ class Cursor:
         self.stop_sleeping()
         return trio.lowlevel.Abort.SUCCEEDED
 
-    def place(self, buffer: Stretch, number: int, snapshot: Update[Any] | None) -> None:
+    def place(
+        self, buffer: UpdateBuffer, number: int, snapshot: Update[Any] | None
+    ) -> None:
         """Continue after the event `number`. A given snapshot is delivered first."""
         self.buffer, self.number, self._snapshot = buffer, number, snapshot
         self.since = None
@@ -218,7 +220,7 @@ class Cursor:
             self._replica.catch_up(self, self.buffer)
 
 
-def _refuse_own_actor(runtime: Runtime, options: WatchTerms) -> None:
+def _refuse_own_actor(runtime: Runtime, options: SubscribeOptions) -> None:
     is_here = options.node in (OWNER, runtime.name)
     process = runtime.registry.get(options.actor) if is_here else None
     if process is not None and process.waits_for(runtime.thread.task()):
@@ -230,7 +232,7 @@ def _refuse_own_actor(runtime: Runtime, options: WatchTerms) -> None:
         )
 
 
-def _timeout(runtime: Runtime, options: WatchTerms) -> float:
+def _timeout(runtime: Runtime, options: SubscribeOptions) -> float:
     if options.timeout is not None:
         return options.timeout
     is_durable = options.node == OWNER and runtime.durable.is_durable(options.actor)
@@ -238,7 +240,7 @@ def _timeout(runtime: Runtime, options: WatchTerms) -> float:
 
 
 def _timeout_error(
-    runtime: Runtime, options: WatchTerms, last: Exception | None
+    runtime: Runtime, options: SubscribeOptions, last: Exception | None
 ) -> Exception:
     """Return the error for a timeout in `open`; `last` is the error of the last try."""
     if options.node == OWNER and isinstance(last, (LinkError, StreamError, Moved)):

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.actors.subscription import Update
 from clusterkit.errors import DecodeError
-from clusterkit.runtime.watch.stretch import Stretch
+from clusterkit.runtime.watch.update_buffer import UpdateBuffer
 from clusterkit.wire.feeds import Past, Snapshot
-from clusterkit.wire.stream_values import decode_value
 from clusterkit.wire.validation import Undecodable
+from clusterkit.wire.values.stream_values import decode_value
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -68,7 +68,7 @@ class Replica:
         self.waiters: dict[Cursor, Callable[[], object]] = {}
         self.error: Exception | None = None
         self.host: HostStream | None = None
-        self._buffer: Stretch | None = None
+        self._buffer: UpdateBuffer | None = None
         self._unplaced: dict[Cursor, None] = {}
         self._requested: tuple[str, int] | None = None
 
@@ -99,7 +99,7 @@ class Replica:
         elif who is not None:
             self._count_name(who, -1)
 
-    def catch_up(self, cursor: Cursor, buffer: Stretch) -> None:
+    def catch_up(self, cursor: Cursor, buffer: UpdateBuffer) -> None:
         """Give a new position to a cursor that has not found its next event."""
         number = cursor.number
         if buffer.events.reaches(number) and number < buffer.events.last:
@@ -277,9 +277,9 @@ class Replica:
             )
         return value
 
-    def _begin_buffer(self, epoch: str, number: int) -> Stretch:
+    def _begin_buffer(self, epoch: str, number: int) -> UpdateBuffer:
         self._end_buffer()
-        self._buffer = Stretch(self.watcher.budget, epoch, number)
+        self._buffer = UpdateBuffer(self.watcher.budget, epoch, number)
         return self._buffer
 
     def _end_buffer(self) -> None:

@@ -12,25 +12,25 @@ from types import FunctionType, NoneType, UnionType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, get_args, get_origin
 
 from clusterkit.introspection import annotations_of
-from clusterkit.wire.class_fields import fields_of, is_model
-from clusterkit.wire.declared_types import (
+from clusterkit.wire.state import converted
+from clusterkit.wire.state.containers import ANY, Deque, FixedTuple, Items, Map
+from clusterkit.wire.state.leaves import INT, LEAVES, STR, constants, leaf_of
+from clusterkit.wire.state.objects import Object, object_of
+from clusterkit.wire.state.schema import Schema, Unsupported
+from clusterkit.wire.state.unions import Alias, Union, has_tag
+from clusterkit.wire.values.class_fields import fields_of, is_model
+from clusterkit.wire.values.declared_types import (
     aliased,
     evaluated,
     is_typed_dict,
     marked_type,
     qualifiers_of,
 )
-from clusterkit.wire.state import converted
-from clusterkit.wire.state.containers import ANY, Deque, FixedTuple, Items, Map
-from clusterkit.wire.state.form import Schema, Unsupported
-from clusterkit.wire.state.leaves import INT, LEAVES, STR, constants, leaf_of
-from clusterkit.wire.state.objects import Object, object_of
-from clusterkit.wire.state.unions import Alias, Union, has_tag
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from clusterkit.wire.class_fields import Field
+    from clusterkit.wire.values.class_fields import Field
 
 _CONCRETE: Final[dict[Any, type]] = {
     abc.Collection: list,
@@ -79,7 +79,7 @@ class _Scope(NamedTuple):
             ) from None
 
 
-def form_of(annotation: Any, owner: type) -> Schema:
+def schema_of(annotation: Any, owner: type) -> Schema:
     """Return the schema of an annotation that was written in the class `owner`.
 
     Raises:
@@ -174,7 +174,7 @@ class _Builder:
         return self._cached(self._union, schema) if has_tag(schema) else schema
 
     def _union(self, *members: Schema) -> Schema:
-        return Union(*members, form_of=self._unnamed)
+        return Union(*members, schema_of=self._unnamed)
 
     def _alias(self, key: Any, name: str, meant: Any, scope: _Scope) -> Schema:
         if key not in self._known:
@@ -301,7 +301,7 @@ class _Builder:
     def _unnamed(self, cls: type) -> Schema:
         """Return the schema of a value's class that no annotation names."""
         if cls not in self._unnamed_schemas:
-            self._unnamed_schemas[cls] = form_of(cls, cls)
+            self._unnamed_schemas[cls] = schema_of(cls, cls)
         return self._unnamed_schemas[cls]
 
 

@@ -6,14 +6,14 @@ from collections import deque
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.wire.state.flags import flags_of, without_flags
-from clusterkit.wire.state.form import JSON_TYPES, Misfit, Schema, shown, too_deep
 from clusterkit.wire.state.leaves import BOOL, INT, NONE, STR, Float
-from clusterkit.wire.subclasses import as_base
+from clusterkit.wire.state.schema import JSON_TYPES, Mismatch, Schema, shown, too_deep
+from clusterkit.wire.values.subclasses import as_base
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from clusterkit.wire.state.form import Reading, Unknown
+    from clusterkit.wire.state.schema import ReadContext, Unknown
 
 SEQUENCES: Final = (list, tuple, set, frozenset, deque)
 """The types that are accepted where a list is read."""
@@ -41,14 +41,14 @@ class Items(Schema):
         try:
             for item in value:  # type: ignore[attr-defined]
                 texts.append(write(item, levels, unknown))  # noqa: PERF401 - for the path
-        except Misfit as mismatch:
+        except Mismatch as mismatch:
             mismatch.inside("{…}" if self._is_set else f"[{len(texts)}]")
             raise
         if self._is_set:
             texts.sort()
         return f"[{','.join(texts)}]"
 
-    def read(self, plain: Any, context: Reading) -> Any:
+    def read(self, plain: Any, context: ReadContext) -> Any:
         if not isinstance(plain, SEQUENCES):
             raise self.mismatch(plain)
         read = self._item.read
@@ -56,7 +56,7 @@ class Items(Schema):
         try:
             for item in plain:
                 items.append(read(item, context))  # noqa: PERF401 - for the path
-        except Misfit as mismatch:
+        except Mismatch as mismatch:
             mismatch.inside(f"[{len(items)}]")
             raise
         return items if self._cls is list else self._cls(items)
@@ -74,7 +74,7 @@ class Deque(Items):
         limit = value.maxlen
         return text if limit is None else f'{{"maxlen":{limit},"items":{text}}}'
 
-    def read(self, plain: Any, context: Reading) -> Any:
+    def read(self, plain: Any, context: ReadContext) -> Any:
         limit = getattr(plain, "maxlen", None)
         if type(plain) is dict and plain.keys() == {"maxlen", "items"}:
             plain, limit = plain["items"], plain["maxlen"]
@@ -99,27 +99,27 @@ class FixedTuple(Schema):
         try:
             for schema, item in zip(self._items, value, strict=True):
                 texts.append(schema.write(item, levels - 1, unknown))
-        except Misfit as mismatch:
+        except Mismatch as mismatch:
             mismatch.inside(f"[{len(texts)}]")
             raise
         return f"[{','.join(texts)}]"
 
-    def read(self, plain: Any, context: Reading) -> Any:
+    def read(self, plain: Any, context: ReadContext) -> Any:
         if not isinstance(plain, list | tuple) or len(plain) != len(self._items):
             raise self.mismatch(plain)
         items: list[Any] = []
         try:
             for schema, item in zip(self._items, plain, strict=True):
                 items.append(schema.read(item, context))
-        except Misfit as mismatch:
+        except Mismatch as mismatch:
             mismatch.inside(f"[{len(items)}]")
             raise
         return tuple(items)
 
-    def mismatch(self, value: Any) -> Misfit:
+    def mismatch(self, value: Any) -> Mismatch:
         if type(value) in (list, tuple):
             given = f"{type(value).__name__} of {len(value)}"
-            return Misfit(f"{given} where {self.name} is declared")
+            return Mismatch(f"{given} where {self.name} is declared")
         return super().mismatch(value)
 
 
@@ -157,12 +157,12 @@ class Map(Schema):
         for key, item in value.items():
             try:
                 label = write_key(key, levels, unknown)
-            except Misfit as mismatch:
+            except Mismatch as mismatch:
                 mismatch.inside(f" at the key {shown(key)}")
                 raise
             try:
                 text = write(item, levels, unknown)
-            except Misfit as mismatch:
+            except Mismatch as mismatch:
                 mismatch.inside(f"[{shown(key)}]")
                 raise
             if self._has_pairs:
@@ -174,7 +174,7 @@ class Map(Schema):
         joined = ",".join(texts)
         return f"[{joined}]" if self._has_pairs else f"{{{joined}}}"
 
-    def read(self, plain: Any, context: Reading) -> Any:
+    def read(self, plain: Any, context: ReadContext) -> Any:
         value = self._cls()
         for name, item in self._pairs(plain):
             key = str(name) if context.has_flags and flags_of(name) else name
@@ -182,9 +182,9 @@ class Map(Schema):
                 is_number = self._has_numbers and type(key) is str
                 found = self._key.read(_number(key) if is_number else key, context)
                 if found in value:
-                    raise Misfit("the key is there twice")  # noqa: TRY301 - for its path
+                    raise Mismatch("the key is there twice")  # noqa: TRY301 - for its path
                 value[found] = self._item.read(item, context)
-            except Misfit as mismatch:
+            except Mismatch as mismatch:
                 mismatch.inside(f"[{shown(key)}]")
                 raise
         return value
@@ -214,7 +214,7 @@ class _FlaggedName(Schema):
         flags = flags_of(value)
         return STR.write(str(value) if flags else value, levels, unknown) + flags
 
-    def read(self, plain: Any, context: Reading) -> Any:
+    def read(self, plain: Any, context: ReadContext) -> Any:
         return plain
 
 
@@ -239,13 +239,13 @@ class _Anything(Schema):
         known = self._by_type
         schema = known.get(type(value)) or known.get(type(as_base(value)))
         if schema is None:
-            raise Misfit(
+            raise Mismatch(
                 f"{type(value).__name__} where Any is declared, which takes only the "
                 "types of JSON; declare the type"
             )
         return schema.write(value, levels, unknown)
 
-    def read(self, plain: Any, context: Reading) -> Any:
+    def read(self, plain: Any, context: ReadContext) -> Any:
         return without_flags(plain) if context.has_flags else plain
 
 

@@ -9,33 +9,33 @@ import sys
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.wire.class_codecs import MISSING, Reader
-from clusterkit.wire.registration import (
-    record_parts,
-    record_whole,
-    registered_class,
-    registered_name,
-)
 from clusterkit.wire.state.containers import ANY, Items, Map
 from clusterkit.wire.state.flags import flagged_plain_of
-from clusterkit.wire.state.form import (
+from clusterkit.wire.state.json_text import bytes_of
+from clusterkit.wire.state.leaves import LEAVES, STR
+from clusterkit.wire.state.schema import (
     JSON_TYPES,
-    Misfit,
-    Reading,
+    Mismatch,
+    ReadContext,
     Schema,
     Unsupported,
     redacted,
     shown,
     too_deep,
 )
-from clusterkit.wire.state.json_text import bytes_of
-from clusterkit.wire.state.leaves import LEAVES, STR
-from clusterkit.wire.subclasses import as_base
+from clusterkit.wire.values.class_codecs import MISSING, Reader
+from clusterkit.wire.values.registration import (
+    record_parts,
+    record_whole,
+    registered_class,
+    registered_name,
+)
+from clusterkit.wire.values.subclasses import as_base
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from clusterkit.wire.state.form import Unknown
+    from clusterkit.wire.state.schema import Unknown
 
 _PREFIX: Final = "$"
 _NOT_NONE: Final = JSON_TYPES[1:]
@@ -80,22 +80,22 @@ class Converted(Schema):
         try:
             text = self._content.write(self._take(value), levels, unknown)
             plain = flagged_plain_of(bytes_of(text))
-            back = self.read(plain, Reading(has_flags=True))
+            back = self.read(plain, ReadContext(has_flags=True))
             again = self._content.write(self._take(back), levels, unknown)
-        except Misfit:
+        except Mismatch:
             raise
         except Exception as error:  # noqa: BLE001 - the class may raise anything
             if type(value) not in self.types:
                 raise self.mismatch(value) from None
             cause = redacted(error)
-            raise Misfit(f"{self.name} cannot be converted: {cause}") from cause
+            raise Mismatch(f"{self.name} cannot be converted: {cause}") from cause
         if type(back) is not type(value):
             raise self.mismatch(value)
         if again != text or _differ(back, value):
-            raise Misfit(f"this {self.name} would load as another value")
+            raise Mismatch(f"this {self.name} would load as another value")
         return text
 
-    def read(self, plain: Any, context: Reading) -> Any:
+    def read(self, plain: Any, context: ReadContext) -> Any:
         if type(plain) in self.types:
             return plain
         if plain is None and type(None) not in self.json_types:
@@ -104,7 +104,7 @@ class Converted(Schema):
         try:
             return self._build(content)
         except Exception as error:  # noqa: BLE001 - the class may raise anything
-            raise Misfit(
+            raise Mismatch(
                 f"{self.name} cannot be built: {type(error).__name__}"
             ) from redacted(error)
 
@@ -124,14 +124,14 @@ class Content(Schema):
     `{"$tuple": [1, 2]}`.
 
     Args:
-        form_of: Returns the schema of a registered class.
+        schema_of: Returns the schema of a registered class.
     """
 
-    def __init__(self, form_of: Callable[[type], Schema]) -> None:
+    def __init__(self, schema_of: Callable[[type], Schema]) -> None:
         self.name = "a type that can be sent"
         self.types = ()
         self.json_types = JSON_TYPES
-        self._schema_of = form_of
+        self._schema_of = schema_of
         self._list = Items(list, self)
         self._object = Map(dict, STR, self)
         pairs = Map(dict, self, self)
@@ -164,7 +164,7 @@ class Content(Schema):
         label = STR.write(_PREFIX + name, levels, unknown)
         return f"{{{label}:{schema.write(value, levels - 1, unknown)}}}"
 
-    def read(self, plain: Any, context: Reading) -> Any:
+    def read(self, plain: Any, context: ReadContext) -> Any:
         if type(plain) is list:
             return self._list.read(plain, context)
         if type(plain) is not dict:
@@ -175,7 +175,7 @@ class Content(Schema):
         cls = registered_class(label[2:]) if label.startswith(_PREFIX, 1) else None
         schema = self._by_name.get(label[1:]) if cls is None else self._schema_of(cls)
         if schema is None:
-            raise Misfit(f"no class is registered as {shown(label.lstrip(_PREFIX))}")
+            raise Mismatch(f"no class is registered as {shown(label.lstrip(_PREFIX))}")
         return schema.read(plain[label], context)
 
 

@@ -16,17 +16,17 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from uuid import UUID
 
 from clusterkit.errors import ConfigError
-from clusterkit.wire.state.builder import form_of
-from clusterkit.wire.state.form import Unsupported
+from clusterkit.wire.state.builder import schema_of
 from clusterkit.wire.state.json_text import bytes_of
 from clusterkit.wire.state.leaves import NONE, Constants
 from clusterkit.wire.state.objects import Object, RootModel
+from clusterkit.wire.state.schema import Unsupported
 from clusterkit.wire.state.unions import Union
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from clusterkit.wire.state.form import Schema
+    from clusterkit.wire.state.schema import Schema
 
 MAX_FIELDS: Final = 4
 TEXT_WIDTH: Final = 400
@@ -52,21 +52,21 @@ class IndexField(NamedTuple):
 
     Attributes:
         name: Its name in the state.
-        form: Writes and reads its values.
+        schema: Writes and reads its values.
         width: How many bytes of a text are indexed.
     """
 
     name: str
-    form: Schema
+    schema: Schema
     width: int
 
     def code(self, value: Any) -> bytes:
         """Return the code of a value. Texts with equal first `width` bytes share one.
 
         Raises:
-            Misfit: The field cannot have this value.
+            Mismatch: The field cannot have this value.
         """
-        plain = json.loads(bytes_of(self.form.write(value, 1, {})))
+        plain = json.loads(bytes_of(self.schema.write(value, 1, {})))
         if plain is None or type(plain) is bool:
             return {None: b"a\0", False: b"b\0", True: b"c\0"}[plain]
         if type(plain) is str:
@@ -90,7 +90,7 @@ class Index(NamedTuple):
         """Return the prefix of all positions whose leading fields have these values.
 
         Raises:
-            Misfit: A field cannot have its value.
+            Mismatch: A field cannot have its value.
         """
         return b"".join(map(IndexField.code, self.fields, values))
 
@@ -140,7 +140,7 @@ def _field(name: str, state: Schema, owner: str) -> IndexField:
         )
     schema = schemas[0]
     if any(other is not schema for other in schemas):
-        schema = Union(*schemas, form_of=lambda cls: form_of(cls, cls))
+        schema = Union(*schemas, schema_of=lambda cls: schema_of(cls, cls))
         try:
             schema.finish()
         except Unsupported:

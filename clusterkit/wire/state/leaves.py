@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, Any, Final
 from uuid import UUID
 
 from clusterkit.wire.state import times
-from clusterkit.wire.state.form import Misfit, Schema, Unsupported, shown
-from clusterkit.wire.subclasses import as_base
+from clusterkit.wire.state.schema import Mismatch, Schema, Unsupported, shown
+from clusterkit.wire.values.subclasses import as_base
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterable
 
-    from clusterkit.wire.state.form import Reading, Unknown
+    from clusterkit.wire.state.schema import ReadContext, Unknown
 
 MAX_DIGITS: Final = 4_000
 """Digits of an integer. Python's `json` reads 4,300, and PostgreSQL more."""
@@ -31,7 +31,7 @@ _SCALARS: Final = (NoneType, bool, int, float, str)
 
 
 def _exact(schema: Schema, value: Any) -> Any:
-    """Return a value as one of the types of a schema, or raise `Misfit`."""
+    """Return a value as one of the types of a schema, or raise `Mismatch`."""
     plain = as_base(value)
     if type(plain) not in schema.types:
         raise schema.mismatch(value)
@@ -45,7 +45,7 @@ class _Native(Schema):
         self.name = cls.__name__
         self.types = self.json_types = (cls,)
 
-    def read(self, plain: Any, context: Reading) -> Any:
+    def read(self, plain: Any, context: ReadContext) -> Any:
         return plain if type(plain) in self.types else _exact(self, plain)
 
 
@@ -66,7 +66,7 @@ class _Int(_Native):
         if type(value) is not int:
             value = _exact(self, value)
         if not _BELOW < value < _ABOVE:
-            raise Misfit(f"the integer has more than {MAX_DIGITS:,} digits")
+            raise Mismatch(f"the integer has more than {MAX_DIGITS:,} digits")
         return f"{value}"
 
 
@@ -88,10 +88,10 @@ class Float(Schema):
         if math.isfinite(value):
             return repr(value)
         if str not in self.json_types:
-            raise Misfit(f"{value} would load as text here; declare only float")
+            raise Mismatch(f"{value} would load as text here; declare only float")
         return f'"{json.dumps(value)}"'
 
-    def read(self, plain: Any, context: Reading) -> Any:
+    def read(self, plain: Any, context: ReadContext) -> Any:
         if type(plain) in self.types:
             return plain
         if str in self.json_types and plain in _NOT_FINITE:
@@ -104,7 +104,7 @@ class Text(Schema):
 
     Args:
         cls: The type.
-        to_text: Returns the text of a value, or raises `Misfit`.
+        to_text: Returns the text of a value, or raises `Mismatch`.
         of_text: Returns the value of a text, or raises `ValueError` or the like.
         example: Shows in an error which text is read.
     """
@@ -129,17 +129,17 @@ class Text(Schema):
             value = _exact(self, value)
         return quoted(self._to_text(value))
 
-    def read(self, plain: Any, context: Reading) -> Any:
+    def read(self, plain: Any, context: ReadContext) -> Any:
         if type(plain) is not str:
             plain = as_base(plain)
             if type(plain) is self._cls:
                 return plain
             if type(plain) is not str:
-                raise Misfit(self.mismatch(plain).args[0] + self._advice)
+                raise Mismatch(self.mismatch(plain).args[0] + self._advice)
         try:
             return self._of_text(plain)
         except (ValueError, ArithmeticError):
-            raise Misfit(f"{shown(plain)} is no {self.name}{self._advice}") from None
+            raise Mismatch(f"{shown(plain)} is no {self.name}{self._advice}") from None
 
 
 class _Decimal(Text):
@@ -149,7 +149,7 @@ class _Decimal(Text):
         is_int = type(as_base(value)) is int
         return super().write(Decimal(value) if is_int else value, levels, unknown)
 
-    def read(self, plain: Any, context: Reading) -> Any:
+    def read(self, plain: Any, context: ReadContext) -> Any:
         return Decimal(plain) if type(plain) is int else super().read(plain, context)
 
 
@@ -192,15 +192,15 @@ class Constants(Schema):
                 raise self.mismatch(value) from None
         return self.write(plain, levels, unknown)
 
-    def read(self, plain: Any, context: Reading) -> Any:
+    def read(self, plain: Any, context: ReadContext) -> Any:
         try:
             return self._values[type(plain), plain]
         except (KeyError, TypeError):
             raise self.mismatch(plain) from None
 
-    def mismatch(self, value: Any) -> Misfit:
+    def mismatch(self, value: Any) -> Mismatch:
         if type(value) in self.types or type(value) in self.json_types:
-            return Misfit(f"{shown(value)} where {self.name} is declared")
+            return Mismatch(f"{shown(value)} where {self.name} is declared")
         return super().mismatch(value)
 
 
@@ -216,13 +216,13 @@ class _Flags(Schema):
             raise self.mismatch(value)
         return INT.write(value.value, levels, unknown)
 
-    def read(self, plain: Any, context: Reading) -> Any:
+    def read(self, plain: Any, context: ReadContext) -> Any:
         if type(plain) not in (int, self._cls):
             raise self.mismatch(plain)
         try:
             return self._cls(plain)
         except ValueError:
-            raise Misfit(f"{shown(plain)} is no {self.name}") from None
+            raise Mismatch(f"{shown(plain)} is no {self.name}") from None
 
 
 STR: Final = _Str(str)

@@ -15,26 +15,26 @@ from json.encoder import encode_basestring as quoted
 from types import MemberDescriptorType
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.wire.class_codecs import MISSING
-from clusterkit.wire.class_fields import is_model, is_named_tuple
-from clusterkit.wire.declared_types import is_typed_dict
 from clusterkit.wire.state.containers import ANY, AS_STORED, FLAGGED_NAME
 from clusterkit.wire.state.flags import UNSET, flagged, flags_of
-from clusterkit.wire.state.form import (
-    Misfit,
+from clusterkit.wire.state.leaves import INT, NONE, STR
+from clusterkit.wire.state.schema import (
+    Mismatch,
     Schema,
     UnknownFields,
     Unsupported,
     too_deep,
 )
-from clusterkit.wire.state.leaves import INT, NONE, STR
 from clusterkit.wire.validation import MAX_DEPTH
+from clusterkit.wire.values.class_codecs import MISSING
+from clusterkit.wire.values.class_fields import is_model, is_named_tuple
+from clusterkit.wire.values.declared_types import is_typed_dict
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from clusterkit.wire.class_fields import Field
-    from clusterkit.wire.state.form import Reading, Retired, Unknown
+    from clusterkit.wire.state.schema import ReadContext, Retired, Unknown
+    from clusterkit.wire.values.class_fields import Field
 
     Write = Callable[[Any, int, Unknown], str]
 
@@ -50,7 +50,7 @@ _FIELD: Final = """
     item = values[name{n}]
     try:
         text{n} = {inline}schema{n}.write(item, levels - 1, unknown)
-    except Misfit as mismatch:
+    except Mismatch as mismatch:
         mismatch.inside("." + name{n})
         raise
 """
@@ -109,11 +109,11 @@ class Object(Schema):
             except KeyError:
                 if name in self.optional:
                     continue
-                raise Misfit("the field has no value").inside(f".{name}") from None
+                raise Mismatch("the field has no value").inside(f".{name}") from None
             try:
                 label = quoted(name) + self._flags(value, name)
                 texts.append(f"{label}:{schema.write(item, levels, unknown)}")
-            except Misfit as mismatch:
+            except Mismatch as mismatch:
                 mismatch.inside(f".{name}")
                 raise
         if len(values) > len(texts):
@@ -122,7 +122,7 @@ class Object(Schema):
             texts += found.members
         return f"{{{','.join(texts)}}}"
 
-    def read(self, plain: Any, context: Reading) -> Any:
+    def read(self, plain: Any, context: ReadContext) -> Any:
         if not isinstance(plain, dict):
             if type(plain) in self.types:
                 return plain
@@ -132,7 +132,7 @@ class Object(Schema):
             if name in plain:
                 try:
                     values[name] = schema.read(plain[name], context)
-                except Misfit as mismatch:
+                except Mismatch as mismatch:
                     mismatch.inside(f".{name}")
                     raise
         if len(values) == len(plain) == len(self.schemas):
@@ -141,7 +141,7 @@ class Object(Schema):
 
     @abstractmethod
     def _values(self, value: Any) -> dict[str, Any]:
-        """Return the attributes of an instance, or raise `Misfit` for another value."""
+        """Return the attributes of an instance, or raise `Mismatch` for another value."""
 
     @abstractmethod
     def _instance(self, values: dict[str, Any]) -> Any:
@@ -158,7 +158,7 @@ class Object(Schema):
         names = [n for n in values if n not in self.schemas and not self._is_cache(n)]
         if names and self.extra is None:
             problem = f"{self.name} has no such field, so it would be lost; declare it"
-            raise Misfit(problem).inside(f".{names[0]}")
+            raise Mismatch(problem).inside(f".{names[0]}")
         names = [
             flagged(n, self._flags(value, n)) if type(n) is str else n for n in names
         ]
@@ -171,7 +171,7 @@ class Object(Schema):
         return isinstance(getattr(self._cls, str(name), None), cached_property)
 
     def _read_other_fields(
-        self, plain: dict[str, Any], values: dict[str, Any], context: Reading
+        self, plain: dict[str, Any], values: dict[str, Any], context: ReadContext
     ) -> Any:
         """Return the instance for data that another version of the class has written."""
         others = [name for name in plain if name not in self.schemas]
@@ -179,7 +179,7 @@ class Object(Schema):
         if self.extra is None and (
             rename := describe_rename(self._cls, others, lacking, context.retired)
         ):
-            raise Misfit(rename)
+            raise Mismatch(rename)
         for name in lacking:
             values[name] = self._default(name, values)
             context.has_defaults = True
@@ -195,7 +195,7 @@ class Object(Schema):
     def _default(self, name: str, values: dict[str, Any]) -> Any:
         field = self._fields[name]
         if field.is_required:
-            raise Misfit("the row lacks this field, which has no default").inside(
+            raise Mismatch("the row lacks this field, which has no default").inside(
                 f".{name}"
             )
         if field.factory is None:
@@ -237,7 +237,7 @@ def _members(
         try:
             label = FLAGGED_NAME.write(name, levels, unknown)
             texts.append(f"{label}:{schema.write(values[name], levels, unknown)}")
-        except Misfit as mismatch:
+        except Mismatch as mismatch:
             mismatch.inside(f".{name}")
             raise
     return texts
@@ -318,7 +318,7 @@ class _Model(Object):
         if cls.model_config.get("extra") == "allow":
             self.extra = ANY
 
-    def read(self, plain: Any, context: Reading) -> Any:
+    def read(self, plain: Any, context: ReadContext) -> Any:
         model = super().read(plain, context)
         if model is not plain and (context.has_flags or context.has_defaults):
             given = {name for name in plain if UNSET not in flags_of(name)}
@@ -339,7 +339,7 @@ class _Model(Object):
         if self.extra is None or not (extra := value.__pydantic_extra__):
             return values
         if both := values.keys() & extra.keys():
-            raise Misfit("an extra value has the name of a field").inside(
+            raise Mismatch("an extra value has the name of a field").inside(
                 f".{min(both)}"
             )
         return values | dict(extra)
@@ -375,7 +375,7 @@ class RootModel(_Model):
     def write(self, value: Any, levels: int, unknown: Unknown) -> str:
         return self.schemas["root"].write(self._values(value)["root"], levels, unknown)
 
-    def read(self, plain: Any, context: Reading) -> Any:
+    def read(self, plain: Any, context: ReadContext) -> Any:
         if type(plain) in self.types:
             return plain
         model = self._instance({"root": self.schemas["root"].read(plain, context)})
@@ -402,7 +402,7 @@ class _TypedDict(Object):
 
 
 class _NamedTuple(Object):
-    def read(self, plain: Any, context: Reading) -> Any:
+    def read(self, plain: Any, context: ReadContext) -> Any:
         if type(plain) in (list, tuple) and len(plain) <= len(self.schemas):
             # `dump` has stored it as a sequence.
             plain = dict(zip(self.schemas, plain, strict=False))
@@ -448,7 +448,7 @@ def unrolled(
         is_model: Whether an instance knows which of its fields are set.
     """
     names: dict[str, Any] = {
-        "Misfit": Misfit,
+        "Mismatch": Mismatch,
         "general": general,
         "names": set(schemas),
         "quoted": quoted,

@@ -13,30 +13,30 @@ from types import NoneType
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import ConfigError, DecodeError, EncodeError, NewerState
-from clusterkit.wire.class_codecs import Findings
-from clusterkit.wire.state.builder import form_of
+from clusterkit.wire.state.builder import schema_of
 from clusterkit.wire.state.flags import flagged_plain_of, has_flags, migrated
-from clusterkit.wire.state.form import (
-    Misfit,
-    Reading,
-    Unsupported,
-    Withheld,
-    errors_without_values,
-    redacted,
-)
 from clusterkit.wire.state.index import Index, indexes_of
 from clusterkit.wire.state.json_text import bytes_of
 from clusterkit.wire.state.objects import Object
+from clusterkit.wire.state.schema import (
+    Mismatch,
+    ReadContext,
+    RedactedError,
+    Unsupported,
+    errors_without_values,
+    redacted,
+)
 from clusterkit.wire.state.secrets import has_secrets, schemas_in
 from clusterkit.wire.state.unions import Union
-from clusterkit.wire.stored_values import decode_stored
 from clusterkit.wire.validation import MAX_DEPTH, Undecodable
+from clusterkit.wire.values.class_codecs import Findings
+from clusterkit.wire.values.stored_values import decode_stored
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.wire.codec import Codec
-    from clusterkit.wire.state.form import Retired, Schema, Unknown
+    from clusterkit.wire.state.schema import Retired, Schema, Unknown
 
 MAX_ROW: Final = 16 * 1024 * 1024
 """Bytes to which a row may grow. Every turn encodes all of it, and the node waits."""
@@ -77,12 +77,12 @@ class StateCodec:
         self._prefix = f'{{"version":{version},"state":'
 
     @cached_property
-    def _form(self) -> Schema:
-        return form_of(self._annotation, self._owner)
+    def _schema(self) -> Schema:
+        return schema_of(self._annotation, self._owner)
 
     @cached_property
     def _has_secrets(self) -> bool:
-        return self._is_secret or has_secrets(self._form)
+        return self._is_secret or has_secrets(self._schema)
 
     def check(self, *, is_early: bool = False) -> bool:
         """Raise `ConfigError` if a state cannot have this annotation.
@@ -94,7 +94,7 @@ class StateCodec:
             False if it is too early to tell.
         """
         try:
-            _ = self._form
+            _ = self._schema
         except Unsupported as error:
             if is_early and error.is_temporary:
                 return False
@@ -106,11 +106,11 @@ class StateCodec:
 
     def declare_indexes(self, declared: object) -> None:
         """Take the class keyword `index`; raise `ConfigError` if it does not fit."""
-        self.indexes = indexes_of(declared, self._form, self._owner.__name__)
+        self.indexes = indexes_of(declared, self._schema, self._owner.__name__)
 
     def check_initial(self) -> None:
         """Raise `ConfigError` if `initial` has no value to return."""
-        schema = self._form
+        schema = self._schema
         if NoneType in schema.types:
             return
         if isinstance(schema, Object) and schema.required:
@@ -126,11 +126,11 @@ class StateCodec:
 
     def classes(self) -> list[type]:
         """Return the classes with fields in a state, at any depth."""
-        return [f.types[0] for f in schemas_in(self._form) if isinstance(f, Object)]
+        return [f.types[0] for f in schemas_in(self._schema) if isinstance(f, Object)]
 
     def initial(self) -> Any:
         """Return `S()`, or None for `S | None`."""
-        types = self._form.types
+        types = self._schema.types
         return None if NoneType in types else types[0]()
 
     def load(
@@ -169,17 +169,17 @@ class StateCodec:
             EncodeError: The value does not fit its annotation.
         """
         try:
-            text = self._form.write(value, MAX_DEPTH, unknown)
-        except (Misfit, Unsupported) as error:
+            text = self._schema.write(value, MAX_DEPTH, unknown)
+        except (Mismatch, Unsupported) as error:
             raise EncodeError(str(error)) from error.__cause__
         return bytes_of(f"{self._prefix}{text}}}")
 
     def read(
         self, plain: Any, *, has_flags: bool = False, retired: Retired | None = None
-    ) -> tuple[Any, Reading]:
+    ) -> tuple[Any, ReadContext]:
         """Return the value for plain data of this version, and the context of the read."""
-        context = Reading(has_flags=has_flags, retired=retired)
-        return self._form.read(plain, context), context
+        context = ReadContext(has_flags=has_flags, retired=retired)
+        return self._schema.read(plain, context), context
 
     def _load(
         self,
@@ -191,7 +191,7 @@ class StateCodec:
         """Return a state, and whether the application's code has made a part of it."""
         if row is None:
             return State(self, initial(), {}), True
-        version, plain = opened(row, codec)
+        version, plain = parse_row(row, codec)
         self._refuse_newer(version)
         plain = self._migrated(plain, version, has_flags=version > 0 and has_flags(row))
         try:
@@ -214,7 +214,7 @@ class StateCodec:
         )
 
     def _migrated(self, plain: Any, version: int, *, has_flags: bool) -> Any:
-        if self._migrate is None or (plain is None and NoneType in self._form.types):
+        if self._migrate is None or (plain is None and NoneType in self._schema.types):
             return plain
         for current in range(version, self.version):
             call = f"{self._owner.__name__}.migrate(old, {current})"
@@ -251,7 +251,7 @@ def version_of(row: bytes | None) -> int:
     return int(found[1]) if found else 0
 
 
-def opened(row: bytes, codec: Codec) -> tuple[int, Any]:
+def parse_row(row: bytes, codec: Codec) -> tuple[int, Any]:
     """Return the version and the plain data of a row."""
     if not row.startswith(b"{") or len(row) == 1:  # in msgpack, `{` alone is 123
         value = decode_stored(codec, row, Findings())
@@ -274,7 +274,7 @@ def _save_if_random(state: State, again: State) -> None:
 
 
 def _text(error: Exception) -> str:
-    is_ours = isinstance(error, Misfit | EncodeError | Withheld)
+    is_ours = isinstance(error, Mismatch | EncodeError | RedactedError)
     return str(error) if is_ours else f"{type(error).__name__}: {error}"
 
 

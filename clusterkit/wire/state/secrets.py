@@ -6,19 +6,19 @@ from contextlib import suppress
 from functools import cache, lru_cache
 from typing import TYPE_CHECKING, Any
 
-from clusterkit.wire.class_fields import is_secret_type, unshown_fields
-from clusterkit.wire.registration import registered_class
 from clusterkit.wire.state.containers import ANY, Deque, FixedTuple, Items, Map
 from clusterkit.wire.state.converted import Content, Converted
-from clusterkit.wire.state.form import Misfit, Unsupported
 from clusterkit.wire.state.leaves import INT
 from clusterkit.wire.state.objects import Object, RootModel
+from clusterkit.wire.state.schema import Mismatch, Unsupported
 from clusterkit.wire.state.unions import CLASS, Union, _Tagged, has_tag
+from clusterkit.wire.values.class_fields import is_secret_type, unshown_fields
+from clusterkit.wire.values.registration import registered_class
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from clusterkit.wire.state.form import Schema
+    from clusterkit.wire.state.schema import Schema
 
 Path = tuple[str | int, ...]
 """The keys and indexes that lead from a state to one of its values."""
@@ -115,7 +115,7 @@ def _fitting(schema: Schema, plain: Any) -> Schema | None:
             return ANY
         inner = schema._member(plain)
     elif isinstance(schema, _Tagged):
-        with suppress(Misfit, Unsupported):
+        with suppress(Mismatch, Unsupported):
             inner = schema._member(plain)
     elif _is_secret(schema):
         return schema

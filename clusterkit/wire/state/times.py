@@ -14,7 +14,7 @@ from fractions import Fraction
 from typing import TYPE_CHECKING, Any, Final
 from zoneinfo import ZoneInfo, available_timezones
 
-from clusterkit.wire.state.form import Misfit, shown
+from clusterkit.wire.state.schema import Mismatch, shown
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -50,7 +50,7 @@ def _text_of_datetime(moment: datetime) -> str:
         in_utc = moment.astimezone(UTC)
         back = in_utc.astimezone(zone)
     except OverflowError:
-        raise Misfit(f"{moment} is out of range in UTC; give it that zone") from None
+        raise Mismatch(f"{moment} is out of range in UTC; give it that zone") from None
     text = _text_of_datetime(in_utc)
     # The zone's clocks may skip this time; adding a day can give such a time.
     if back != moment:
@@ -88,7 +88,7 @@ def _local(moment: datetime, zone: tzinfo) -> datetime:
     if moment.tzinfo is None:
         problem = "the clocks of the zone skip or repeat this time"
     texts = {shown(f"{each.isoformat()}[{zone}]"): 0 for each in (first, second)}
-    raise Misfit(f"{problem}; write it as {' or '.join(texts)}")
+    raise Mismatch(f"{problem}; write it as {' or '.join(texts)}")
 
 
 def _groups(pattern: re.Pattern[str], text: str) -> tuple[str, ...]:
@@ -126,19 +126,19 @@ def _time_of_text(text: str) -> time:
 def _text_of_zone(zone: tzinfo) -> str:
     if isinstance(zone, ZoneInfo):
         if zone.key is None:
-            raise Misfit("the time zone has no name; use ZoneInfo(name)")
+            raise Mismatch("the time zone has no name; use ZoneInfo(name)")
         _zone_of_text(zone.key)  # `ZoneInfo.from_file` takes any name
         return zone.key
     offset = zone.utcoffset(None)
     if offset is None:
         kind = type(zone).__module__
-        raise Misfit(f"a time zone of {kind} would load as an offset; use ZoneInfo")
+        raise Mismatch(f"a time zone of {kind} would load as an offset; use ZoneInfo")
     return _text_of_offset(offset)
 
 
 def _text_of_offset(offset: Any) -> str:
     if offset.microseconds:  # `fromisoformat` drops some of these
-        raise Misfit("the offset of the time zone has a fraction of a second")
+        raise Mismatch("the offset of the time zone has a fraction of a second")
     return time(tzinfo=timezone(offset)).isoformat().removeprefix("00:00:00")
 
 
@@ -152,7 +152,7 @@ def _zone_of_text(text: str) -> Any:
         for name in available_timezones():
             if name.lower() == text.lower():
                 return ZoneInfo(name)
-        raise Misfit(
+        raise Mismatch(
             f"the time zone {shown(text)} is unknown; install tzdata, or write a name "
             "such as Europe/Berlin"
         ) from None

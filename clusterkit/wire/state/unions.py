@@ -14,15 +14,21 @@ from dataclasses import is_dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.wire.state.containers import ANY, SEQUENCES
-from clusterkit.wire.state.form import Misfit, Reading, Schema, Unsupported, shown
 from clusterkit.wire.state.leaves import DECIMAL, FLOAT, STR, Constants, Float
 from clusterkit.wire.state.objects import Object, RootModel
-from clusterkit.wire.subclasses import as_base
+from clusterkit.wire.state.schema import (
+    Mismatch,
+    ReadContext,
+    Schema,
+    Unsupported,
+    shown,
+)
+from clusterkit.wire.values.subclasses import as_base
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from clusterkit.wire.state.form import Unknown
+    from clusterkit.wire.state.schema import Unknown
 
 CLASS: Final = "$class"
 
@@ -41,7 +47,7 @@ class Alias(Schema):
     def write(self, value: Any, levels: int, unknown: Unknown) -> str:
         return self.target.write(value, levels, unknown)
 
-    def read(self, plain: Any, context: Reading) -> Any:
+    def read(self, plain: Any, context: ReadContext) -> Any:
         return self.target.read(plain, context)
 
 
@@ -50,11 +56,11 @@ class Union(Schema):
 
     Args:
         members: The schema of each type.
-        form_of: Returns the schema of a subclass that no annotation names.
+        schema_of: Returns the schema of a subclass that no annotation names.
     """
 
-    def __init__(self, *members: Schema, form_of: Callable[[type], Schema]) -> None:
-        self._schema_of = form_of
+    def __init__(self, *members: Schema, schema_of: Callable[[type], Schema]) -> None:
+        self._schema_of = schema_of
         self._tagged: _Tagged | None = None
         self.name = " | ".join(member.name for member in members)
         self.types = self.json_types = ()
@@ -93,16 +99,16 @@ class Union(Schema):
             if isinstance(value, tagged.bases):
                 return tagged.write(value, levels, unknown)
             if tagged.is_named(value):
-                raise Misfit(f"the key {CLASS!r} would load as a class; rename it")
+                raise Mismatch(f"the key {CLASS!r} would load as a class; rename it")
         member = member or self._by_type.get(type(as_base(value)))
         if member is not None:
             return member.write(value, levels, unknown)
         for member in self._others:  # some take more types than they can list
-            with suppress(Misfit):
+            with suppress(Mismatch):
                 return member.write(value, levels, unknown)
         raise self.mismatch(value)
 
-    def read(self, plain: Any, context: Reading) -> Any:
+    def read(self, plain: Any, context: ReadContext) -> Any:
         if self._constants.has(plain):
             return self._constants.read(plain, context)
         member = self._member(plain)
@@ -152,8 +158,8 @@ class Union(Schema):
                 if other is not member and not is_shared:
                     raise _ambiguous(other.name, member.name)
         for value, plain in self._constants.pairs:
-            with suppress(Misfit):
-                other_value = member.read(plain, Reading())
+            with suppress(Mismatch):
+                other_value = member.read(plain, ReadContext())
                 is_same = type(other_value) is type(value) and other_value == value
                 if not is_same and type(plain) in member.json_types:
                     raise _ambiguous(repr(value), member.name)
@@ -166,7 +172,7 @@ class _Tagged(Schema):
         tag: The name of that field.
         members: The classes that have their own value of the tag.
         declared: These, and their subclasses in the union.
-        form_of: Returns the schema of another subclass.
+        schema_of: Returns the schema of another subclass.
 
     Attributes:
         bases: The classes whose subclasses it takes.
@@ -178,7 +184,7 @@ class _Tagged(Schema):
         tag: str,
         members: list[Object],
         declared: list[Object],
-        form_of: Callable[[type], Schema],
+        schema_of: Callable[[type], Schema],
     ) -> None:
         self.name = " | ".join(member.name for member in declared)
         self.types = tuple({cls: 0 for member in declared for cls in member.types})
@@ -187,7 +193,7 @@ class _Tagged(Schema):
         self._tag = tag
         self._members = [(_constants_of(member, tag), member) for member in members]
         self._named: dict[str, Schema] = {member.name: member for member in declared}
-        self._schema_of = form_of
+        self._schema_of = schema_of
 
     def is_named(self, plain: Any) -> bool:
         """Return whether plain data is an object that names its class."""
@@ -200,7 +206,7 @@ class _Tagged(Schema):
         text = self._subclass(cls.__name__).write(value, levels, unknown)
         return f'{{"{CLASS}":{STR.write(cls.__name__, levels, unknown)},{text[1:]}'
 
-    def read(self, plain: Any, context: Reading) -> Any:
+    def read(self, plain: Any, context: ReadContext) -> Any:
         if isinstance(plain, self.bases):
             return plain
         member = self._member(plain)
@@ -216,7 +222,7 @@ class _Tagged(Schema):
             # `slots=True` and a reload leave an earlier class of the same module behind.
             found = {c.__module__: c for c in classes if c.__name__ == name}
             if len(found) != 1:
-                raise Misfit(
+                raise Mismatch(
                     f"{len(found)} subclasses of {self.name} are named {shown(name)}; "
                     "import exactly one"
                 )
@@ -231,13 +237,13 @@ class _Tagged(Schema):
         is_dict = isinstance(value, dict)
         if not (self._tag in value if is_dict else hasattr(value, self._tag)):
             if is_dict:
-                raise Misfit("this field has no value").inside(f".{self._tag}")
+                raise Mismatch("this field has no value").inside(f".{self._tag}")
             raise self.mismatch(value)
         tag = as_base(value[self._tag] if is_dict else getattr(value, self._tag))
         for constants, member in self._members:
             if constants.has(tag):
                 return member
-        raise Misfit(f"{shown(tag)} fits none of {self.name}").inside(f".{self._tag}")
+        raise Mismatch(f"{shown(tag)} fits none of {self.name}").inside(f".{self._tag}")
 
 
 def has_tag(schema: Schema) -> bool:

@@ -15,8 +15,8 @@ from psycopg.types.numeric import Int8
 from clusterkit import register
 from clusterkit.actors.typecheck.annotations import compile_test
 from clusterkit.errors import EncodeError
+from tests.durable.answers.test_digest import digest
 from tests.durable.state.rows import loaded, saved
-from tests.durable.test_digest import digest
 from tests.unit.wire.carrying import carry, encode
 
 

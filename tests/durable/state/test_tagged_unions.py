@@ -9,7 +9,7 @@ import pytest
 from pydantic import SecretStr
 
 from clusterkit.errors import ConfigError, DecodeError, EncodeError
-from clusterkit.wire.state.builder import form_of
+from clusterkit.wire.state.builder import schema_of
 from clusterkit.wire.state.secrets import secret_paths
 from tests.durable.state.rows import (
     Shop,
@@ -118,5 +118,5 @@ def test_what_would_load_as_another_value_is_refused():
 
 def test_the_secret_of_a_subclass_is_found():
     row = saved(Message, Message([File(Signed(b"", key=SecretStr("k")))]))
-    paths = secret_paths(form_of(Message, Shop), plain(row))
+    paths = secret_paths(schema_of(Message, Shop), plain(row))
     assert list(paths) == [("parts", 0, "content", "key")]

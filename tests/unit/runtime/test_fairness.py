@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from clusterkit import GenServer, call, cast
-from clusterkit.runtime.process.loop import STRIDE, TURN_MESSAGES, TURN_SECONDS
+from clusterkit.runtime.process.loop import SLICE_MESSAGES, SLICE_SECONDS, STRIDE
 from tests.unit.nodes import alone, statistics_of, virtual
 
 
@@ -63,9 +63,9 @@ async def test_after_each_slow_handler_other_tasks_run():
 async def test_a_turn_of_fast_handlers_has_a_time_limit():
     async with alone() as node:
         await node.start("x", Computing)
-        cost = TURN_SECONDS / 20
+        cost = SLICE_SECONDS / 20
         hold = await longest_hold(node, [cost] * 500)
-        assert TURN_SECONDS <= hold + 1e-9 < 2 * 1.2 * TURN_SECONDS
+        assert SLICE_SECONDS <= hold + 1e-9 < 2 * 1.2 * SLICE_SECONDS
 
 
 @virtual
@@ -92,7 +92,7 @@ async def test_a_turn_has_a_limit_of_messages():
             turns.append(server.done)
         # Two turns may follow each other; see `longest_hold`.
         most = max(after - before for before, after in pairwise(turns))
-        assert TURN_MESSAGES <= most < 2 * (TURN_MESSAGES + STRIDE)
+        assert SLICE_MESSAGES <= most < 2 * (SLICE_MESSAGES + STRIDE)
 
 
 @virtual

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from clusterkit.wire import messages as m
-from clusterkit.wire.class_codecs import Findings
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.frame import array_header
-from clusterkit.wire.stored_values import decode_stored, encode_stored
+from clusterkit.wire.values.class_codecs import Findings
+from clusterkit.wire.values.stored_values import decode_stored, encode_stored
 
 
 def encode(value):

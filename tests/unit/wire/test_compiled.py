@@ -15,12 +15,12 @@ import pytest
 from clusterkit.errors import EncodeError
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
-from clusterkit.wire.extensions import TUPLE
 from clusterkit.wire.frame import FrameReader
 from clusterkit.wire.reassembly import Reassembly, Room
-from clusterkit.wire.registration import register
 from clusterkit.wire.seal import Sealer
 from clusterkit.wire.validation import Undecodable
+from clusterkit.wire.values.extensions import TUPLE
+from clusterkit.wire.values.registration import register
 from tests import builds
 
 BUFFERS = [bytes, bytearray, memoryview]

@@ -20,7 +20,7 @@ import pytest
 from clusterkit import NodeInfo
 from clusterkit.actors.ref import ActorRef, take_ref
 from clusterkit.core.ring.registers import Entry, Record, Registers, Stamp
-from clusterkit.wire import extensions, messages as m, registration
+from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.frame import array_header
 from clusterkit.wire.handshake import Dialer, Identity, Listener, Resume
@@ -28,7 +28,8 @@ from clusterkit.wire.handshake_messages import KINDS
 from clusterkit.wire.messages import FIELDS, NAMES
 from clusterkit.wire.resume import Conversations
 from clusterkit.wire.session import Limits, Session
-from clusterkit.wire.stream_values import decode_value, encode_open
+from clusterkit.wire.values import extensions, registration
+from clusterkit.wire.values.stream_values import decode_value, encode_open
 
 from . import protocol_vectors as spec
 
@@ -281,12 +282,12 @@ def test_the_page_lists_every_kind_of_record_with_its_fields():
 
 def test_the_page_lists_every_extension_type():
     listed = {int(code) for code, *_ in rows("## 9. Values")}
-    assert listed == {*extensions.WHOLE, extensions.REF, extensions.RECORD}
+    assert listed == {*extensions.DECODERS, extensions.REF, extensions.RECORD}
 
 
 def test_the_page_shows_how_a_time_zone_is_named():
     moment = dt.datetime(2026, 7, 1, 12, tzinfo=ZoneInfo("Europe/Berlin"))
-    _, text_of = extensions.PARTS[dt.datetime]
+    _, text_of = extensions.ENCODERS[dt.datetime]
     assert text_of(moment) in PAGE.read_text()
 
 

@@ -22,8 +22,8 @@ from clusterkit.wire.stream_flow_control import (
     Outflow,
     WindowExcess,
 )
-from clusterkit.wire.stream_values import decode_value, encode_open, encode_value
 from clusterkit.wire.validation import MAX_DEPTH, Undecodable
+from clusterkit.wire.values.stream_values import decode_value, encode_open, encode_value
 
 WINDOW = 1_000
 

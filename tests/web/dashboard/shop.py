@@ -11,7 +11,7 @@ from pydantic import SecretStr
 
 from clusterkit import DurableEntity, Entity, call, cast, feed, task, web
 from clusterkit.inspection.sender import ask
-from tests.cluster.nodes import running
+from tests.integration.nodes import running
 from tests.waiting import until
 from tests.web.dashboard.clusters import MARKUP, SECRET, serving
 

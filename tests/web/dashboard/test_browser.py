@@ -13,7 +13,7 @@ from starlette.routing import Mount
 from clusterkit import web
 from clusterkit.node.overview.snapshot import Crash
 from clusterkit.web.dashboard import stream
-from tests.cluster.nodes import running
+from tests.integration.nodes import running
 from tests.waiting import until
 from tests.web.dashboard.chromium import PROGRAM, chromium
 from tests.web.dashboard.clusters import (
@@ -201,7 +201,7 @@ def test_an_update_keeps_focus_text_details_and_scroll(page, replay):
 @pytest.mark.long
 @pytest.mark.timeout(600)
 def test_more_nodes_than_the_page_lists(page):
-    count = 200 if os.environ.get("CLUSTERKIT_CROWD") else 60
+    count = 200 if os.environ.get("CLUSTERKIT_TEST_CROWD") else 60
     snapshot, ring = simulated_scene(count)
     with in_thread(serving(Replay(snapshot, ring).app)) as (url, _):
         page.goto(f"{url}/ui?key=alice")

@@ -13,7 +13,7 @@ from clusterkit.inspection.operations import OPERATIONS
 from clusterkit.testing import simulated
 from clusterkit.web.dashboard.notation import as_json
 from clusterkit.web.dashboard.renderer import compiled_templates
-from tests.inspect.test_request_guards import Guard
+from tests.inspection.test_request_guards import Guard
 from tests.sim.rings import until
 from tests.web.dashboard.clusters import APPLICATION, MARKUP, OPERATOR, SECRET, Cart
 from tests.web.dashboard.shop import ODD_KEY, Basket, Order, fill

@@ -15,7 +15,7 @@ from clusterkit import load_settings, web
 from clusterkit.cli.run.http import served
 from clusterkit.core import HashRing
 from clusterkit.web.dashboard import renderer, stream
-from tests.cluster.nodes import running
+from tests.integration.nodes import running
 from tests.waiting import until
 from tests.web.dashboard.clusters import MARKUP, OPERATOR, SECRET, Replay, serving
 

@@ -8,7 +8,7 @@ with the changes of its turn.
 The store has a row for each caller (`CallerRow`), and one for each idempotency key
 (`IdempotencyKeys`). A caller sends its *low-water mark*, the lowest call number that it
 still awaits, and the answers below that are dropped. A call also has an *end*, a time
-after which the entity refuses it. Its answer expires then, and `pruning` deletes it.
+after which the entity refuses it. Its answer expires then, and `expiry` deletes it.
 
 A load grows with the number of processes that have changed the entity in the last ten
 minutes. Each takes about 450 bytes of memory beside its answers. An idle entity with a

@@ -18,22 +18,22 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import BadArguments, EncodeError, MessageTooLarge
 from clusterkit.store.answer_rows import DIGEST_BYTES
-from clusterkit.wire import arrays
-from clusterkit.wire.class_codecs import BESIDE, Aside
-from clusterkit.wire.class_fields import fields_of
 from clusterkit.wire.frame import pack
 from clusterkit.wire.messages import LEAVES
-from clusterkit.wire.registration import record_parts
-from clusterkit.wire.stream_values import encode_value
-from clusterkit.wire.subclasses import as_base
 from clusterkit.wire.validation import MAX_DEPTH
+from clusterkit.wire.values import arrays
+from clusterkit.wire.values.class_codecs import OPTIONAL, OptionalValue
+from clusterkit.wire.values.class_fields import fields_of
+from clusterkit.wire.values.registration import record_parts
+from clusterkit.wire.values.stream_values import encode_value
+from clusterkit.wire.values.subclasses import as_base
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
     from clusterkit.actors.handlers import Handler
     from clusterkit.wire.codec import Codec
-    from clusterkit.wire.turn import Head
+    from clusterkit.wire.turn import CallHeader
 
 _LEVELS: Final = 2 * MAX_DEPTH + 4
 """An instance and its content take a level each."""
@@ -45,7 +45,7 @@ _EMPTY: Final = (list, tuple, dict, set, frozenset)
 
 def digest_of(
     codec: Codec,
-    head: Head,
+    header: CallHeader,
     handler: Handler | None,
     args: Sequence[Any],
     kwargs: Mapping[str, Any],
@@ -64,7 +64,7 @@ def digest_of(
         raise BadArguments(
             f"a call with an idempotency key needs arguments that can be sent: {error}"
         ) from None
-    what = _joined(b"l", (b"v", pack(head.event), b"v", pack(head.is_post)))
+    what = _joined(b"l", (b"v", pack(header.event), b"v", pack(header.is_post)))
     return blake2b(what + whole, digest_size=DIGEST_BYTES).digest()
 
 
@@ -159,7 +159,7 @@ class _Canonical:
         own = {
             field: value
             for field, value in content.items()
-            if type(value) is not Aside and not (defaults and field == BESIDE)
+            if type(value) is not OptionalValue and not (defaults and field == OPTIONAL)
         }
         return b"i" + self.of(name, level) + self.fields(own, defaults, level)
 

@@ -18,9 +18,8 @@ from math import inf
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.actors.secrecy import is_secret
-from clusterkit.entities.contention import LOSSES
+from clusterkit.entities.contention import UNCOUNTED_ERRORS
 from clusterkit.entities.durable.outcome import run_turn
-from clusterkit.entities.durable.posts.parts import POSTPONED, POSTPONED_NEW, TAKEN
 from clusterkit.entities.durable.posts.post import (
     AT_ONCE,
     MAX_TRIES,
@@ -29,6 +28,7 @@ from clusterkit.entities.durable.posts.post import (
     Content,
     event_of,
 )
+from clusterkit.entities.durable.posts.statements import POSTPONED, POSTPONED_NEW, TAKEN
 from clusterkit.entities.durable.turn import Turn
 from clusterkit.entities.retry_pause import retry_pause
 from clusterkit.errors import DecodeError, NewerState, NotSaved, Rejected, Stale
@@ -36,7 +36,7 @@ from clusterkit.events import PostSetAside
 from clusterkit.runtime.faults import describe, text_of
 from clusterkit.runtime.local_peer import LocalPeer
 from clusterkit.wire import messages as m
-from clusterkit.wire.renames import RenamedField
+from clusterkit.wire.state.rename_detector import RenamedField
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -59,7 +59,7 @@ NO_END: Final = (
 )
 
 
-class Delivery:
+class PostDelivery:
     """Runs one try of a post in a turn of its receiver.
 
     Args:
@@ -92,7 +92,7 @@ class Delivery:
         self._release_turn: Turn | None = None
 
     def __repr__(self) -> str:
-        return f"<Delivery of post {self._post.id} to {self._activation.name}>"
+        return f"<PostDelivery of post {self._post.id} to {self._activation.name}>"
 
     async def run(
         self, *, counts_first: bool, with_count: Callable[[Turn], None]
@@ -139,7 +139,7 @@ class Delivery:
             self._fail(turn, turn.error)
         return turn
 
-    def refund(self) -> None:
+    def release_try(self) -> None:
         """Release this try: commit the earlier count, while the handler still runs."""
         if self._release_turn is None:
             turn = self._release_turn = Turn(self._activation)
@@ -157,7 +157,7 @@ class Delivery:
         activation, runtime = self._activation, self._activation.runtime
         poller, name = activation.durables.posts, activation.name
         (began, hosts), failure = self._began, activation.gate.failure
-        if isinstance(failure, LOSSES):
+        if isinstance(failure, UNCOUNTED_ERRORS):
             poller.note_loss(name, self._post)
         if isinstance(failure, Stale):
             # Another host may have just begun this post, unless the partition has ended.

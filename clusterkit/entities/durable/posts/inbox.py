@@ -18,9 +18,9 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
-from clusterkit.entities.durable.posts.delivery import Delivery
-from clusterkit.entities.durable.posts.parts import POSTPONED_NEW
+from clusterkit.entities.durable.posts.delivery import PostDelivery
 from clusterkit.entities.durable.posts.post import AT_ONCE, BEGUN, SECOND
+from clusterkit.entities.durable.posts.statements import POSTPONED_NEW
 from clusterkit.store.store_clock import StoreClock
 
 if TYPE_CHECKING:
@@ -69,7 +69,7 @@ class Inbox:
         """Queue the posts of a read, unless this host backs off from the entity."""
         if self._activation.inbox is not self:
             return
-        if self._poller.contention.left(self._activation.name):
+        if self._poller.contention.seconds_left(self._activation.name):
             self.end()
             return
         self._is_overdue = not self._has_read and any(
@@ -90,7 +90,7 @@ class Inbox:
         """Queue one post for each waiting message, so that neither starves the other."""
         self._queued_turns = min(len(self._posts), self.share())
         for _ in range(self._queued_turns):
-            self._activation.queue_step(self._deliver_next)
+            self._activation.queue_callback(self._deliver_next)
 
     def share(self) -> int:
         """Return how many posts may be queued behind the messages in the mailbox."""
@@ -103,7 +103,7 @@ class Inbox:
             return
         post = self._posts.popleft()
         uncounted = self._poller.uncounted(activation.name, post)
-        delivery = Delivery(activation, uncounted, self._clock.now)
+        delivery = PostDelivery(activation, uncounted, self._clock.now)
         turn = await delivery.run(
             counts_first=self.is_suspect(post), with_count=self._flag_as_begun
         )

@@ -10,15 +10,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from clusterkit.errors import DecodeError
-from clusterkit.wire.renames import Renames, refuse_renamed_keys
-from clusterkit.wire.stored_values import first_item
+from clusterkit.wire.state.rename_detector import RenameDetector, refuse_renamed_keys
+from clusterkit.wire.values.stored_values import first_item
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from clusterkit.actors.handlers import Handler
     from clusterkit.store.store import Store
-    from clusterkit.wire.state.form import Retired
+    from clusterkit.wire.state.schema import Retired
 
 SECOND: Final = 1_000_000
 
@@ -92,7 +92,7 @@ class Content(NamedTuple):
             RenamedField: The class of an argument has changed, so a value would be lost.
             DecodeError: This node lacks the class of an argument, or the row is damaged.
         """
-        items = store.decode("post", event_of(data), data, Renames(retired))
+        items = store.decode("post", event_of(data), data, RenameDetector(retired))
         types = [str, str, str, dict, list, dict]
         if type(items) is not list or [*map(type, items[: len(types)])] != types:
             raise DecodeError("the row does not hold a post")

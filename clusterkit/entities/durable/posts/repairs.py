@@ -50,7 +50,7 @@ where kind = :kind and key = :key and due between {HURRIED} and {SET_ASIDE - 1}
   and id = :id and error <> :no_end returning id"""  # noqa: S608
 
 
-class Selection(NamedTuple):
+class PostFilter(NamedTuple):
     """A filter for posts. A field that is None matches every post.
 
     Attributes:
@@ -78,7 +78,7 @@ _CONDITIONS: Final = {
 
 
 def select(
-    which: Selection, limit: int, transaction: Transaction
+    which: PostFilter, limit: int, transaction: Transaction
 ) -> list[dict[str, Any]]:
     """Return the oldest posts of a selection, without their arguments."""
     if not exists(transaction, "post"):
@@ -109,7 +109,7 @@ def is_under_way(post: dict[str, Any]) -> bool:
     return (post["state"], post["error"]) == ("retrying", NO_END)
 
 
-def count_left(action: str, which: Selection, transaction: Transaction) -> int:
+def count_left(action: str, which: PostFilter, transaction: Transaction) -> int:
     """Return how many selected posts are retrying, and cannot take the action now."""
     if not exists(transaction, "post"):
         return 0
@@ -136,12 +136,12 @@ def change(
     return changed
 
 
-def _condition(which: Selection) -> tuple[str, dict[str, Any]]:
+def _condition(which: PostFilter) -> tuple[str, dict[str, Any]]:
     """Return the SQL for a selection, and its parameters."""
     given = {n: value for n, value in which._asdict().items() if value is not None}
     return " and ".join(_CONDITIONS[name] for name in given).format(_due(which)), given
 
 
-def _due(which: Selection) -> str:
+def _due(which: PostFilter) -> str:
     """Return the expression for `due` that lets the query use the right index."""
     return "due + 0" if which.key is None else "due"

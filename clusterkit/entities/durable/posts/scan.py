@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from clusterkit.store.engine import Row, Transaction
 
-STEP: Final = 1000
+PAGE_SIZE: Final = 1000
 """Maximum number of posts that one query reads."""
 
 NEWEST: Final = 200
@@ -33,14 +33,14 @@ select kind, key, posts, {{wall}} - oldest, latest > 0 or not exists (
 from (
   select kind, key, sender, count(*) as posts, min(posted) as oldest, max(due) as latest
   from (select kind, key, sender, posted, due from ck_post
-    where due + 0 between 0 and (select {{wall}}) order by due + 0 desc limit {STEP}) as head
+    where due + 0 between 0 and (select {{wall}}) order by due + 0 desc limit {PAGE_SIZE}) as head
   group by kind, key, sender
 ) as senders order by kind, key"""  # noqa: S608
 
 # Backward, so that a failed post comes before those that it blocks, and new before old.
 _ROWS: Final = f"""
 select kind, key, due, id, sender, posted, (select {{wall}}) from ck_post <where>
-order by kind desc, key desc, due desc, id desc limit {STEP}"""  # noqa: S608
+order by kind desc, key desc, due desc, id desc limit {PAGE_SIZE}"""  # noqa: S608
 _FIRST_ROWS: Final = _ROWS.replace("<where>", "")
 _NEXT_ROWS: Final = _ROWS.replace(
     "<where>", "where (kind, key, due, id) < (:kind, :key, :due, :id)"
@@ -50,7 +50,7 @@ _NEXT_ROWS_IN_SQLITE: Final = f"""
 select * from ({_ROWS.replace("<where>", "where kind = :kind and key = :key and due = :due and id < :id")})
 union all
 select * from ({_ROWS.replace("<where>", "where (kind, key, due) <= (:kind, :key, :due - 1)")})
-limit {STEP}"""  # noqa: S608
+limit {PAGE_SIZE}"""  # noqa: S608
 
 _DEPTH: Final = f"""
 select count(*), coalesce(min(id), 0) from (select id from ck_post
@@ -139,7 +139,7 @@ class Scan:
             else:
                 backlog.blocked.add(sender)
                 backlog.is_due |= not now < due <= now + FARTHEST
-        self.is_done = len(rows) < STEP
+        self.is_done = len(rows) < PAGE_SIZE
         if not self.is_done:
             last = rows[-1]
             is_long = self._skips and rows[-NEWEST][:3] == last[:3]
@@ -158,7 +158,7 @@ def due(transaction: Transaction) -> tuple[dict[str, float], bool]:
         if is_due:
             name = f"{kind}/{key}"
             ages[name] = max(ages.get(name, 0.0), age / SECOND)
-    return ages, sum(row[2] for row in rows) < STEP
+    return ages, sum(row[2] for row in rows) < PAGE_SIZE
 
 
 def depths(names: Iterable[str], most: int, transaction: Transaction) -> list[Depth]:

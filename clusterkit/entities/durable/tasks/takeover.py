@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING, Final, cast as typed
 
 import trio
 
-from clusterkit.entities.durable.tasks.marks import open_attempts
-from clusterkit.entities.durable.tasks.parts import MARKS
+from clusterkit.entities.durable.tasks.statements import TASK_RECORDS
+from clusterkit.entities.durable.tasks.task_record import open_attempts
 from clusterkit.entities.retry_pause import LONGEST_PAUSE, retry_pause
 from clusterkit.errors import StoreError
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.entities.durable.host import DurableHost
-    from clusterkit.entities.durable.tasks.keeper import DurableTasks
+    from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
     from clusterkit.entities.kind import Kind
     from clusterkit.store.engine import Row
 
@@ -126,7 +126,7 @@ class Takeover:
     async def _follow(self, name: str, conflict: _Conflict) -> None:
         while self._conflicts.get(name) is conflict:
             tasks, now = self._tasks(name), trio.current_time()
-            has_work = self._is_wanted(name) or (tasks and tasks.has_marks())
+            has_work = self._is_wanted(name) or (tasks and tasks.has_records())
             is_recent = now < conflict.pause_end + LONGEST_PAUSE
             if not (
                 has_work and (conflict.is_waiting or conflict.has_rival or is_recent)
@@ -153,7 +153,7 @@ class Takeover:
         except StoreError:  # the rival's heartbeats may have failed, too
             conflict.version, conflict.due = None, trio.current_time() + FIRST_POLL
             return False
-        attempts = open_attempts(loaded.rows[MARKS])
+        attempts = open_attempts(loaded.rows[TASK_RECORDS])
         if loaded.version == conflict.version or attempts <= conflict.abandoned:
             conflict.abandoned = attempts
             return True

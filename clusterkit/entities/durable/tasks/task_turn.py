@@ -20,7 +20,7 @@ from clusterkit.runtime.process.task_turn import TaskTurn
 if TYPE_CHECKING:
     from types import TracebackType
 
-    from clusterkit.entities.durable.tasks.keeper import DurableTasks
+    from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
     from clusterkit.entities.durable.turn import Turn
     from clusterkit.errors import NotSaved
     from clusterkit.runtime.process.task_run import Run
@@ -66,7 +66,7 @@ class DurableTaskTurn(TaskTurn):
         if not isinstance(error, Rejected):
             super().failed(error)
 
-    async def lend(self) -> None:
+    async def run_block(self) -> None:
         """Let the block run as a turn of the entity, and queue that turn for its commit."""
         tasks, run = self._tasks, self.run
         record = tasks.records_of_runs.get(run)
@@ -87,9 +87,9 @@ class DurableTaskTurn(TaskTurn):
 
     async def _lend_block(self) -> None:
         try:
-            await super().lend()
+            await super().run_block()
         except Rejected:
-            assert self._turn is not None  # noqa: S101 - `lend` has begun it
+            assert self._turn is not None  # noqa: S101 - `run_block` has begun it
             outcome.undo(self._turn)
 
     def _settle(self, error: NotSaved | None) -> None:

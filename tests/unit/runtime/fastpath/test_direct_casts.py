@@ -15,7 +15,7 @@ import pytest
 import trio
 
 from clusterkit import Entity, GenServer, Middleware, Rejected, cast, shortcuts
-from clusterkit.runtime.process.loop import TURN_SECONDS
+from clusterkit.runtime.process.loop import SLICE_SECONDS
 from clusterkit.wire import messages as m
 from tests.unit.nodes import pair, statistics_of, virtual
 
@@ -55,7 +55,7 @@ def reject(_):
 
 
 DEEDS = {
-    "block": lambda _: trio.lowlevel.current_clock().jump(2 * TURN_SECONDS),
+    "block": lambda _: trio.lowlevel.current_clock().jump(2 * SLICE_SECONDS),
     "crash": lambda _: 1 / 0,
     "reject": reject,
     "exit": Log.exit,

@@ -20,7 +20,8 @@ from clusterkit.errors import (
 )
 from clusterkit.events import Undelivered
 from clusterkit.testing import MemoryNetwork
-from clusterkit.wire import messages as m, registration
+from clusterkit.wire import messages as m
+from clusterkit.wire.values import registration
 from tests.unit.nodes import (
     alone,
     cut_off,

@@ -1,0 +1,144 @@
+"""The options of a call or post to a durable entity, and the checks of its arguments."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from clusterkit.actors.handler_errors import WrongMark, not_a_handler
+from clusterkit.actors.handlers import CallHandler, CastHandler, DecoratedMethod
+from clusterkit.errors import ConfigError
+from clusterkit.names import OWNER, check_timeout
+from clusterkit.wire.turn import why_no_key
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+
+class CallOptions(NamedTuple):
+    """The options of a call to an entity that is known to be durable.
+
+    A reference passes them to the runtime in place of the plain timeout.
+
+    Attributes:
+        timeout: Seconds for all tries; None for `Config.durable_timeout`.
+        key: The idempotency key.
+        is_post: Whether the message is a post.
+        is_probe: Whether the call is not sent. It only waits until a host of the entity is
+            known, and then raises `HostFound`.
+    """
+
+    timeout: float | None = None
+    key: str | None = None
+    is_post: bool = False
+    is_probe: bool = False
+
+
+class HostFound(Exception):
+    """Ends a call with `is_probe`: a host of the entity is known, and nothing was sent."""
+
+
+class Keyed:
+    """The base class of references that carry an idempotency key.
+
+    Attributes:
+        key: The idempotency key.
+    """
+
+    __slots__ = ("_ref", "key")
+
+    def __init__(self, ref: Any, key: str) -> None:
+        self._ref = ref
+        self.key = key
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self._ref.name}>"  # a key may be a secret
+
+
+def checked_timeout(timeout: object) -> float | CallOptions:
+    """Return a `Duration` as seconds, also within `CallOptions`; see `check_timeout`."""
+    if not isinstance(timeout, CallOptions):
+        return check_timeout(timeout)
+    if timeout.timeout is None:
+        return timeout
+    return CallOptions(check_timeout(timeout.timeout), *timeout[1:])
+
+
+def checked_key(key: object, name: str, node: str | None) -> str:
+    """Return an idempotency key for the actor `name` at `node`.
+
+    Raises:
+        ConfigError: It is not valid.
+        TypeError: The actor is not an entity.
+    """
+    _require_entity("idempotent", name, node)
+    if (why := why_no_key(key)) is not None:
+        raise ConfigError(f"an idempotency key {why}")
+    return str.__str__(key)  # a plain `str`, even if `key` is of a subclass
+
+
+def keyed_event(handler: object) -> str:
+    """Return the event of a handler that may be called with an idempotency key.
+
+    Raises:
+        TypeError: It is not a `@call` of a durable entity.
+    """
+    if isinstance(handler, CastHandler) and handler.may_be_durable:
+        raise _use_post(handler, "is a cast, not a call")
+    if not isinstance(handler, CallHandler):
+        raise not_a_handler(handler, "call")
+    return _durable_event(handler, "idempotent")
+
+
+def posted_event(handler: object, name: str, node: str | None) -> str:
+    """Return the event of a handler that may be posted to the actor `name` at `node`.
+
+    Raises:
+        TypeError: It is not a `@call` or `@cast` of a durable entity.
+    """
+    if not isinstance(handler, (CallHandler, CastHandler)):
+        raise TypeError(
+            "post needs a @call or @cast of a DurableEntity, as an attribute of its class, "
+            f"as in ref.post(Account.deposit, 5), not {handler!r:.100}"
+        )
+    event = _durable_event(handler, "post")
+    _require_entity("post", name, node)
+    return event
+
+
+def check_cast(handler: object, is_kind_durable: Callable[[], bool]) -> None:
+    """Raise a `TypeError` unless a handler can receive a cast.
+
+    Args:
+        handler: The first argument of `ref.cast`.
+        is_kind_durable: Returns whether hosts announce the receiver as durable. This
+            is needed for the handler of a mixin, which durable and plain classes may share.
+    """
+    if isinstance(handler, DecoratedMethod) and (
+        handler.is_durable or (handler.may_be_durable and is_kind_durable())
+    ):
+        raise _use_post(handler, "runs in a DurableEntity, and a cast can be lost")
+    if not isinstance(handler, CastHandler):
+        raise not_a_handler(handler, "cast")
+
+
+def _use_post(handler: DecoratedMethod, why: str) -> TypeError:
+    name = f"{handler.owner}.{handler.event}"
+    return WrongMark(f"{name} {why}; write ref.post({name}, …)")
+
+
+def _durable_event(handler: DecoratedMethod, method: str) -> str:
+    if not handler.may_be_durable:
+        raise TypeError(
+            f"{method} needs a handler of a DurableEntity, "
+            f"not {handler.owner or '…'}.{handler.event}; write "
+            f"ref.{handler.handler.decorator}(…), or let the class inherit from DurableEntity"
+        )
+    return handler.event
+
+
+def _require_entity(method: str, name: str, node: str | None) -> None:
+    if node != OWNER:
+        raise TypeError(
+            f"{method} needs a DurableEntity, and {name!r} is an actor with a name; get "
+            "the reference from node.entity(cls, key)"
+        )

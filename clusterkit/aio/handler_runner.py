@@ -1,0 +1,353 @@
+"""`HandlerRunner`: runs the handlers and hooks of an actor on asyncio.
+
+An `aio.GenServer` is still a trio task, with the same mailbox and message loop as any
+other actor. Only the methods that the user wrote run on asyncio:
+
+- `adapt` wraps each handler in an `AioHandler` when the class is defined.
+- An async handler, or a hook such as `init`, runs as an asyncio task (`MethodTask`)
+  while the actor's trio task waits. It gets a copy of the actor's context variables,
+  and its changes are copied back.
+- A plain method runs at once, as if it were a callback of the loop (`as_callback`).
+- `ask` goes the other way. It runs `save`, `remind` or `start_child` on trio while the
+  asyncio task waits.
+
+Only the node calls methods through this module. The class keeps its functions
+unwrapped, so `self.other()`, `super()` and unit tests call them directly.
+
+A base class that reaches user code only through its `Runner` needs no extra code for
+asyncio. `aio.Entity` just inherits from `aio.GenServer` and `Entity`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from contextvars import copy_context
+from copy import copy
+from functools import partial, wraps
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+import trio
+
+from clusterkit.actors.handlers import Handler
+from clusterkit.actors.runner import Runner
+from clusterkit.actors.server import GenServer
+from clusterkit.actors.time_limits import AsyncioWait, within
+from clusterkit.aio.awaited_tasks import waiter_of
+from clusterkit.aio.handler_stream import HandlerStream
+from clusterkit.aio.inner_loop import start_loop
+from clusterkit.aio.loop_binding import binding_of
+from clusterkit.errors import ConfigError
+from clusterkit.trio_internals import (
+    Interrupted,
+    can_hide_task,
+    park,
+    unpark,
+    without_task,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Coroutine
+    from contextvars import Context
+
+    from clusterkit.aio.loop_binding import LoopBinding
+    from clusterkit.runtime.runtime import Runtime
+
+R = TypeVar("R")
+
+CAN_HIDE_TRIO: Final = can_hide_task()
+"""Whether code for asyncio may run inside a trio task, by hiding that task from it."""
+
+CANCEL_AGAIN: Final = 0.25
+"""Seconds after which a node that has ended cancels a method once more."""
+
+LAST_CANCELS: Final = 4
+"""How often the node repeats that cancellation before it abandons the method's task."""
+
+_UNSET: Final = object()
+
+
+def binding_for(server: GenServer) -> LoopBinding:
+    """Return the loop binding of the node that runs an actor."""
+    binding: LoopBinding = server._clusterkit_process.runtime.binding  # noqa: SLF001
+    return binding
+
+
+class HandlerRunner(Runner):
+    """Runs the methods of an actor in the asyncio loop of its node."""
+
+    def check(self, cls: type[GenServer], runtime: Runtime) -> None:
+        """Raise a `ConfigError` if the node has no asyncio loop, and may start none."""
+        if binding_of(runtime) is None and not start_loop(runtime):
+            raise ConfigError(
+                f"{cls.__name__} runs on asyncio, but this node has no asyncio loop in "
+                'its thread; create the node with aio.create_cluster(…, run_in="loop")'
+            )
+
+    def factory_for(
+        self, cls: type[GenServer], factory: Callable[[], R], runtime: Runtime
+    ) -> Callable[[], R]:
+        """Wrap a factory, so that the actor's `__init__` sees a running asyncio loop."""
+        self.check(cls, runtime)
+        return partial(as_callback, runtime.binding.loop, factory)
+
+    def adapt(self, handler: Handler) -> Handler:
+        """Return a handler that runs the function on asyncio."""
+        return AioHandler(handler)
+
+    def run(
+        self, server: GenServer, method: Callable[..., Any], /, *args: Any
+    ) -> Awaitable[Any]:
+        """Run a method as an asyncio task, for which the current trio task waits."""
+        if getattr(method, "__func__", None) is GenServer.init:  # which does nothing
+            return super().run(server, method)
+        return _run(server, super().run, server, method, *args)
+
+    def call(self, server: GenServer, method: Callable[..., R], /, *args: Any) -> R:
+        """Call a plain method as if it were a callback of the asyncio loop."""
+        return as_callback(binding_for(server).loop, method, *args)
+
+    def ask(
+        self, server: GenServer, function: Callable[..., Awaitable[R]], /, *args: Any
+    ) -> Awaitable[R]:
+        """Run an async function of the node on trio; see `LoopBinding.run_on_trio`."""
+        return binding_for(server).run_on_trio(function, *args)
+
+
+def _run(
+    server: GenServer, function: Callable[..., Awaitable[Any]], /, *args: Any
+) -> Awaitable[Any]:
+    process = server._clusterkit_process  # noqa: SLF001
+    return MethodTask(process.runtime, process.name, function, args).outcome()
+
+
+def _made_async(plain: Handler) -> Handler:
+    @wraps(plain.function)
+    async def function(*args: Any, **kwargs: Any) -> Any:
+        return plain.function(*args, **kwargs)
+
+    return Handler(function, plain.event, is_call=plain.is_call, bound=plain.bound)
+
+
+class AioHandler(Handler):
+    """Wraps a handler, so that its function runs on asyncio instead of trio."""
+
+    __slots__ = ("_direct",)
+
+    def __init__(self, handler: Handler) -> None:
+        if handler.is_plain and not CAN_HIDE_TRIO:
+            handler = _made_async(handler)
+        for name in Handler.__slots__:
+            setattr(self, name, getattr(handler, name))
+        self.checked = None
+        self._direct = copy(handler)
+        self._direct.time_limit = None  # `run` enforces it, in the trio task
+        if not (self.bound or self.is_stream):
+            self.function = self._for_shortcuts()
+
+    async def run(
+        self, server: GenServer, args: list[Any], kwargs: dict[str, Any]
+    ) -> Any:
+        """Run the function for an actor."""
+        if self.is_plain:
+            given = args if self.bound else (server, *args)
+            method = partial(self._direct.function, *given, **kwargs)
+            return as_callback(binding_for(server).loop, method)
+        if self.is_stream:
+            args = [HandlerStream(args[0], binding_for(server)), *args[1:]]
+        work = _run(server, self._direct.run, server, args, kwargs)
+        if self.time_limit is None:
+            return await work
+        return await within(self.time_limit, f"handler {self.event!r}", work)
+
+    def _for_shortcuts(self) -> Callable[..., Any]:
+        """Wrap the function for the runtime's fast paths, which call it without `run`."""
+        function = self.function
+
+        def plain(server: GenServer, *args: Any) -> Any:
+            return as_callback(binding_for(server).loop, function, server, *args)
+
+        async def in_task(server: GenServer, *args: Any) -> Any:
+            return await _run(server, function, server, *args)
+
+        return wraps(function)(plain if self.is_plain else in_task)
+
+
+def as_callback(
+    loop: asyncio.AbstractEventLoop, function: Callable[..., R], /, *args: Any
+) -> R:
+    """Call a function now, as if it were a callback of the asyncio loop.
+
+    The function sees `loop` as the running loop, and sees no current trio task.
+    """
+    if not CAN_HIDE_TRIO:
+        return function(*args)
+    running = asyncio._get_running_loop()  # noqa: SLF001
+    if running is loop:
+        return without_task(function, *args)
+    asyncio._set_running_loop(loop)  # noqa: SLF001 - in a simulation no loop runs now
+    try:
+        return without_task(function, *args)
+    finally:
+        asyncio._set_running_loop(running)  # noqa: SLF001
+
+
+def _running_task() -> object:
+    loop = asyncio._get_running_loop()  # noqa: SLF001
+    return loop and asyncio.current_task(loop)
+
+
+class MethodTask(AsyncioWait):
+    """Runs one method of an actor as an asyncio task, while the current trio task waits.
+
+    The node must have a loop binding. Both loops then share one thread, so each side
+    wakes the other directly. `name` becomes the name of the asyncio task.
+    """
+
+    __slots__ = (
+        "_binding",
+        "_context",
+        "_error",
+        "_has_begun",
+        "_is_cancelled",
+        "_is_over",
+        "_name",
+        "_runtime",
+        "_task",
+        "_value",
+        "_waiting",
+        "coroutine",
+    )
+
+    _task: asyncio.Task[None]
+
+    def __init__(
+        self,
+        runtime: Runtime,
+        name: str,
+        function: Callable[..., Awaitable[Any]],
+        args: tuple[Any, ...],
+    ) -> None:
+        self._runtime = runtime
+        self._name = name
+        self._binding: LoopBinding = runtime.binding
+        self._waiting = trio.lowlevel.current_task()
+        self._has_begun = self._is_cancelled = self._is_over = False
+        self._context: Context | None = None
+        self._error: BaseException | None = None
+        self._value: Any = None
+        self.coroutine: Coroutine[Any, Any, None] = self._run(function, args)
+
+    def __repr__(self) -> str:
+        return f"<MethodTask of {self._name}>"
+
+    def all_awaited(self) -> dict[trio.lowlevel.Task, list[Any]]:
+        """Return the coroutines that each trio task waits for; see `AsyncioWait`."""
+        awaited: dict[trio.lowlevel.Task, list[Any]] = {}
+        for task in asyncio.all_tasks(self._binding.loop):
+            if (waiting := waiter_of(task, self._binding.handler_tasks)) is not None:
+                awaited.setdefault(waiting, []).append(task.get_coro())
+        return awaited
+
+    # On trio:
+
+    async def outcome(self) -> Any:
+        """Run the function; return its result, or raise its error.
+
+        It sees the context variables of this task, and this task gets its changes.
+
+        Cancellation:
+            Cancels the asyncio task and waits for its end. If that returns a value or
+            raises another error all the same, so does this.
+        """
+        self._task = self._start()
+        cancelled = None
+        if not self._has_begun:  # other code may cancel it before it starts
+            self._task.add_done_callback(self._never_began)
+        if not self._is_over:
+            try:
+                await park(self._waiting, self)
+            except (trio.Cancelled, Interrupted) as caught:
+                cancelled = caught
+                await self._cancel(force=isinstance(caught, Interrupted))
+        # A reference to its trio task would keep an entity from hibernating.
+        if self._is_over:
+            del self._waiting
+        for variable, value in (self._context or {}).items():
+            if variable.get(_UNSET) is not value:
+                variable.set(value)
+        error, self._error = self._error, None
+        if error is None:
+            return self._value
+        if cancelled is not None and isinstance(error, asyncio.CancelledError):
+            error = cancelled.with_traceback(error.__traceback__)  # shows the `await`
+        try:
+            raise error
+        finally:
+            del error, cancelled  # their tracebacks hold this frame
+
+    def _start(self) -> asyncio.Task[None]:
+        loop = self._binding.loop
+        create: Callable[..., asyncio.Task[None]] = loop.create_task
+        if sys.version_info >= (3, 12):
+            # Start the task eagerly, unless the loop has a task factory: that has to see
+            # every task, and cannot be asked for an eager one. The loop of a simulation is
+            # not running here, so its tasks run in the same order on every Python.
+            is_running = asyncio._get_running_loop() is loop  # noqa: SLF001
+            if CAN_HIDE_TRIO and is_running and loop.get_task_factory() is None:
+                create = partial(asyncio.Task, loop=loop, eager_start=True)
+        return as_callback(loop, partial(create, self.coroutine, name=self._name))
+
+    async def _cancel(self, *, force: bool) -> None:
+        """Cancel the asyncio task and wait for its end.
+
+        Normally the task is cancelled only once, since a second cancellation would
+        interrupt its clean-up. But a task may swallow cancellations. So if the node has
+        ended, or an operator interrupts the handler (`force`), this cancels it up to
+        `LAST_CANCELS` more times, and then abandons it.
+        """
+        self._is_cancelled = True
+        if self._has_begun and not self._is_over:
+            self._task.cancel()
+        cancels = 0
+        while not self._is_over:
+            if cancels == LAST_CANCELS:
+                self._error = asyncio.CancelledError()
+                return
+            with trio.move_on_after(CANCEL_AGAIN, shield=True):
+                await park(self._waiting, self)
+            if force or self._runtime.nursery is None:  # the node has ended
+                cancels += 1
+                self._task.cancel()  # does nothing if the task has ended
+
+    # On asyncio:
+
+    async def _run(
+        self, function: Callable[..., Awaitable[Any]], args: tuple[Any, ...]
+    ) -> None:
+        binding = self._binding
+        task: Any = asyncio.current_task(binding.loop)
+        self._has_begun = True
+        task.remove_done_callback(self._never_began)
+        if self._is_cancelled:  # as on trio, it runs up to its first wait
+            task.cancel()
+        binding.handler_tasks[task] = self._waiting
+        try:
+            self._value = await function(*args)
+        except BaseException as error:  # `outcome` raises it in the actor's trio task
+            if _running_task() is not task:
+                raise  # Python is closing the coroutine of an abandoned task
+            self._error = error
+        finally:
+            del binding.handler_tasks[task]
+        self._context = copy_context()
+        self._end()
+        binding.bridge.run_trio_now()
+
+    def _never_began(self, _: object) -> None:
+        self._error = asyncio.CancelledError()
+        self._end()
+
+    def _end(self) -> None:
+        self._is_over = True
+        unpark(self._waiting, self)

@@ -1,0 +1,423 @@
+"""`SameThreadBridge`: passes requests from asyncio tasks to a node in their own thread.
+
+No request is queued for another thread: the calling task begins it directly. A call
+that need not wait for room in a mailbox or outbox takes the same fast path as on trio
+(`runtime.fastpath.send`), and its reply resolves a future.
+
+Any other call, such as a durable one, becomes a `bridge.requests.Call`, as it does from
+another thread. That class sends a call and retries it from callbacks, so that no trio
+task has to wait for the reply.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextvars import ContextVar, copy_context
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, cast
+
+import trio
+
+from clusterkit.actors.call_options import checked_timeout
+from clusterkit.actors.turn import current_turn
+from clusterkit.aio.awaited_tasks import waiter_of
+from clusterkit.aio.bridge import IN_HANDLER, AsyncioReferences, Bridge
+from clusterkit.bridge.copies import Copier
+from clusterkit.bridge.requests import ENDED, BridgeRequest, Call, RunAsync
+from clusterkit.errors import ClusterError, NodeDown
+from clusterkit.names import OWNER
+from clusterkit.runtime.addressing import parse_target
+from clusterkit.runtime.send.pending_calls import Pending
+from clusterkit.wire.bulk import MAX_WHOLE
+from clusterkit.wire.messages import CALL, CAST
+from clusterkit.wire.values.encoded import are_immutable
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+
+    from clusterkit.aio.callback_queue import CallbackQueue, Waiter
+    from clusterkit.bridge.requests import Target
+    from clusterkit.bridge.thread import NodeThread
+    from clusterkit.runtime.runtime import Runtime
+    from clusterkit.runtime.send.envelope import Envelope
+
+in_actor: Final[ContextVar[Runtime | None]] = ContextVar("in_actor", default=None)
+"""The node's runtime in a handler on asyncio and the tasks it starts; otherwise None."""
+
+
+class SameThreadBridge(Bridge):
+    """The bridge to a node that shares its thread with an asyncio loop.
+
+    Create it in a trio task. For callers in other threads it behaves like a `Bridge`.
+    `handler_tasks` is the mapping of the `LoopBinding`.
+
+    Attributes:
+        guard: The `ThreadGuard` that replaces the runtime's, and accepts asyncio tasks.
+        run_trio_now: Runs trio's ready tasks at once, if possible. `Guest` sets it.
+    """
+
+    def __init__(
+        self, thread: NodeThread, handler_tasks: Mapping[Any, trio.lowlevel.Task]
+    ) -> None:
+        super().__init__(thread)
+        runtime = self._runtime = thread.runtime
+        self._handler_tasks = handler_tasks
+        self._senders: dict[trio.lowlevel.Task, trio.lowlevel.Task] = {}
+        self._root_task = cast("trio.lowlevel.Task", trio.lowlevel.current_root_task())
+        self.guard = runtime.thread.shared(self._sender)
+        self._no_copies = _NoCopies(runtime)
+        self._is_open = self._is_alone = True
+        self.run_trio_now: Callable[[], None] = lambda: None
+        self._fast_call = runtime.call_for(self)
+        thread.nursery.start_soon(self._watch_end)
+
+    async def _watch_end(self) -> None:
+        """Fail the pending calls when the node ends, since nothing times them out then."""
+        try:
+            await trio.sleep_forever()
+        finally:
+            self._is_open = False
+            calls = self._runtime.calls
+            for pending in list(calls.pending.values()):
+                if hasattr(pending, "owner"):
+                    calls.fail(pending.id, pending.peer, NodeDown(ENDED))
+
+    @property
+    def _is_direct(self) -> bool:
+        """Whether the caller is in the node's thread, and the node still runs."""
+        return self._is_open and self.guard.is_here
+
+    @property
+    def copier(self) -> Copier:
+        """The copier for the current task. An actor of this node needs no copies."""
+        if in_actor.get() is self._runtime and self.guard.is_here:
+            return self._no_copies
+        return self._thread.copier
+
+    # The runtime identifies a sender by its trio task, for example to detect deadlocks.
+
+    def _owner(self) -> trio.lowlevel.Task:
+        """Return the trio task of the handler that the current asyncio task works for.
+
+        Outside of handlers this is trio's root task, which belongs to no actor.
+        """
+        if not self._handler_tasks:
+            return self._root_task
+        task = asyncio.current_task(self._loop)
+        owner = self._handler_tasks.get(task)
+        if owner is None and in_actor.get() is self._runtime:
+            owner = waiter_of(task, self._handler_tasks)
+        return owner or self._root_task
+
+    @property
+    def _loop(self) -> asyncio.AbstractEventLoop:
+        return cast("asyncio.AbstractEventLoop", self._thread.loop)
+
+    def _sender(self) -> trio.lowlevel.Task:
+        """Return the trio task that counts as the current sender; see `ThreadGuard`."""
+        if not trio.lowlevel.in_trio_task():
+            return self._owner()
+        task = above = trio.lowlevel.current_task()
+        while self._senders and (nursery := above.parent_nursery) is not None:
+            if above in self._senders:
+                return self._senders[above]
+            above = nursery.parent_task
+        return task
+
+    def _nursery(self) -> trio.Nursery:
+        """Return the nursery for the trio tasks of the current task's request."""
+        nursery, owner = self._thread.nursery, self._owner()
+        if owner is self._root_task:
+            return nursery
+        return cast("trio.Nursery", _AttributingNursery(nursery, self._senders, owner))
+
+    # Requests
+
+    def callbacks(self) -> CallbackQueue:
+        """Return the callback queue of the running loop; see `Bridge.callbacks`.
+
+        The node's trio tasks also see that loop as running, so this refuses them first.
+        """
+        if self.guard.ours:
+            raise ClusterError(IN_HANDLER)
+        return super().callbacks()
+
+    def _submit_for(self, request: BridgeRequest, waiter: Waiter) -> None:
+        if not self._is_direct:
+            super()._submit_for(request, waiter)
+            return
+        self.submit(request)
+        if request.is_over:  # yield anyway, or a loop of requests would starve the node
+            asyncio.get_running_loop().call_soon(waiter.notify_here)
+        else:
+            request.on_done = waiter.notify_here
+
+    def submit(self, request: BridgeRequest) -> None:
+        """Begin a request without waiting for its outcome."""
+        if self._is_direct:
+            request.on_done = lambda: None
+            request.advance(self._nursery())
+        else:
+            super().submit(request)
+
+    def _withdraw(self, request: BridgeRequest) -> None:
+        if self._is_direct:
+            request.is_withdrawn = True
+            request.advance(self._thread.nursery)
+        else:
+            super()._withdraw(request)
+
+    # Calls
+
+    def call(self, *message: Any) -> Coroutine[Any, Any, Any]:
+        """Call an actor; see `BaseBridge.call`."""
+        self.callbacks()
+        return self._call_copying(*message)
+
+    def call_actor(
+        self,
+        node: str,
+        actor: str,
+        event: str,
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        timeout: float | None,
+    ) -> Coroutine[Any, Any, Any]:
+        """Call an actor for an `ActorRef`, which has checked that no trio task calls."""
+        if asyncio._get_running_loop() is None:  # noqa: SLF001 - for authors of loops
+            self.callbacks()  # raises
+        if kwargs or not are_immutable(args):
+            return self._call_copying((node, actor), event, args, kwargs, timeout)
+        return self._fast_call(node, actor, event, args, kwargs, timeout)
+
+    async def _call_copying(
+        self,
+        target: Target,
+        event: str,
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        timeout: float | None,
+    ) -> Any:
+        if not self._is_direct:
+            return await super().call(target, event, args, kwargs, timeout)
+        node, actor = self._address(target)
+        if self._is_local(node, actor):
+            args, kwargs = self.copier.arguments(event, args, kwargs)
+        return await self._fast_call(node, actor, event, args, kwargs, timeout)
+
+    def _address(self, target: Target) -> tuple[str, str]:
+        if isinstance(target, tuple):
+            return target
+        actor, node = parse_target(self._runtime.kernel, target)
+        return node, actor
+
+    def _is_local(self, node: str, actor: str) -> bool:
+        """Return whether the fast path would pass a call to an actor of this node."""
+        runtime = self._runtime
+        if node == OWNER:
+            return runtime.resolver.known_node(node, actor) == runtime.name
+        return node == runtime.name
+
+    # The next four methods implement `Callers`, the interface that the fast path uses.
+
+    def ready_task(self) -> trio.lowlevel.Task | None:
+        """Return the sender's trio task; None if the call must not take the fast path."""
+        if (
+            self._is_open
+            and self.guard.is_here
+            and not self._runtime.outbound.observers
+            and current_turn.get() is None
+        ):
+            return self._owner() if self._handler_tasks else self._root_task
+        return None
+
+    def make(self) -> Pending:
+        """Return an empty entry for the pending calls."""
+        pending = _AwaitedCall()
+        pending.future = None
+        pending.runtime = runtime = self._runtime
+        pending.copier = None if in_actor.get() is runtime else self._thread.copier
+        return pending
+
+    def park(self, task: trio.lowlevel.Task, pending: Any) -> Awaitable[None]:
+        """Return the future that the caller awaits until the call has ended."""
+        pending.task, pending.owner = None, task
+        future: Awaitable[None] = asyncio.get_running_loop().create_future()
+        pending.future = future
+        if pending.peer is pending.runtime.here and task is self._root_task:
+            # Run trio at once only for a lone caller. Concurrent calls are cheaper when
+            # trio handles them in one batch.
+            was_alone, self._is_alone = self._is_alone, pending.peer.dependents == 1
+            if was_alone and self._is_alone:
+                self.run_trio_now()
+        return future
+
+    async def call_generally(
+        self,
+        node: str,
+        actor: str,
+        event: str,
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        timeout: float | None,
+        sent: tuple[Pending, float] | None = None,
+    ) -> Any:
+        """Make a call that the fast path has declined, or finish one that failed there.
+
+        In the second case, `sent` has the failed call and the time when it was sent.
+        """
+        if sent is not None and not (node == OWNER and self._is_direct):
+            sent[0].peer.dependents -= 1
+            raise sent[0].take_error()
+        if not self._is_direct:
+            return await super().call((node, actor), event, args, kwargs, timeout)
+        runtime, copier = self._runtime, self.copier
+        seconds = None if timeout is None else checked_timeout(timeout)
+        copied = sent is None and self._is_local(node, actor)
+        values = (args, kwargs) if copied else copier.message(event, args, kwargs)
+        call = _Call(runtime, (node, actor), event, *values, seconds, copier)
+        call.owner, call.sent = self._owner(), sent
+        return await self.execute(call)
+
+    # Casts
+
+    async def _cast(self, message: tuple[Any, ...]) -> None:
+        if not self._is_direct:
+            return await super()._cast(message)
+        outbound, envelope = self._runtime.outbound, self._envelope(*message)
+        if outbound.try_send(envelope) is not None:
+            await self.execute(RunAsync(partial(outbound.send, envelope)))
+        elif not next(outbound.may_go_on) or len(envelope.data) > MAX_WHOLE:
+            await asyncio.sleep(0)
+        return None
+
+    def cast_nowait(self, *message: Any) -> None:
+        """Cast from the node's thread; see `ActorRef.cast_nowait`."""
+        if not self._is_open:
+            raise self._thread.down()
+        envelope = self._envelope(*message)
+        envelope.may_wait = False
+        self._runtime.outbound.try_send(envelope)
+
+    def _envelope(
+        self, target: Target, event: str, args: Sequence[Any], kwargs: Mapping[str, Any]
+    ) -> Envelope:
+        node, actor = self._address(target)
+        values = self.copier.message(event, args, kwargs)
+        outbound = self._runtime.outbound
+        envelope = outbound.envelope(CAST, node, actor, event, *values)
+        envelope.context = copy_context()  # it may end in another task
+        return envelope
+
+
+class SameThreadReferences(AsyncioReferences):
+    """Implements the methods of `ActorRef` for asyncio code in the node's own thread."""
+
+    def __init__(self, bridge: SameThreadBridge) -> None:
+        super().__init__(bridge)
+        self._same_thread = bridge
+        self.call = bridge.call_actor  # type: ignore[method-assign]
+
+    def cast_nowait(self, node: str, actor: str, *message: Any) -> None:
+        """Cast without waiting; see `ActorRef.cast_nowait`."""
+        if not self._same_thread.guard.is_here:
+            raise self.error()
+        self._same_thread.cast_nowait((node, actor), *message)
+
+
+class _AwaitedCall(Pending):
+    """A call that has taken the fast path, and for which an asyncio task waits."""
+
+    __slots__ = ("copier", "future", "runtime")
+
+    copier: Copier | None
+    future: asyncio.Future[None] | None
+    runtime: Runtime
+
+    def over(self) -> None:
+        """Wake the task."""
+        if self.copier is not None and self.peer is self.runtime.here:
+            try:  # now, before the actor's next message can change it
+                self.value = self.copier.value(self.value)
+            except ClusterError as error:
+                self.error = error
+        future = self.future
+        if future is not None and not future.done():
+            try:  # noqa: SIM105 - faster than `suppress`
+                future.set_result(None)
+            except RuntimeError:  # the loop is closed, and its tasks with it
+                pass
+
+
+class _Call(Call):
+    """A call from the node's own thread that the fast path could not complete.
+
+    Attributes:
+        owner: The trio task that counts as the caller.
+        sent: The attempt that failed on the fast path and its start time, or None.
+    """
+
+    __slots__ = ("owner", "sent")
+
+    owner: trio.lowlevel.Task
+    sent: tuple[Pending, float] | None
+
+    def begin(self, nursery: trio.Nursery) -> None:
+        """Send the call, or handle the failure of its first attempt."""
+        if self.sent is None:
+            super().begin(nursery)
+            return
+        self._nursery = nursery
+        envelope = self._address(CALL, self._timeout)
+        envelope.make = self._make
+        pending, envelope.began = self.sent
+        envelope.pending, envelope.node = pending, pending.peer.name
+        pending.peer.dependents -= 1
+        self.answered(pending)
+
+    def _make(self) -> Pending:
+        pending = super()._make()
+        pending.owner = self.owner
+        return pending
+
+
+class _AttributingNursery:
+    """Wraps a nursery, so that what its tasks send is attributed to the task `owner`."""
+
+    def __init__(
+        self,
+        nursery: trio.Nursery,
+        table: dict[trio.lowlevel.Task, trio.lowlevel.Task],
+        owner: trio.lowlevel.Task,
+    ) -> None:
+        self._nursery = nursery
+        self._table = table
+        self._owner = owner
+
+    def start_soon(self, function: Callable[..., Awaitable[Any]], *args: Any) -> None:
+        """Start a task, as a nursery does."""
+        self._nursery.start_soon(self._run, function, args)
+
+    async def _run(self, function: Callable[..., Awaitable[Any]], args: Any) -> None:
+        me = trio.lowlevel.current_task()
+        self._table[me] = self._owner
+        try:
+            await function(*args)
+        finally:
+            del self._table[me]
+
+
+class _NoCopies(Copier):
+    """Leaves values as they are, as between actors on trio."""
+
+    def arguments(
+        self, event: str, args: Sequence[Any], kwargs: Mapping[str, Any]
+    ) -> tuple[Sequence[Any], Mapping[str, Any]]:
+        """Return the arguments themselves."""
+        return args, kwargs
+
+    message = arguments
+
+    def value(self, value: Any) -> Any:
+        """Return the value itself."""
+        return value

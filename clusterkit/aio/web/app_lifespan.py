@@ -1,0 +1,73 @@
+"""`lifespan`: a client or node for as long as an application runs."""
+
+from __future__ import annotations
+
+from contextlib import asynccontextmanager
+from typing import TYPE_CHECKING, Any, ParamSpec, Protocol, overload
+
+from clusterkit.aio.asgi_middleware import when_connected
+from clusterkit.aio.creation import create_client, create_cluster
+from clusterkit.aio.web.shutdown import server_shutdown
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Callable
+    from contextlib import AbstractAsyncContextManager
+    from typing import TypeAlias
+
+    Lifespan: TypeAlias = Callable[[Any], AbstractAsyncContextManager[dict[str, Any]]]
+
+C = ParamSpec("C")
+N = ParamSpec("N")
+
+
+class _Lifespans(Protocol[C, N]):
+    """Takes the arguments of a client, or those of a node."""
+
+    @overload
+    def __call__(self, *args: C.args, **options: C.kwargs) -> Lifespan: ...
+    @overload
+    def __call__(self, *args: N.args, **options: N.kwargs) -> Lifespan: ...
+
+
+def _made_with(client: Callable[C, Any], node: Callable[N, Any]) -> _Lifespans[C, N]:
+    """Return a function that takes the arguments of `client` or of `node`."""
+
+    def lifespan(*args: Any, **options: Any) -> Lifespan:
+        """Return a lifespan that runs a client or a node while the server runs.
+
+        With the option `nodes`, it runs a client of the cluster at these addresses:
+
+            app = FastAPI(lifespan=web.lifespan("web-{host}-{pid}", nodes=[HUB]))
+
+        Otherwise it runs a node, which can host entities in the server's process:
+
+            app = FastAPI(lifespan=web.lifespan("one", entities=[Cart], store="app.db"))
+
+        A view gets the client or node as `request.state.node`. The server takes requests
+        as soon as the client or node has reached its cluster, or has failed to. In a
+        lifespan of your own, write:
+
+            async with web.lifespan("one", entities=[partial(Cart, pool)])(app) as state:
+                yield state
+
+        Args:
+            args: The arguments of `aio.create_client` if there is the option `nodes`,
+                and otherwise those of `aio.create_cluster`.
+            options: The keyword arguments of the same function.
+        """
+        create: Callable[..., Any] = client if "nodes" in options else node
+
+        @asynccontextmanager
+        async def run(_: object) -> AsyncIterator[dict[str, Any]]:
+            async with when_connected(create(*args, **options)) as facade:
+                # Listen from the start, so that a stream that begins after the shutdown
+                # signal also ends.
+                with server_shutdown():
+                    yield {"node": facade}
+
+        return run
+
+    return lifespan
+
+
+lifespan = _made_with(create_client, create_cluster)

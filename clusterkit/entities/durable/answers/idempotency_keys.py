@@ -1,0 +1,117 @@
+"""`IdempotencyKeys`: finds and stores the idempotency keys of one entity.
+
+Each key has a row, with the digest and the answer of its first call. While the keys are
+few, a Bloom filter of their ids stays in memory, so a new key seldom needs a read. With
+many keys, one read serves all calls that wait in the mailbox.
+"""
+
+from __future__ import annotations
+
+from functools import partial, reduce
+from itertools import islice
+from operator import or_
+from typing import TYPE_CHECKING, Final
+from zlib import crc32
+
+from clusterkit.entities.durable.answers.call_attempt import header_of
+from clusterkit.entities.durable.answers.statements import ANSWERED, KNOWN_KEYS
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from clusterkit.entities.durable.activation import DurableActivation
+    from clusterkit.entities.durable.turn import Turn
+
+MAX_KNOWN: Final = 1024
+"""With so many keys an entity drops its filter, and asks the store for each key."""
+
+FILTER_BITS: Final = 4096
+"""With 256 keys the filter causes a needless read for 1 new key in 70; with 1,024, in 6."""
+
+LOOK_AHEAD: Final = 1000
+"""Messages in the mailbox whose keys one read looks up."""
+
+
+class IdempotencyKeys:
+    """The idempotency keys of one running entity; `loaded` has the ids from its load."""
+
+    __slots__ = ("_activation", "_count", "_known", "_read", "_unconfirmed")
+
+    def __init__(self, activation: DurableActivation, loaded: Sequence[str]) -> None:
+        self._activation = activation
+        self._count = len(loaded)
+        self._known: int | None = None  # the filter, if it has all ids
+        if self._count < KNOWN_KEYS:
+            self._known = reduce(or_, map(_bits, loaded), 0)
+        self._read: dict[str, bytes | None] = {}
+        self._unconfirmed: dict[str, bytes] = {}
+
+    def __repr__(self) -> str:
+        return f"<IdempotencyKeys known={'no' if self._known is None else self._count}>"
+
+    async def find(self, key: str) -> bytes | None:
+        """Return the data of a key; None if it is new.
+
+        Raises:
+            StoreError: The read has failed.
+        """
+        row_id = _id(key)
+        if row_id in self._unconfirmed:
+            return self._unconfirmed[row_id]
+        if self._needs_read(row_id) and row_id not in self._read:
+            await self._look_up([row_id, *self._waiting()])
+        data = self._read.get(row_id)
+        if not self._activation.mailbox.queue:
+            self._read = {}
+        return data
+
+    def reserve(self, key: str, data: bytes) -> None:
+        """Let `find` return data for a new key while its handler runs."""
+        self._unconfirmed[_id(key)] = data
+
+    def release(self, key: str) -> None:
+        """Take back `reserve`."""
+        del self._unconfirmed[_id(key)]
+
+    def add(self, turn: Turn, key: str, expires: int, data: bytes) -> None:
+        """Let the row of a new key join the commit of a turn."""
+        row_id = _id(key)
+        turn.add(ANSWERED, (row_id, expires, data))
+        self._unconfirmed[row_id] = data
+        turn.after_commit(partial(self._unconfirmed.pop, row_id))
+        self._read.pop(row_id, None)
+        if self._known is not None:
+            self._count += 1
+            is_full = self._count >= MAX_KNOWN
+            self._known = None if is_full else self._known | _bits(row_id)
+
+    def _needs_read(self, row_id: str) -> bool:
+        """Return whether to ask the store. It would miss a key whose commit is under way."""
+        may_exist = self._known is None or not _bits(row_id) & ~self._known
+        return may_exist and row_id not in self._unconfirmed
+
+    def _waiting(self) -> Iterator[str]:
+        """Yield the ids of the keys in the mailbox that need a read."""
+        for record, *_ in islice(self._activation.mailbox.queue, LOOK_AHEAD):
+            header = header_of(record)
+            if header and header.key is not None and self._needs_read(_id(header.key)):
+                yield _id(header.key)
+
+    async def _look_up(self, ids: list[str]) -> None:
+        activation, found = self._activation, dict[str, bytes | None].fromkeys(ids)
+        tables = activation.durables.tables
+        rows = await tables.read_keys(activation.kind.name, activation.key, list(found))
+        now = tables.now()
+        self._read = found | {
+            row_id: data for row_id, expires, data in rows if expires > now
+        }
+
+
+def _bits(row_id: str) -> int:
+    """Return the two bits of an id in the filter."""
+    high, low = divmod(crc32(row_id.encode()), FILTER_BITS)
+    return 1 << low | 1 << high % FILTER_BITS
+
+
+def _id(key: str) -> str:
+    return "k" + key

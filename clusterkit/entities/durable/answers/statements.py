@@ -1,0 +1,52 @@
+"""The SQL by which a load reads stored answers, and a commit writes them.
+
+The first letter of a row's `id` says what the row holds; see `store.answer_rows`.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from clusterkit.store.statements import CommitStatement, LoadSubquery
+
+KNOWN_KEYS: Final = 256
+"""Most idempotency keys that a load returns."""
+
+CALLERS: Final = LoadSubquery(
+    {"id": str, "expires": int, "data": bytes},
+    """select id, expires, data from ck_answer where kind = wanted.kind
+    and key = wanted.key and id >= 'c' and id < 'd' and expires > wanted.now""",
+)
+"""The answers of all callers that have not expired."""
+
+PAGES: Final = LoadSubquery(
+    {"id": str, "expires": int},
+    """select id, expires from ck_answer where kind = wanted.kind
+    and key = wanted.key and id >= 'p' and id < 'q' and expires > wanted.now""",
+)
+"""The pages of answers that have not expired, without their data."""
+
+KEYS: Final = LoadSubquery(
+    {"id": str},
+    f"""select id from ck_answer where kind = wanted.kind and key = wanted.key
+    and id >= 'k' and id < 'l' and expires > wanted.now limit {KNOWN_KEYS}""",  # noqa: S608
+)
+"""The ids of some idempotency keys that have not expired."""
+
+ANSWERED: Final = CommitStatement(
+    "answered",
+    {"id": str, "expires": int, "data": bytes},
+    """insert into ck_answer (kind, key, id, expires, data)
+    select kind, key, id, expires, data from given where true
+    on conflict (kind, key, id) do update
+    set expires = excluded.expires, data = excluded.data""",
+    unique=1,
+)
+"""Writes a row of answers."""
+
+FORGOTTEN: Final = CommitStatement(
+    "forgotten",
+    {"id": str},
+    "delete from ck_answer where (kind, key, id) in (select kind, key, id from given)",
+)
+"""Removes a row of answers that the same commit does not write."""

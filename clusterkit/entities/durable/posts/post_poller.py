@@ -1,0 +1,389 @@
+"""`PostPoller`: wakes the entities of one host for which the store has posts.
+
+The sender's host wakes the receiver after the commit. That wake-up may be lost, so each
+host also polls the store every second, and wakes the receivers that it owns. It takes
+no lease on them, since waking an entity twice only costs a read.
+
+A poll reads a bounded number of posts. It asks which posts are due, and reads one page
+of a slow scan that counts all posts for the metrics. If more posts may be due than a
+poll can read, a faster scan runs beside the polls.
+
+The poller also batches the reads of the inboxes, limits the backlog of each receiver,
+and remembers the tries that must not count against their posts.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter, deque
+from contextlib import contextmanager, suppress
+from functools import partial
+from itertools import islice
+from math import inf
+from operator import add
+from typing import TYPE_CHECKING, Final, cast as typed
+
+import trio
+
+from clusterkit.cluster.reserved_names import ENTITIES
+from clusterkit.config import MIB
+from clusterkit.entities.contention import Contention
+from clusterkit.entities.durable.posts import reads, scan
+from clusterkit.entities.durable.starter import Starter
+from clusterkit.entities.handover.protocol import MAX_KEYS
+from clusterkit.errors import ClusterError, MailboxFull, StoreError
+from clusterkit.logs import LogThrottle, log
+from clusterkit.runtime.faults import describe
+from clusterkit.runtime.send.turn_posts import SLICE
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+    from clusterkit.entities.durable.activation import DurableActivation
+    from clusterkit.entities.durable.posts.delivery import PostDelivery
+    from clusterkit.entities.durable.posts.inbox import Inbox
+    from clusterkit.entities.durable.posts.post import Post
+    from clusterkit.entities.durable.tables import Tables
+    from clusterkit.entities.host import EntityHost
+    from clusterkit.runtime.runtime import Runtime
+    from clusterkit.store.engine import Transaction
+
+logger = logging.getLogger("clusterkit.entities")
+
+POLL_INTERVAL: Final = 1.0
+"""Seconds between two polls of the store."""
+
+SCAN_PAUSE: Final = 0.05
+"""Minimum seconds between two pages of the scan for due posts."""
+
+MAX_COUNTED: Final = 100
+"""Maximum number of backlogs that one poll recounts."""
+
+MAX_BACKLOG: Final = 10_000
+"""Number of waiting posts at which a receiver refuses further posts from calls."""
+
+MAX_READERS: Final = 256
+"""Maximum number of inboxes that share one query for their posts."""
+
+READ_BYTES: Final = 2 * MIB
+"""Bytes after which that query takes no further post."""
+
+
+class PostPoller:
+    """Polls the store for posts to the durable entities of a host, and wakes them.
+
+    Attributes:
+        failures: Tries that have failed on this host, by the receiver's kind.
+        contention: The receivers from which this host backs off after a failed commit.
+    """
+
+    def __init__(self, host: EntityHost, tables: Tables) -> None:
+        self.failures: Counter[str] = Counter()
+        self.contention = Contention(host.runtime)
+        # By receiver and post: the tries that it had before its commit failed.
+        self._prior_tries: dict[str, dict[int, int]] = {}
+        self._running_tries: dict[PostDelivery, None] = {}
+        self._host = host
+        self._tables = tables
+        self._runtime = host.runtime
+        self._database = host.store.database()
+        self._readers: list[Inbox] = []
+        self._has_readers = trio.lowlevel.ParkingLot()
+        self._counting_scan = scan.Scan(skips=False)
+        self._is_scanning = False
+        self._totals: dict[tuple[str, str], float] = {}  # by kind and metric
+        self._next_totals: dict[tuple[str, str], float] = {}
+        self._counts: Counter[str] = Counter()
+        self._to_recount: dict[str, None] = {}
+        self._depths: dict[str, scan.Depth] = {}  # of those in `_prior_tries`
+        self._to_wake: deque[str] = deque()
+        self._overdue: set[str] = set()
+        self._unsent: dict[str, dict[str, None]] = {}  # receivers, by their owner
+        self._starter = Starter(host, self._report_wait)
+        self._sleep = trio.CancelScope()
+        self._throttle = LogThrottle(host.runtime.now, silence=10.0)
+
+    def __repr__(self) -> str:
+        return f"<PostPoller readers={len(self._readers)}>"
+
+    def read_for(self, inbox: Inbox) -> None:
+        """Give an inbox its next posts, from a query that begins after this call."""
+        if not self._readers:
+            self._has_readers.unpark()
+        self._readers.append(inbox)
+
+    async def _serve_reads(self) -> None:
+        """Read posts in batches: the inboxes that ask during one query share the next."""
+        most, size = MAX_READERS, READ_BYTES
+        while True:
+            if not self._readers:
+                await self._has_readers.park()
+            batch = self._readers[:most]
+            del self._readers[:most]
+            query = partial(reads.pages, [inbox.begin_read() for inbox in batch], size)
+            try:
+                pages, _ = await self._database.request(query, "read")
+            except StoreError as error:
+                self._report_unread(error)
+                most, size = max(1, len(batch) // 4), max(1024, size // 4)
+                for inbox in batch:
+                    inbox.end()
+            else:
+                self._readers[:0] = left_out = batch[len(pages) :]
+                most = min(2 * (len(pages) if left_out else most), MAX_READERS)
+                size = min(2 * size, READ_BYTES)
+                for inbox, page in zip(batch, pages, strict=False):
+                    inbox.take(page)
+
+    def _report_unread(self, error: StoreError) -> None:
+        self.report("posts_not_read", logging.WARNING, "", error=describe(error))
+
+    def expect_room(self, name: str, event: str) -> None:
+        """Raise `MailboxFull` if too many posts wait for a receiver."""
+        if self._counts[name] >= MAX_BACKLOG:
+            raise MailboxFull(
+                f"{self._counts[name]} posts wait for {name}, and the limit is "
+                f"{MAX_BACKLOG}; post more slowly, and see with `cluster-cli posts` "
+                "whether one of them fails",
+                to=name,
+                event=event,
+            )
+
+    def count(self, name: str) -> None:
+        """Add a post to the estimate of its receiver's backlog, until the next recount."""
+        self._counts[name] += 1
+        if _is_long(self._counts[name]):
+            self._to_recount[name] = None
+
+    def uncount(self, name: str) -> None:
+        """Take back `count` for a turn that is undone."""
+        if self._counts[name]:  # a poll may have reset it meanwhile
+            self._counts[name] -= 1
+
+    def samples(self, kind: str) -> Iterator[tuple[str, float]]:
+        """Yield the metrics of the keys that this host owns, as of the last count."""
+        yield "post_failures_total", self.failures[kind]
+        for metric in ("posts_waiting", "posts_set_aside", "post_oldest_seconds"):
+            yield metric, self._totals.get((kind, metric), 0)
+
+    def report(self, event: str, level: int, kind: str, **fields: object) -> None:
+        """Log an event, unless the same was just logged for this kind."""
+        if (more := self._throttle.due(event, kind)) is not None:
+            log(logger, level, event, **fields, **more)
+
+    # Tries that do not count against their post.
+
+    def note_loss(self, name: str, post: Post) -> None:
+        """Remember the tries of a post whose commit has met a conflict or an outage."""
+        self._prior_tries.setdefault(name, {})[post.id] = post.tries
+        self._to_recount[name] = None
+
+    def note_win(self, name: str, post: Post) -> None:
+        """Forget the failed commits of a post, now that a try is committed."""
+        self.contention.win(name)
+        self._prior_tries.get(name, {}).pop(post.id, None)
+
+    def uncounted(self, name: str, post: Post) -> Post:
+        """Return a post with the tries that it had before its commit failed here."""
+        tries = self._prior_tries.get(name, {}).get(post.id)
+        return post if tries is None else post._replace(tries=min(tries, post.tries))
+
+    @contextmanager
+    def releasable(self, delivery: PostDelivery) -> Iterator[None]:
+        """Let a shutdown release a try that was counted first, while the block runs."""
+        if self._runtime.ending is not None:
+            delivery.release_try()
+        self._running_tries[delivery] = None
+        try:
+            yield
+        finally:
+            del self._running_tries[delivery]
+
+    def release_tries(self) -> None:
+        """Release the tries that are running, so that the shutdown does not use them up."""
+        for delivery in self._running_tries:
+            delivery.release_try()
+
+    # Wake-ups.
+
+    def wake(self, name: str) -> None:
+        """Wake a receiver, wherever it runs."""
+        owner = self._runtime.router.owner(name)
+        if owner == self._runtime.name:
+            self.wake_here(name)
+        elif owner is not None:
+            if owner not in self._unsent:
+                self._unsent[owner] = {}
+                self._runtime.spawn(self._send_wake_ups, owner)
+            self._unsent[owner][name] = None
+
+    def wake_soon(self, name: str) -> None:
+        """Wake one of many receivers, and let other tasks run between them."""
+        if not self._to_wake:
+            self._runtime.spawn(self._wake_in_slices)
+        self._to_wake.append(name)
+
+    async def _wake_in_slices(self) -> None:
+        while self._to_wake:
+            await trio.lowlevel.checkpoint()
+            for _ in range(min(SLICE, len(self._to_wake))):
+                self.wake(self._to_wake.popleft())
+
+    async def _send_wake_ups(self, owner: str) -> None:
+        while names := self._unsent[owner]:
+            self._unsent[owner] = {}
+            await send_wake_ups(self._runtime, owner, list(names))
+        del self._unsent[owner]
+
+    def wake_here(self, name: str) -> None:
+        """Wake a receiver that this host owns; start it if it does not run."""
+        if not self.contention.seconds_left(name) and not self._wake_running(name):
+            self._starter.start(name)
+
+    def _wake_running(self, name: str) -> bool:
+        kind = self._host.kind_of(name)
+        activation = None if kind is None else kind.activations.get(name)
+        if activation is None or not activation.kind.is_durable:
+            return False
+        return typed("DurableActivation", activation).wake_for_posts()
+
+    def _owns(self, name: str) -> bool:
+        return self._runtime.router.owner(name) == self._runtime.name
+
+    def _report_wait(self, name: str, error: str) -> None:
+        kind = name.partition("/")[0]
+        self.report("posts_wait", logging.WARNING, kind, entity=name, error=error)
+
+    # Polling.
+
+    def until_due(self, transaction: Transaction) -> float:
+        """Return the seconds until a receiver here can take a post; see `ClockUser`."""
+        tries = reads.next_tries(transaction)
+        serves, backoff = self._starter.serves, self.contention.seconds_left
+        return min(
+            (wait for n, wait in tries if serves(n) and not backoff(n)), default=inf
+        )
+
+    def clock_skipped(self, seconds: float) -> None:
+        """Poll the store at once; see `ClockUser`."""
+        self._sleep.cancel()
+
+    async def run(self) -> None:
+        """Poll for due posts until cancelled."""
+        self._database.add_clock_user(self)
+        self._runtime.spawn(self._serve_reads)
+        await self._host.discovery.complete.wait()
+        while True:
+            self._sleep = trio.move_on_after(POLL_INTERVAL)
+            try:
+                await self.poll()
+            except StoreError as error:
+                self._report_unread(error)
+            with self._sleep:
+                await trio.sleep_forever()
+
+    async def poll(self) -> None:
+        """Wake this host's receivers of due posts, and update the counts of backlogs."""
+        await self._tables.prepare()
+        counting_scan = self._counting_scan
+        (due, is_all), rows = await self._database.read_in_background(
+            lambda transaction: (scan.due(transaction), counting_scan.read(transaction))
+        )
+        self._update_metrics(backlogs := counting_scan.advance(rows))
+        names = dict.fromkeys([*due, *(b.name for b in backlogs if b.is_due)])
+        if is_all:
+            self._starter.keep_backoffs(names)
+        elif not self._is_scanning:
+            self._is_scanning = True
+            self._runtime.spawn(self._scan_for_due)
+        self._wake_owned(names)
+        self._wake_overdue([name for name, age in due.items() if age >= POLL_INTERVAL])
+        await self._recount()
+
+    async def _scan_for_due(self) -> None:
+        """Wake all receivers of due posts, as fast as this host starts them."""
+        due_scan = scan.Scan(skips=True, kinds=self._host.kinds)
+        try:
+            while not due_scan.is_done:
+                rows = await self._database.read_in_background(due_scan.read)
+                self._wake_owned(b.name for b in due_scan.advance(rows) if b.is_due)
+                await trio.sleep(SCAN_PAUSE)
+                while self._starter.queued > scan.PAGE_SIZE:  # noqa: ASYNC110
+                    await trio.sleep(SCAN_PAUSE)
+        except StoreError as error:
+            self._report_unread(error)
+        self._is_scanning = False
+
+    def _wake_owned(self, names: Iterable[str]) -> None:
+        for name in filter(self._owns, names):
+            self.wake_here(name)
+
+    def _update_metrics(self, backlogs: list[scan.Backlog]) -> None:
+        """Add a page of the counting scan to the metrics; publish them after the last."""
+        totals = self._next_totals
+        for backlog in backlogs:
+            if _is_long(backlog.waiting):
+                self._to_recount[backlog.name] = None
+            if self._owns(backlog.name):
+                kind = backlog.name.partition("/")[0]
+                for metric, value, join in (
+                    ("posts_waiting", backlog.waiting, add),
+                    ("posts_set_aside", backlog.set_aside, add),
+                    ("post_oldest_seconds", backlog.age, max),
+                ):
+                    totals[kind, metric] = join(totals.get((kind, metric), 0), value)
+        if self._counting_scan.is_done:
+            self._counting_scan = scan.Scan(skips=False)
+            self._totals, self._next_totals = totals, {}
+            long = {name: n for name, n in self._counts.items() if _is_long(n)}
+            self._counts = Counter(long)
+            self._to_recount |= dict.fromkeys(long)
+
+    async def _recount(self) -> None:
+        """Recount the long backlogs, and those that another host may be delivering."""
+        if not (names := list(islice(self._to_recount, MAX_COUNTED))):
+            return
+        query = partial(scan.depths, names, MAX_BACKLOG)
+        depths = await self._database.read_in_background(query)
+        for name, depth in zip(names, depths, strict=True):
+            del self._to_recount[name]
+            self._counts[name] = depth.waiting
+            if name in self._prior_tries:
+                self._extend_backoff(name, depth)
+            if name in self._prior_tries or depth.waiting >= MAX_BACKLOG:
+                self._to_recount[name] = None
+
+    def _extend_backoff(self, name: str, depth: scan.Depth) -> None:
+        """Keep backing off while another host delivers the posts, until none is left."""
+        if depth.has_moved_since(self._depths.pop(name, depth)):
+            self.contention.extend(name)
+        if depth.waiting:
+            self._depths[name] = depth
+        else:
+            del self._prior_tries[name]
+            self.contention.win(name)
+
+    def _wake_overdue(self, overdue: list[str]) -> None:
+        """Wake the receivers on other hosts whose posts are overdue, one time each.
+
+        A host of an older release polls less often.
+        """
+        known, self._overdue = self._overdue, set(overdue)
+        for name in overdue:
+            if name in known or self._owns(name):
+                continue
+            if self._runtime.router.owner(name) is None:
+                self._report_wait(name, "no node hosts its kind")
+            self.wake(name)
+
+
+def _is_long(waiting: int) -> bool:
+    return waiting >= MAX_BACKLOG // 10
+
+
+async def send_wake_ups(runtime: Runtime, owner: str, names: list[str]) -> None:
+    """Wake receivers on a host. If that fails, its next poll finds their posts."""
+    with suppress(ClusterError):
+        for start in range(0, len(names), MAX_KEYS):
+            batch = names[start : start + MAX_KEYS]
+            await runtime.call(owner, ENTITIES, "wake", (batch,), {}, POLL_INTERVAL)

@@ -1,0 +1,298 @@
+"""`TaskRecovery`: keeps an entity running on its owner while it has task records.
+
+A task record has no lease, so a running task costs the store nothing. A host remembers
+the entities that have ended on it with unfinished tasks, and starts them again. It
+finds all other records by sweeping the table. A sweep reads the whole table at once
+when the host starts or the set of hosts changes. Otherwise it pauses between pages, so
+its load on the store does not depend on the number of records.
+"""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Final, cast as typed
+
+import trio
+
+from clusterkit.entities.durable.starter import Starter
+from clusterkit.entities.durable.tasks.takeover import Takeover
+from clusterkit.errors import StoreError
+from clusterkit.logs import LogThrottle, log
+from clusterkit.runtime.faults import describe
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Hashable
+
+    from clusterkit.entities.durable.activation import DurableActivation
+    from clusterkit.entities.durable.host import DurableHost
+    from clusterkit.entities.durable.tasks.task_record import TaskRecord
+    from clusterkit.entities.host import EntityHost
+    from clusterkit.entities.kind import Kind
+    from clusterkit.errors import NotSaved
+    from clusterkit.store.engine import Row, Transaction
+
+logger = logging.getLogger("clusterkit.entities")
+
+PAGE: Final = 1000
+"""Number of task records that one query reads."""
+
+PAUSE: Final = 5.0
+IDLE_PAUSE: Final = 30.0
+"""Seconds between two pages; `IDLE_PAUSE` applies while the kind has no records."""
+
+RETRY: Final = 1.0
+"""Seconds between two tries to start an entity, or to read a page."""
+
+_FIRST: Final = "", -1
+
+_PAGE: Final = """
+select key, id, name from ck_task where kind = :kind and (key, id) > (:key, :id)
+order by key, id limit :page"""
+
+
+class RetryTimers:
+    """Timers for the durable tasks that wait for their next attempt.
+
+    They belong to the host, so a pause continues while its entity restarts. They follow
+    a simulation that skips time.
+    """
+
+    def __init__(self, host: EntityHost) -> None:
+        self._runtime = host.runtime
+        self._scopes: set[trio.CancelScope] = set()
+        self._callbacks: dict[Hashable, Callable[[], None]] = {}
+        host.store.database().add_clock_user(self)
+
+    def __repr__(self) -> str:
+        return f"<RetryTimers of {len(self._scopes)} tasks>"
+
+    def start(self, key: Hashable, pause: float, callback: Callable[[], None]) -> None:
+        """Call a function after a pause. A running pause with this key keeps its end."""
+        if key not in self._callbacks:
+            scope = trio.CancelScope(deadline=trio.current_time() + pause)
+            self._scopes.add(scope)
+            self._runtime.spawn(self._wait, key, scope)
+        self._callbacks[key] = callback
+
+    async def _wait(self, key: Hashable, scope: trio.CancelScope) -> None:
+        with scope:
+            await trio.sleep_forever()
+        self._scopes.remove(scope)
+        self._callbacks.pop(key)()
+
+    def until_due(self, transaction: Transaction) -> float:
+        """Return the seconds until the next pause ends; see `ClockUser`."""
+        first = min((scope.deadline for scope in self._scopes), default=inf)
+        return first - trio.current_time()
+
+    def clock_skipped(self, seconds: float) -> None:
+        """Shorten the pauses."""
+        for scope in self._scopes:
+            scope.deadline -= seconds
+
+
+class TaskRecovery:
+    """Starts the entities of one kind that have task records, and should run on this host.
+
+    Attributes:
+        timers: The timers of the tasks that wait for their next attempt.
+        takeover: Holds tasks back after another host has won a conflict of commits.
+        unrecorded: By entity, the ids of the records whose attempts have ended on this
+            host, although it could not commit that.
+    """
+
+    def __init__(self, durables: DurableHost, kind: Kind) -> None:
+        self._durables = durables
+        self._kind = kind
+        self._runtime = runtime = durables.host.runtime
+        self._starter = Starter(durables.host, self._report_wait)
+        self._held: dict[tuple[str, int], int] = {}  # the last sweep that saw each
+        self._sweeps = 0
+        self._rows = PAGE  # expected in the next page
+        self._wanted: dict[str, None] = {}
+        self.unrecorded: dict[str, set[int]] = {}
+        self.timers = RetryTimers(durables.host)
+        self.takeover = Takeover(durables, kind, self._wanted.__contains__)
+        self._is_trying = False
+        self._hosts_changed = trio.Event()
+        self._throttle = LogThrottle(runtime.now, silence=10.0)
+
+    def __repr__(self) -> str:
+        return f"<TaskRecovery of {self._kind.name} held={len(self._held)}>"
+
+    # What entities report.
+
+    def note(self, name: str, record: int, *, held: bool) -> None:
+        """Note whether a running entity holds the task record with this id."""
+        if held:
+            self._held[name, record] = self._sweeps
+        else:
+            self._held.pop((name, record), None)
+
+    def restart(self, name: str) -> None:
+        """Restart an entity that has ended with task records, on whichever host owns it."""
+        self._want_later(name)
+        if self._runtime.router.owner(name) != self._runtime.name:
+            self._try(name)
+
+    def started(self, name: str) -> None:
+        """Note that an entity runs, and has loaded its task records."""
+        self._wanted.pop(name, None)
+
+    def resumed(self, name: str) -> None:
+        """Forget an entity, since it has no task records or belongs to another host."""
+        self.unrecorded.pop(name, None)
+        self.started(name)
+
+    def report_unknown(self, name: str, task: str) -> None:
+        """Log that an entity has a record for which its class has no durable task."""
+        remedy = "it waits for a host whose class has it; self.delete() removes it"
+        self._report("task_unknown", entity=name, task=task, remedy=remedy)
+
+    def report_refused(self, name: str, record: TaskRecord, error: Exception) -> None:
+        """Log that a task waits for a class that can read its arguments."""
+        fields = {"entity": name, "task": record.label, "error": describe(error)}
+        self._report("tasks_wait", record.spec.name, **fields)
+
+    def report_random_id(self, name: str, task: str) -> None:
+        """Log that a durable task has used the `message_id` of a `run.turn()`."""
+        remedy = (
+            "self.message_id is random in run.turn(), so it differs when the task starts "
+            "again; pass an id to start() as an argument, or use it in the hook"
+        )
+        self._report("message_id_random", task, entity=name, task=task, remedy=remedy)
+
+    def _report_wait(self, name: str, error: str) -> None:
+        self._report("tasks_wait", entity=name, error=error)
+
+    def _report(self, event: str, *kind: str, **fields: object) -> None:
+        if (more := self._throttle.due(event, *kind)) is not None:
+            log(logger, logging.WARNING, event, **fields, **more)
+
+    # Starts.
+
+    def _want(self, names: list[str]) -> None:
+        for name in names:
+            if name not in self._wanted:
+                self._want_later(name)
+                self._try(name)
+
+    def _want_later(self, name: str) -> None:
+        self._wanted[name] = None
+        if not self._is_trying:
+            self._is_trying = True
+            self._runtime.spawn(self._try_regularly)
+
+    async def _try_regularly(self) -> None:
+        """Retry the starts. The pause keeps a task that crashes its entity from spinning."""
+        while self._wanted:
+            await trio.sleep(RETRY)
+            for name in list(self._wanted):
+                self._try(name)
+            self._starter.keep_backoffs(self._wanted)
+        self._is_trying = False
+
+    def _try(self, name: str) -> None:
+        owner = self._runtime.router.owner(name)
+        activation = self._kind.activations.get(name)
+        if activation is not None and activation.state == "running":
+            durable = typed("DurableActivation", activation)
+            activation.queue_callback(partial(self._check, durable))
+            self.started(name)
+        elif owner not in {None, self._runtime.name}:
+            # If the wake-up is lost, the owner's sweep finds the records.
+            self._durables.posts.wake(name)
+            self.resumed(name)
+        elif not self.takeover.is_waiting(name):
+            self._starter.start(name)
+
+    async def _check(self, activation: DurableActivation) -> None:
+        """Commit an empty turn. That ends the entity if another node has changed it."""
+
+        def restart_after(error: NotSaved | None) -> None:
+            if error is not None:
+                self._want_later(activation.name)
+
+        turn = activation.begin()
+        turn.observe(restart_after)
+        activation.end(turn)
+
+    # The sweep.
+
+    async def run(self) -> None:
+        """Sweep until cancelled."""
+        self._runtime.spawn(self._follow_hosts)
+        # Until it has joined, a host owns all keys, and would start the others' tasks.
+        await self._durables.host.discovery.wait_until_joined()
+        self._hosts_changed.set()
+        poll = self._durables.host.poll
+        while True:
+            if is_urgent := self._hosts_changed.is_set():
+                self._hosts_changed = trio.Event()
+            has_records = await self._sweep(is_urgent=is_urgent)
+            if is_urgent:  # a host that is gone may have had a commit under way
+                until = trio.current_time() + PAUSE
+            else:
+                until = poll.next_time(PAUSE if has_records else IDLE_PAUSE)
+            with trio.move_on_at(until):
+                await self._hosts_changed.wait()
+
+    async def _follow_hosts(self) -> None:
+        router = self._runtime.router
+        while True:
+            before = {host.node.id for host in router.placement.hosts}
+            await router.changed()
+            if any(host.node.id not in before for host in router.placement.hosts):
+                self.takeover.end_all()
+            self._hosts_changed.set()
+
+    async def _sweep(self, *, is_urgent: bool) -> bool:
+        """Compare the table with the records that are held; return whether it has any.
+
+        Unless it is urgent, a sweep pauses between pages. It then ends early if the
+        hosts change, so that an urgent one can begin.
+        """
+        self._sweeps += 1
+        page = await self._read(_FIRST)
+        has_records = bool(page)
+        self._compare(page)
+        while len(page) == PAGE:
+            if not is_urgent:
+                with trio.move_on_at(self._durables.host.poll.next_time(PAUSE)):
+                    await self._hosts_changed.wait()
+                    return True
+            page = await self._read(page[-1][:2])
+            self._compare(page)
+        self._want([name for (name, _), n in self._held.items() if n < self._sweeps])
+        return has_records
+
+    async def _read(self, after: Row) -> list[Row]:
+        query = partial(_page, self._kind.name, after)
+        while True:
+            try:
+                await self._durables.tables.prepare()
+                page = await self._durables.host.poll.read(query, self._rows)
+            except StoreError as error:
+                self._report("tasks_not_read", error=describe(error))
+            else:
+                self._rows = len(page) if after == _FIRST else PAGE
+                return page
+            await trio.sleep(RETRY)
+
+    def _compare(self, page: list[Row]) -> None:
+        runtime, specs = self._runtime, self._kind.cls._clusterkit_tasks  # noqa: SLF001
+        unheld = {}
+        for key, id_, task in page:
+            name = f"{self._kind.name}/{key}"
+            if (name, id_) in self._held:
+                self._held[name, id_] = self._sweeps
+            elif task in specs and specs[task].durable:
+                unheld[name] = runtime.router.owner(name) == runtime.name
+        self._want([name for name, is_owned in unheld.items() if is_owned])
+
+
+def _page(kind: str, after: Row, transaction: Transaction) -> list[Row]:
+    key, id_ = after
+    return transaction.execute_by_index(_PAGE, kind=kind, key=key, id=id_, page=PAGE)

@@ -1,0 +1,190 @@
+"""The actor `_entities`: answers the `take`, `seek` and `give` of other hosts.
+
+None of these handlers blocks. If one cannot do its work at once, it answers `wait`.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import TYPE_CHECKING, Any, ClassVar, Final
+
+from clusterkit.actors.handlers import call
+from clusterkit.actors.server import GenServer
+from clusterkit.cluster.gossip.member_actor import NotHeard
+from clusterkit.entities.handover.protocol import (
+    HELD,
+    MAX_KEYS,
+    OK,
+    WAIT,
+    read_transfer,
+)
+from clusterkit.entities.saving.last_save import LastSave
+from clusterkit.entities.saving.stored_value import StoredValue
+from clusterkit.runtime.local_peer import LocalPeer
+from clusterkit.wire import messages as m
+from clusterkit.wire.values.stream_values import decode_value
+
+if TYPE_CHECKING:
+    from clusterkit.config import Policy
+    from clusterkit.entities.activation import Activation
+    from clusterkit.entities.handover.protocol import Transfer
+    from clusterkit.entities.host import EntityHost
+    from clusterkit.entities.kind import Kind
+
+MAX_RECEIPTS: Final = 1024
+"""For how many hosts the answer to the last `give` is remembered."""
+
+
+class HandoverActor(GenServer):
+    """Gives keys to other hosts and accepts keys from them."""
+
+    mailbox_policy: ClassVar[Policy | None] = "wait"
+
+    def __init__(self, host: EntityHost) -> None:
+        self._host = host
+        self._receipts: dict[str, tuple[object, list[str]]] = {}
+
+    @call
+    async def holders(self) -> list[str]:
+        """Return the nodes that host entities, as far as this one knows."""
+        return list(self._host.directory.holders)
+
+    @call
+    async def take(self, names: Any) -> list[Any]:
+        """Move these entities to the caller; return forwarding addresses for absent ones."""
+        asker = self._sender_of(names)
+        return [self._take(name, asker, may_hold=False) for name in names]
+
+    @call
+    async def seek(self, names: Any) -> list[Any]:
+        """As `take`, but answer `held` for entities that stay while their tasks run."""
+        asker = self._sender_of(names)
+        return [self._take(name, asker, may_hold=True) for name in names]
+
+    @call
+    async def give(self, items: Any, number: Any) -> list[str]:
+        """Accept the keys that this node owns or holds; answer `ok` or `wait` for each."""
+        giver = self._sender_of(items)
+        transfers = map(read_transfer, items)
+        answers = [OK if t is not None and self._accept(t) else WAIT for t in transfers]
+        self._receipts.pop(giver, None)
+        self._receipts[giver] = number, answers
+        if len(self._receipts) > MAX_RECEIPTS:
+            del self._receipts[next(iter(self._receipts))]
+        return answers
+
+    @call
+    async def receipt(self, number: Any) -> list[str] | None:
+        """Return the answers to the caller's last `give` again, if it had this number."""
+        last, answers = self._receipts.get(self.caller.node, (None, None))
+        return answers if last == number else None
+
+    @call(concurrent=True)
+    async def reaches(self, store_id: Any) -> bool:
+        """Return whether the store with this id answers this host now."""
+        self._sender_of([])
+        store = self._host.store
+        if not store.is_configured or store.database().id != store_id:
+            return False
+        return not store.database().is_down and await store.database().probe()
+
+    @call
+    async def wake(self, names: Any) -> None:
+        """Let durable entities read their posts. This node's commands call it, too."""
+        if self.caller.node != self.node.name:
+            self._sender_of(names)
+        for name in names:
+            if type(name) is str and self._host.durables is not None:
+                self._host.durables.posts.wake_here(name)
+
+    def _sender_of(self, batch: Any) -> str:
+        """Return the node that has sent a batch. It need not be known as a member yet.
+
+        Raises:
+            NotHeard: It is a client or a tool, or the batch is not valid.
+        """
+        if self.caller.origin.role != "member" or self.caller.node == self.node.name:
+            raise NotHeard("only other hosts may call this actor")
+        if type(batch) is not list or len(batch) > MAX_KEYS:
+            raise NotHeard(f"a batch is a list of up to {MAX_KEYS} items")
+        return self.caller.node
+
+    def _take(self, name: Any, asker: str, *, may_hold: bool) -> Any:
+        host = self._host
+        kind = host.kind_of(name) if type(name) is str else None
+        if kind is None:
+            return {}
+        activation = kind.activations.get(name)
+        if activation is not None:
+            if may_hold and host.holds.is_held(activation):
+                return HELD
+            if activation.has_key:
+                # The asker gets it even if this node is the owner in its own view.
+                activation.next_owner = activation.next_owner or asker
+                if may_hold:
+                    host.holds.begin_move(activation)
+                else:
+                    activation.close("moved")
+                return WAIT
+            if activation.state == "asking" and host.runtime.name < asker:
+                return WAIT  # if two ask each other, the lower name gets the key
+        known = host.forwarding.addresses(name).items()
+        host.forwarding.add(name, asker)
+        return {n: i for n, i in known if n != asker and not host.directory.is_gone(n)}
+
+    def _accept(self, transfer: Transfer) -> bool:
+        host, name = self._host, transfer.name
+        kind = host.kind_of(name)
+        if kind is None or host.has_ended or not self._receives(kind, name):
+            return False
+        activation = kind.activations.get(name)
+        has_value = bool(transfer.values or transfer.last_save)
+        if transfer.last_save and (
+            not kind.is_stored or (activation and activation.last_save)
+        ):
+            return False
+        if activation is None:
+            if host.make_room() or has_value:  # a refused value could get lost
+                activation = host.add(kind, name)
+            elif self._giver_stays():
+                return False
+            else:
+                activation = host.waiting.add(kind, name, sum(map(len, transfer.casts)))
+        elif activation.state in ("closing", "moving") or (
+            activation.mailbox.full and not has_value and self._giver_stays()
+        ):
+            return False
+        if transfer.values:
+            activation.receive(transfer.values)
+        if transfer.last_save:
+            version, value, unconfirmed = transfer.last_save
+            row = StoredValue(version, tuple(unconfirmed))
+            activation.receive_last_save(LastSave(row, value))
+        for data in transfer.casts:
+            self._deliver(activation, data)
+        return True
+
+    def _receives(self, kind: Kind, name: str) -> bool:
+        """Return whether the messages for a key belong here: it is owned or held."""
+        host = self._host
+        is_owner = host.runtime.router.owner(name) == self.node.name
+        return is_owner or host.holds.is_held(kind.activations.get(name))
+
+    def _giver_stays(self) -> bool:
+        """Return whether the caller is still a host, and so can keep casts for later."""
+        hosts = self._host.runtime.router.placement.hosts
+        return any(host.node.id == self.caller.node for host in hosts)
+
+    def _deliver(self, activation: Activation, data: bytes) -> None:
+        runtime, origin = self._host.runtime, self.caller.origin
+        fields = decode_value(runtime.kernel.codec, data)
+        record = [m.CAST, activation.name, *(fields if type(fields) is list else ())]
+        if m.well_formed(record):
+            match record[m.KWARGS + 2 :]:  # middleware must see the original sender
+                case [str(name), "member" | "client" | "tool" as role, *_]:
+                    origin = LocalPeer(name, role)
+            activation.mailbox.put((record, origin, len(data), inf))
+        else:
+            runtime.drop_counts.drop(
+                "undecodable", peer=origin.name, actor=activation.name
+            )

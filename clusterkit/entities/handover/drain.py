@@ -1,0 +1,239 @@
+"""The drain of a host: it moves or stops its entities before it leaves or shuts down.
+
+The rebalancer moves the keys that other hosts take. The drain waits for that, because a
+node outside of the ring reaches nobody. It stops the entities that no host takes.
+"""
+
+from __future__ import annotations
+
+import logging
+from contextlib import asynccontextmanager
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.entities.handover.rebalancer import (
+    BATCH_SECONDS,
+    POLL_INTERVAL,
+    YIELD_EVERY,
+)
+from clusterkit.logs import log
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Callable
+
+    from clusterkit.cluster.membership.members import Members
+    from clusterkit.entities.activation import Activation
+    from clusterkit.entities.host import EntityHost
+    from clusterkit.entities.kind import Kind
+
+logger = logging.getLogger("clusterkit.entities")
+
+LINGER: Final = 0.25
+"""Seconds that a host stays after the last message for a key that it has handed over. Casts
+may still be on their way to it, and so may the announcement of a new host."""
+
+LEAVE_SHARE: Final = 0.25
+"""Share of `drain_timeout` for the handover before `gossip.leave`."""
+
+HANDLER_SHARE: Final = 0.25
+"""Share of a drain's time for which it waits for handlers while no background task runs.
+Such a handler may still start a task."""
+
+RELEASE_SHARE: Final = 0.5
+"""Share of a handover's time for releasing the attempts of durable tasks in the store."""
+
+MAILBOX_SHARE: Final = 0.5
+"""Share of a drain in which entities that no host takes handle their queued messages."""
+
+CLOSE_BATCH: Final = 100
+"""Entities that stop together. Each needs up to 40 objects meanwhile; those of a larger
+batch would reach the collector's oldest generation, and set off full collections."""
+
+CLOSE_SECONDS: Final = 0.005
+"""How long the next batch waits for them. Slow entities stop at 20,000 a second."""
+
+
+class Drain:
+    """Empties one host."""
+
+    def __init__(self, host: EntityHost, members: Members) -> None:
+        self._host = host
+        self._members = members
+        self._runtime = host.runtime
+
+    def __repr__(self) -> str:
+        return f"<Drain of {self._host!r}>"
+
+    @asynccontextmanager
+    async def leaving(self) -> AsyncIterator[None]:
+        """Hand over the keys before the block, in which the node leaves its ring."""
+        runtime, directory = self._runtime, self._host.directory
+        timeout = runtime.config.drain_timeout
+        directory.announce_leaving(leaving=True)
+        try:
+            if runtime.ending is None:
+                await self.until_released(runtime.now(), timeout)
+                with trio.move_on_after(timeout * LEAVE_SHARE):
+                    await self._until_handed_over()
+            yield
+        finally:
+            if runtime.ending is None:
+                self._host.holds.lift_limit()
+            directory.announce_leaving(leaving=False)
+
+    async def until_released(self, since: float, timeout: float) -> bool:
+        """Wait for the background tasks of the entities that have to move.
+
+        The wait ends when their grace is over.
+
+        Args:
+            since: The beginning of the drain. The grace counts from it.
+            timeout: The drain's seconds apart from the grace. A handler that hangs delays
+                the drain by `HANDLER_SHARE` of them.
+
+        Returns:
+            Whether it has waited for a task.
+        """
+        self._host.holds.limit(since)
+        last_task = began = self._runtime.now()
+
+        def may_be_held(activation: Activation) -> bool:
+            nonlocal last_task
+            now = self._runtime.now()
+            if not (
+                now < since + activation.kind.grace
+                and activation.state in ("starting", "running")
+                and activation.is_foreign()
+            ):
+                return False
+            if (tasks := activation.tasks) is not None and tasks.in_grace(since):
+                last_task = now
+                return True
+            return now < last_task + timeout * HANDLER_SHARE
+
+        if any(kind.grace for kind in self._host.kinds.values()):
+            while held := await self._select(may_be_held):
+                await _wait_while(held, may_be_held)
+        return last_task > began
+
+    async def release_attempts(self) -> None:
+        """Release the attempts of running durable tasks, so the shutdown uses up none."""
+        if self._host.durables is not None:
+            await self._host.durables.release_attempts()
+
+    async def hand_over(self, deadline: float) -> None:
+        """Wait until the other hosts have the keys, and stop the entities that are left.
+
+        Call it when the node has announced its shutdown, and is still in the ring.
+        """
+        self._host.reminders.release_tries()
+        if self._host.durables is not None:
+            self._host.durables.posts.release_tries()
+        if self._host.durables is not None and self._host.durables.task_recoveries:
+            seconds = max(0.0, deadline - self._runtime.now())
+            with trio.move_on_after(seconds * RELEASE_SHARE):
+                await self.release_attempts()
+        with trio.move_on_at(deadline):
+            await self._stop_the_rest(deadline)
+            await self._until_handed_over()
+
+    async def finish(self, deadline: float) -> None:
+        """End all entities, and log the values that end with this node.
+
+        Call it after the node's actors have stopped, since they may start entities again.
+        """
+        host = self._host
+        with trio.move_on_at(deadline):
+            await self._stop_the_rest(deadline)
+        host.has_ended = True
+        for kind in host.kinds.values():
+            self._log_lost(kind)
+        for activation in host.activations():
+            activation.drop_last_save()
+        with trio.move_on_at(deadline):  # cancelling many tasks at once takes longer
+            await self._close([a for a in host.activations() if a.is_waiting()])
+
+    async def _until_handed_over(self) -> None:
+        host, quiet_since = self._host, -inf
+        if len(self._members.alive()) > 1:
+            host.last_misrouted_at = self._runtime.now()
+            while quiet_since < host.last_misrouted_at:
+                quiet_since = host.last_misrouted_at
+                await trio.sleep_until(quiet_since + LINGER)
+                while leaving := await self._select(lambda a: a.is_foreign()):
+                    await _wait_while(leaving, lambda a: a.is_foreign())
+
+    async def _stop_the_rest(self, deadline: float) -> None:
+        """Stop the entities that no other host takes, after their queued messages."""
+        with trio.move_on_after(
+            max(0.0, deadline - self._runtime.now()) * MAILBOX_SHARE
+        ):
+            while busy := await self._select(_is_busy):
+                await _wait_while(busy, _is_busy)
+        staying = await self._select(lambda a: a.is_running and not a.is_foreign())
+        await self._close(staying)
+        await _wait_while(staying, _is_closing)
+        await _wait_while(await self._select(_has_last_save), _has_last_save)
+
+    async def _close(self, activations: list[Activation]) -> None:
+        """Stop entities in batches, so that the store and the event loop keep up."""
+        for start in range(0, len(activations), CLOSE_BATCH):
+            batch = activations[start : start + CLOSE_BATCH]
+            for activation in batch:
+                activation.close("shutdown")
+            with trio.move_on_after(CLOSE_SECONDS):
+                await _wait_while(batch, _is_closing)
+
+    async def _select(self, test: Callable[[Activation], bool]) -> list[Activation]:
+        found = []
+        for index, activation in enumerate(list(self._host.activations()), 1):
+            if test(activation):
+                found.append(activation)
+            if index % YIELD_EVERY == 0:
+                await trio.lowlevel.checkpoint()
+        return found
+
+    def _log_lost(self, kind: Kind) -> None:
+        left = kind.activations.values()
+        n = sum(
+            bool(a.values or a.last_save) or (a.is_running and kind.has_value)
+            for a in left
+        )
+        if kind.is_stored:
+            level, why = (
+                logging.ERROR,
+                "drain_timeout was too short to save their changes",
+            )
+        elif self._host.directory.is_last_host(kind.name):
+            level, why = logging.WARNING, "there is no other host, and no store"
+        else:
+            level, why = logging.WARNING, "no host took them in half of drain_timeout"
+        if n:
+            log(logger, level, "entities_lost", kind=kind.name, n=n, reason=why)
+
+
+async def _wait_while(
+    left: list[Activation], test: Callable[[Activation], bool]
+) -> None:
+    """Wait until each activation is gone, or `test` is false for it."""
+    pause = POLL_INTERVAL
+    while left:
+        await trio.sleep(pause)
+        pause = min(2 * pause, BATCH_SECONDS)
+        while left and (left[-1].state == "gone" or not test(left[-1])):
+            left.pop()
+
+
+def _is_busy(activation: Activation) -> bool:
+    is_done = activation.state == "saving" and not activation.mailbox.queue
+    return not (is_done or activation.is_waiting() or activation.is_foreign())
+
+
+def _has_last_save(activation: Activation) -> bool:
+    return activation.last_save is not None
+
+
+def _is_closing(activation: Activation) -> bool:
+    return activation.state in ("closing", "saving")

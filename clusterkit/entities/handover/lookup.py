@@ -1,0 +1,113 @@
+"""The lookup of a key: before a host starts an entity, it asks who may have the key.
+
+A host that has the key answers `wait`, stops the entity, and gives it to the asking host.
+A host without the key answers with its forwarding addresses; see `forwarding`. The key is
+new if no host has it. A host that answers `held` keeps the key while the entity's tasks
+run, and gets the entity's messages meanwhile; see `holds`.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from clusterkit.entities.handover.batches import RETRY, BatchItem, NoAnswer
+from clusterkit.entities.handover.protocol import HELD, WAIT, read_addresses
+
+if TYPE_CHECKING:
+    from clusterkit.entities.activation import Activation
+
+FIRST_PAUSE: Final = 0.005
+"""Seconds before a host is asked again. The pause doubles up to `RETRY`."""
+
+POLL_INTERVAL: Final = 0.25
+"""Seconds after which a lookup checks whether a host that has not answered is still needed:
+it may be gone, or have handed over all keys of others."""
+
+UNREACHABLE_AFTER: Final = 4.0
+"""Seconds after which a host that cannot be reached counts as not having the key. It may
+never be reported dead, because other nodes may still reach it."""
+
+
+class Lookup:
+    """The lookup of the key of one activation."""
+
+    def __init__(self, activation: Activation) -> None:
+        self._activation = activation
+        self._host = activation.host
+        self._asked: dict[str, BatchItem] = {}
+        self._again_at: dict[str, float] = {}
+        self._cleared = {activation.runtime.name}  # known not to have the key
+        self._forwarded_to: dict[str, None] = {}
+        self._followed: set[tuple[str, str, int]] = set()
+        self._pause = FIRST_PAUSE
+        self._gives_up_at = activation.runtime.now() + UNREACHABLE_AFTER
+
+    def __repr__(self) -> str:
+        return f"<Lookup of {self._activation.name} at {list(self._asked)}>"
+
+    async def run(self) -> None:
+        """Return when the activation has its key, or its messages belong elsewhere."""
+        activation, discovery = self._activation, self._host.discovery
+        runtime = activation.runtime
+        while not activation.has_key and activation.destination() == runtime.name:
+            discovery.refresh()
+            if not discovery.complete.is_set():
+                await discovery.complete.wait()
+                continue
+            self._read_answers(runtime.now())
+            if activation.next_owner is not None:
+                return
+            candidates = self._candidates()
+            if not candidates:
+                activation.has_key = True
+                return
+            now = runtime.now()
+            await activation.wait(min([self._ask(node, now) for node in candidates]))
+
+    def _candidates(self) -> list[str]:
+        """Return the hosts that may still have the key."""
+        activation, directory = self._activation, self._host.directory
+        self._follow("", self._host.forwarding.addresses(activation.name))
+        nodes = (*directory.unsettled(activation.kind.name), *self._forwarded_to)
+        return [n for n in nodes if n not in self._cleared and not directory.is_gone(n)]
+
+    def _ask(self, node: str, now: float) -> float:
+        """Ask a host if that is due; return when to check on it again."""
+        if node not in self._asked:
+            if self._again_at.get(node, now) > now:
+                return self._again_at[node]
+            request = BatchItem(self._activation.name, self._activation.mailbox.wake)
+            event = "seek" if self._activation.kind.has_tasks else "take"
+            self._asked[node] = self._host.batches.send(node, event, request)
+        return now + POLL_INTERVAL
+
+    def _read_answers(self, now: float) -> None:
+        found = {}
+        for node, request in list(self._asked.items()):
+            if request.answer is NoAnswer.PENDING:
+                continue
+            del self._asked[node]
+            if request.answer == HELD:
+                self._activation.next_owner = node
+            addresses = read_addresses(request.answer)
+            if request.answer == WAIT:
+                self._forwarded_to[node] = None
+                self._gives_up_at = now + UNREACHABLE_AFTER
+            if addresses is not None or now >= self._gives_up_at:
+                self._cleared.add(node)
+                found[node] = addresses or {}
+            else:
+                self._again_at[node] = now + self._pause
+                self._pause = min(2 * self._pause, RETRY)
+        for node, addresses in found.items():
+            self._follow(node, addresses)
+
+    def _follow(self, source: str, addresses: dict[str, int]) -> None:
+        """Ask the hosts at new forwarding addresses again; their answers may be outdated."""
+        for node, number in addresses.items():
+            address = source, node, number
+            if node != self._activation.runtime.name and address not in self._followed:
+                self._followed.add(address)
+                self._forwarded_to[node] = None
+                self._cleared.discard(node)
+                self._asked.pop(node, None)

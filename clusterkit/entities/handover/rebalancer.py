@@ -1,0 +1,72 @@
+"""The rebalancer: when the hosts change, it moves keys to their new owners.
+
+It stops few entities at a time. The others go on answering where they are, and a key that
+is called at its new owner is fetched at once; see `lookup`.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+if TYPE_CHECKING:
+    from clusterkit.core.key_placement import Placement
+    from clusterkit.entities.activation import Activation
+    from clusterkit.entities.host import EntityHost
+
+BATCH: Final = 200
+"""Entities that are stopped together."""
+
+BATCH_SECONDS: Final = 0.05
+"""How long the next batch waits for a slow handler or a distant host."""
+
+POLL_INTERVAL: Final = 0.001
+"""Seconds between two checks whether a batch has left."""
+
+YIELD_EVERY: Final = 1000
+"""A loop over entities lets other tasks run after this many, which is about every 3 ms."""
+
+
+async def rebalance(host: EntityHost) -> None:
+    """Move keys after each change of the hosts, until cancelled."""
+    router = host.runtime.router
+    while True:
+        placement = router.placement
+        host.directory.announce_settled(settled=False)
+        leaving = await _stop_foreign(host, placement)
+        while router.placement is placement and _still_here(leaving):  # noqa: ASYNC110
+            await trio.sleep(BATCH_SECONDS)
+        if router.placement is placement:
+            host.directory.announce_settled(settled=True)
+            await router.changed()
+
+
+async def _stop_foreign(host: EntityHost, placement: Placement) -> list[Activation]:
+    """Stop the entities of other owners, unless the hosts change again; return them."""
+    leaving: list[Activation] = []
+    for index, activation in enumerate(list(host.activations()), 1):
+        if index % YIELD_EVERY == 0:
+            await trio.lowlevel.checkpoint()
+        if host.runtime.router.placement is not placement:
+            break
+        if activation.is_foreign():
+            host.holds.begin_move(activation)
+            leaving.append(activation)
+            if len(leaving) % BATCH == 0:
+                batch = leaving[-BATCH:]
+                with trio.move_on_after(BATCH_SECONDS):
+                    while _still_here(batch):  # noqa: ASYNC110
+                        await trio.sleep(POLL_INTERVAL)
+        elif activation.is_running:
+            host.holds.forget(activation)
+        else:
+            activation.mailbox.wake()  # it may wait for a host
+    return leaving
+
+
+def _still_here(leaving: list[Activation]) -> bool:
+    """Return whether a key has not left yet; shorten the list for the next check."""
+    while leaving and not (leaving[-1].has_key and leaving[-1].is_foreign()):
+        leaving.pop()
+    return bool(leaving)

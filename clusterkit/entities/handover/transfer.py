@@ -1,0 +1,129 @@
+"""The handover of one key: its value and its casts go to the next host.
+
+Calls are not forwarded. Their callers get `Moved` and send them to the next host, after the
+earlier casts have arrived there. Casts are forwarded, because no sender waits for them.
+They stay in the mailbox until a host that owns the key accepts them. So they do not travel
+in circles, and they do not overload that host.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import TYPE_CHECKING, Any
+
+import trio
+
+from clusterkit.actors.metadata import metadata_of
+from clusterkit.entities.handover.batches import RETRY, BatchItem, NoAnswer
+from clusterkit.entities.handover.protocol import MAX_KEYS, OK, Transfer
+from clusterkit.errors import EncodeError, MessageTooLarge, Moved
+from clusterkit.wire import messages as m
+from clusterkit.wire.values.stream_values import encode_value
+
+if TYPE_CHECKING:
+    from clusterkit.entities.activation import Activation
+    from clusterkit.runtime.process.mailbox import Item
+
+
+async def hand_over(activation: Activation, node: str) -> bool:
+    """Try once to send the value and the casts of a stopped entity to a node.
+
+    Returns:
+        Whether nothing is left here.
+    """
+    save, has_value = activation.last_save, _has_value(activation)
+    if not has_value:
+        _release(activation)
+    size = sum(map(len, activation.values)) + len((save and save.data) or b"")
+    items, casts = _take_casts(activation, activation.host.batches.room(node) - size)
+    if not (has_value or casts):
+        activation.refuse_calls(Moved(node))
+        return True
+    unsaved = None if save is None else save.for_transfer()
+    transfer = Transfer(activation.name, [*activation.values], casts, unsaved)
+    request = BatchItem(
+        [*transfer], activation.mailbox.wake, size + sum(map(len, casts))
+    )
+    activation.host.batches.send(node, "give", request)
+    try:
+        while request.answer is NoAnswer.PENDING:
+            await activation.wait(inf)
+    except trio.Cancelled:  # the node ends
+        _report_undelivered(activation, node, items)
+        raise
+    if request.answer == OK:
+        if activation.mailbox.choked:  # paused senders send more casts after Unchoke
+            activation.host.last_misrouted_at = activation.runtime.now()
+        activation.host.forwarding.add(activation.name, node)
+        activation.values, activation.last_save = (), None
+        _release(activation)
+        _redirect_first_calls(activation, node)
+        activation.release_senders()
+    else:
+        _recover(activation, node, request.answer, items)
+        await trio.sleep(RETRY)
+    return False
+
+
+def _redirect_first_calls(activation: Activation, node: str) -> None:
+    """Redirect the calls that are ahead of all casts in the mailbox.
+
+    They cannot wait until no cast is left: while another host holds the key for its tasks,
+    new casts keep arriving here.
+    """
+    later = activation.mailbox.take_from_oldest_cast()
+    activation.refuse_calls(Moved(node))
+    activation.mailbox.put_back(later)
+
+
+def _has_value(activation: Activation) -> bool:
+    return bool(activation.values) or activation.last_save is not None
+
+
+def _release(activation: Activation) -> None:
+    activation.kind.moved += activation.has_key
+    activation.has_key = False
+
+
+def _take_casts(activation: Activation, room: int) -> tuple[list[Item], list[bytes]]:
+    """Remove as many casts from the mailbox as fit; return them, and their bytes."""
+    runtime, items, casts = activation.runtime, list["Item"](), list[bytes]()
+    while len(items) < MAX_KEYS and (item := activation.mailbox.drop_oldest_cast()):
+        record, origin = item[:2]
+        record[m.ARGS] = [*record[m.ARGS]]  # a local cast has a tuple
+        sender = [origin.name, runtime.middleware.role_of(origin)]
+        fields = [*record[m.EVENT : m.KWARGS + 1], {**metadata_of(record)}, *sender]
+        try:
+            data = encode_value(runtime.kernel.codec, fields)
+        except (EncodeError, MessageTooLarge) as error:  # it was sent on this node
+            activation.drop_cast(record[m.EVENT], origin.name, error)
+            continue
+        room -= len(data)
+        if room < 0 and (items or _has_value(activation)):
+            activation.mailbox.put_back([item])
+            break
+        items.append(item)
+        casts.append(data)
+    return items, casts
+
+
+def _recover(activation: Activation, node: str, answer: Any, casts: list[Item]) -> None:
+    """Keep what can be tried again after a `give` has failed; report the rest."""
+    activation.next_owner = None
+    if isinstance(answer, NoAnswer):
+        activation.refuse_calls(Moved())
+    if answer is NoAnswer.TOO_LARGE and activation.last_save is not None:
+        activation.last_save.fits = False
+    elif answer is NoAnswer.TOO_LARGE and activation.values:
+        activation.values = activation.values[:-1]
+        activation.report_lost(f"its value exceeds the max_message of {node}")
+    if answer in (NoAnswer.UNKNOWN, NoAnswer.TOO_LARGE):
+        # They may have run, and must not run twice.
+        _report_undelivered(activation, node, casts)
+    else:
+        activation.mailbox.put_back(casts)
+
+
+def _report_undelivered(activation: Activation, node: str, casts: list[Item]) -> None:
+    if casts:
+        activation.runtime.inbound.report_undelivered(node, activation.name, len(casts))

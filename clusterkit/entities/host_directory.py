@@ -1,0 +1,323 @@
+"""The directory of hosts: which members host which kinds, and which may hold a key.
+
+Every node has a directory. It gives the node's router a `Placement`, which computes the
+owner of a key; see `core/key_placement.py`. Only hosts announce anything, so the directory
+costs nothing in a cluster without entities.
+
+A *holder* is a live member that hosts a kind. It takes no new keys while it is offline or
+leaving, but it may still have some. A holder is *settled* when it has handed over all keys
+that belong to others. It announces that with the digest of its placement.
+
+A host that is *cut off* from the store stops announcing the kinds that need the store.
+Nodes of release 0.1.0 understand that, too. Meanwhile the host counts as a holder of every
+kind, because it may still have keys of the kinds that it has given up.
+"""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from clusterkit.cluster.readiness import ENDING, STATUS
+from clusterkit.cluster.services.announcements import GONE
+from clusterkit.core.key_placement import DIGEST_BYTES, Host, Placement
+from clusterkit.entities.kind import MAX_KINDS
+from clusterkit.events import HostsChanged
+from clusterkit.logs import log
+from clusterkit.names import NodeInfo
+from clusterkit.runtime.send.durable_calls import DurableKinds
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from clusterkit.cluster.ring.gossip_ring import GossipRing
+    from clusterkit.cluster.services.announcements import Announcements
+    from clusterkit.core.swim import SwimState
+    from clusterkit.runtime.runtime import Runtime
+
+logger = logging.getLogger("clusterkit.entities")
+
+HOSTS: Final = "_hosts"
+"""Announces the kinds that a node hosts."""
+
+SETTLED: Final = "_settled"
+"""Announces the digest of the placement in which a host is settled."""
+
+LEAVING: Final = "_leaving"
+"""Announces whether a host hands over its keys in order to leave the ring."""
+
+SAVES: Final = "_saves"
+"""Announces that a host has a store."""
+
+CUT_OFF: Final = "_cut_off"
+"""Announces whether a host with a store has given up kinds. 0.1.0 lacks it."""
+
+DURABLE: Final = "_durable"
+"""Announces the id of a host's store, followed by its durable kinds, if it has any."""
+
+VERSIONS: Final = "_versions"
+"""Announces the class versions of the durable kinds, in the same order. A host of an
+earlier clusterkit lacks it, so it may have any version."""
+
+RESTART: Final = 20.0
+"""Seconds for which a host that has gone may be restarting. It is less than the default
+`durable_timeout`, so that calls do not wait for it until their deadline."""
+
+UNSETTLED: Final = bytes(DIGEST_BYTES)
+"""Announced by a host that is not settled. It is as long as a digest, so that the digest
+still fits when `node.state` is full."""
+
+SETTLE_DELAY: Final = 1.0
+"""Seconds for which no holder counts as settled in a new placement. A placement can
+change and change back before the first change is announced."""
+
+MAX_FORMER: Final = 1024
+"""How many former holders are remembered."""
+
+
+class HostDirectory:
+    """What one node knows of the hosts in its ring.
+
+    Attributes:
+        holders: The kinds of each holder, this node included.
+        changes: How often the hosts have changed. It also grows when this node learns
+            that others took it for dead.
+    """
+
+    def __init__(
+        self,
+        announcements: Announcements,
+        liveness: SwimState,
+        gossip: GossipRing,
+        runtime: Runtime,
+    ) -> None:
+        self.holders: dict[str, tuple[str, ...]] = {}
+        self.changes = 0
+        self._changed = trio.lowlevel.ParkingLot()
+        self._own_claim = liveness.own
+        self._announcements = announcements
+        self._liveness = liveness
+        self._gossip = gossip
+        self._runtime = runtime
+        self._announced: dict[str, dict[str, Any]] = {
+            key: {} for key in (STATUS, LEAVING, SETTLED, SAVES, CUT_OFF)
+        }
+        self._former: dict[str, None] = {}
+        self._versions: dict[str, list[int]] = {}
+        self._gone_at: dict[str, dict[float, float]] = {}  # by kind and version
+        self._last_of: set[str] | None = None  # the kinds whose last host this is
+        self._digest = UNSETTLED
+        self._recent_until = -inf
+        self._unsettled: dict[tuple[str, bool], tuple[str, ...]] = {}
+        announcements.follow(HOSTS, self._on_hosts)
+        announcements.follow(DURABLE, self._on_durable)
+        announcements.follow(VERSIONS, self._on_versions)
+        for key in self._announced:
+            announcements.follow(key, partial(self._on_announcement, key))
+
+    def __repr__(self) -> str:
+        return f"<HostDirectory of {len(self.holders)} holders>"
+
+    def announce_durable(self, kinds: Mapping[str, int], store: str) -> None:
+        """Name the durable kinds, their versions and the store, before `announce_kinds`."""
+        self._runtime.durable.store = store
+        self._announcements.announce(DURABLE, [store, *sorted(kinds)])
+        self._announcements.announce(VERSIONS, [kinds[k] for k in sorted(kinds)])
+
+    def announce_kinds(self, kinds: Iterable[str], *, has_store: bool) -> None:
+        """Make this node a host."""
+        if has_store:
+            self._announcements.announce(SAVES, has_store)
+            self._announce_cut_off(is_cut_off=False)
+        self.announce_leaving(leaving=False)
+        self.announce_settled(settled=False)
+        self._announcements.announce(HOSTS, sorted(kinds))
+
+    def announce_remaining(self, kinds: Iterable[str], *, is_cut_off: bool) -> None:
+        """Announce the kinds that this host still takes, and whether it is cut off.
+
+        Raises:
+            MessageTooLarge: `node.state` has no room for more kinds than before.
+        """
+        if is_cut_off:  # first, so that the next owners ask this host for their keys
+            self._announce_cut_off(is_cut_off=True)
+        self._announcements.announce(HOSTS, sorted(kinds), use_reserve=True)
+        self._announce_cut_off(is_cut_off=is_cut_off)
+
+    def _announce_cut_off(self, *, is_cut_off: bool) -> None:
+        self._announcements.announce(CUT_OFF, is_cut_off, use_reserve=True)
+
+    def announce_settled(self, *, settled: bool) -> None:
+        """Announce whether this node is settled in its present placement."""
+        digest = self._digest if settled else UNSETTLED
+        self._announcements.announce(SETTLED, digest, use_reserve=True)
+
+    def announce_leaving(self, *, leaving: bool) -> None:
+        """Announce whether this node is about to leave the ring."""
+        self._announcements.announce(LEAVING, leaving, use_reserve=True)
+
+    def possible_holders(self, kind: str) -> list[str]:
+        """Return the holders of a kind, and those that are cut off and may have it."""
+        cut_off = self._announced[CUT_OFF]
+        return [
+            n for n, kinds in self.holders.items() if kind in kinds or cut_off.get(n)
+        ]
+
+    def unsettled(self, kind: str) -> tuple[str, ...]:
+        """Return the other holders that may have keys which belong to this node."""
+        is_recent = self._runtime.now() < self._recent_until
+        found = self._unsettled.get((kind, is_recent))
+        if found is None:
+            found = self._unsettled[kind, is_recent] = tuple(
+                node
+                for node in self.possible_holders(kind)
+                if node != self._runtime.name
+                and (is_recent or self._announced[SETTLED].get(node) != self._digest)
+            )
+        return found
+
+    def holders_with_store(self, kind: str) -> list[str]:
+        """Return the holders of a kind that have a store."""
+        return [n for n in self._announced[SAVES] if kind in self.holders.get(n, ())]
+
+    def can_take_over(self, node: str | None) -> bool:
+        """Return whether a host can probe the store for another, and take over its saves."""
+        return node in self._announced[CUT_OFF]
+
+    def may_read(self, kind: str, version: int) -> bool:
+        """Return whether a host, perhaps one that restarts, may read rows of a version."""
+        since = self._runtime.now() - RESTART
+        gone = self._gone_at.get(kind, {})
+        return any(v >= version and at > since for v, at in gone.items()) or any(
+            self._versions_at(node).get(kind, 0) >= version
+            for node in self._runtime.durable.hosts or ()
+        )
+
+    def last_departure(self, kind: str) -> float:
+        """Return when a host of a durable kind has last left; `-inf` if none has."""
+        return max(self._gone_at.get(kind, {}).values(), default=-inf)
+
+    def _versions_at(self, node: str) -> Mapping[str, float]:
+        host = (self._runtime.durable.hosts or {}).get(node)
+        kinds = sorted(host.kinds) if host else []
+        versions = self._versions.get(node, ())
+        if len(versions) != len(kinds):
+            return dict.fromkeys(kinds, inf)
+        return dict(zip(kinds, versions, strict=True))
+
+    def is_gone(self, node: str) -> bool:
+        """Return whether a node is dead or has left; False if it is not known yet."""
+        if self._liveness.since(node) is None:
+            return node in self._former
+        return node in self._liveness.absent
+
+    def is_last_host(self, kind: str) -> bool:
+        """Return whether this node shuts down, and no other holds keys of a kind."""
+        return kind in (self._last_of or ())
+
+    async def changed(self) -> None:
+        """Wait until `changes` grows."""
+        await self._changed.park()
+
+    def refresh(self) -> None:
+        """Give the router a new placement if the hosts have changed."""
+        router = self._runtime.router
+        if not self.holders and not router.placement.hosts:
+            return
+        self._unsettled.clear()
+        placement = Placement((*self._available_hosts(), *self._as_last_host()))
+        before = tuple(host.node.id for host in router.placement.hosts)
+        is_new = router.place(placement)
+        # A node that refutes its death sees the same hosts, but others had its keys.
+        if is_new or self._own_claim != self._liveness.own:
+            self._own_claim = self._liveness.own
+            self.changes += 1
+            self._changed.unpark_all()
+        if is_new:
+            self._digest = placement.digest()
+            self._recent_until = self._runtime.now() + SETTLE_DELAY
+            names = tuple(host.node.id for host in placement.hosts)
+            if (
+                names != before or not self._last_of
+            ):  # the last host stays until it ends
+                log(logger, logging.INFO, "hosts_changed", hosts=",".join(names))
+            self._runtime.notify(HostsChanged(names))
+
+    def _available_hosts(self) -> Iterable[Host]:
+        """Yield the holders that take keys: they are online, and not leaving."""
+        ring, announced = self._gossip.ring, self._announced
+        for name, kinds in self.holders.items() if self._gossip.name else ():
+            node, weight = ring.get(name), ring.weight(name)
+            is_open = name not in announced[STATUS] and not announced[LEAVING].get(name)
+            if is_open and node is not None and weight is not None:
+                yield Host(node, weight, self._liveness.claim(name).incarnation, kinds)
+
+    def _as_last_host(self) -> Iterable[Host]:
+        """Yield this node while it shuts down, for the kinds that only it has.
+
+        Its own actors can then use these entities until they have stopped.
+        """
+        name = self._runtime.name
+        if self._last_of is None:
+            if self._announced[STATUS].get(name) != ENDING:
+                return
+            self._last_of = set(self.holders.get(name, ()) if self._gossip.name else ())
+        for other, kinds in self.holders.items():
+            if other != name:
+                self._last_of.difference_update(kinds)
+        if self._last_of:
+            me = NodeInfo(name, *self._runtime.kernel.address)
+            yield Host(me, 1, 0, tuple(sorted(self._last_of)))
+
+    def _on_hosts(self, node: str, rest: str, kinds: Any) -> None:
+        if rest:
+            return
+        if type(kinds) is list and all(type(kind) is str for kind in kinds):
+            self.holders[node] = tuple(sorted(set(kinds[:MAX_KINDS])))
+            self._former.pop(node, None)
+        elif self.holders.pop(node, None) is not None:
+            self._former[node] = None
+            if len(self._former) > MAX_FORMER:
+                del self._former[next(iter(self._former))]
+        self.refresh()
+
+    def _on_durable(self, node: str, rest: str, value: Any) -> None:
+        if rest:
+            return
+        self._note_gone(node)
+        hosts = dict(self._runtime.durable.hosts or {})
+        if type(value) is list and {*map(type, value)} == {str}:
+            hosts[node] = DurableKinds(frozenset(value[1 : MAX_KINDS + 1]), value[0])
+        else:
+            hosts.pop(node, None)
+        self._runtime.durable.learn(hosts)
+
+    def _on_versions(self, node: str, rest: str, value: Any) -> None:
+        if rest:
+            return
+        if node in self._versions:
+            self._note_gone(node)
+            del self._versions[node]
+        if type(value) is list and {*map(type, value)} == {int}:
+            self._versions[node] = value
+
+    def _note_gone(self, node: str) -> None:
+        """Remember the versions of a host, whose announcement is about to change."""
+        for kind, version in self._versions_at(node).items():
+            self._gone_at.setdefault(kind, {})[version] = self._runtime.now()
+
+    def _on_announcement(self, key: str, node: str, rest: str, value: Any) -> None:
+        if rest:
+            return
+        if value is GONE:
+            self._announced[key].pop(node, None)
+        else:
+            self._announced[key][node] = value
+        if key == SETTLED:
+            self._unsettled.clear()
+        elif node in self.holders:
+            self.refresh()

@@ -1,0 +1,237 @@
+"""Detects a renamed field in stored arguments and answers.
+
+The rule is the same as for a state. If a stored object has an unknown field and also lacks
+a declared one, it is refused: the default would silently replace the stored value. A
+*retired* field, one that is known to be removed and not renamed, does not count as unknown.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import lru_cache
+from inspect import Parameter, unwrap
+from types import UnionType
+from typing import TYPE_CHECKING, Any, Union, get_args, get_origin
+
+from clusterkit.errors import DecodeError
+from clusterkit.introspection import signature_of
+from clusterkit.wire.messages import LEAVES
+from clusterkit.wire.state.objects import describe_rename
+from clusterkit.wire.values.class_codecs import FINGERPRINT, OPTIONAL, Findings
+from clusterkit.wire.values.class_fields import fields_of, is_model
+from clusterkit.wire.values.declared_types import (
+    aliased,
+    evaluated,
+    fits,
+    is_typed_dict,
+    qualifiers_of,
+)
+from clusterkit.wire.values.fingerprint import SIZE
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Sequence
+
+    from clusterkit.wire.state.schema import Retired
+    from clusterkit.wire.values.class_codecs import Conversion, Reader
+    from clusterkit.wire.values.class_fields import Field
+
+
+class RenamedField(DecodeError):
+    """Stored arguments have a field under a name that their class no longer declares."""
+
+    code = "renamed_field"
+
+
+class RenameDetector(Findings):
+    """Looks for a renamed field in each instance while one stored value is decoded.
+
+    Attributes:
+        found: Describes the first renamed field; empty if there is none.
+    """
+
+    def __init__(self, retired: Retired) -> None:
+        super().__init__()
+        self._retired = retired
+        self.found = ""
+
+    def build(self, cls: type, how: Conversion, content: Any, reader: Reader) -> Any:
+        """Build an instance, and note a rename unless the class's own code handles it."""
+        fields = _fields(cls)
+        if not fields or type(content) is not dict:
+            return how.build(content, reader)
+        stored = _stored_fields(cls, content)  # a copy: `decode` may change the content
+        for name in fields.keys() & stored.keys():
+            self.found = self.found or _in_value(
+                stored[name], fields[name].annotation, self._retired
+            )
+        unknown = [name for name in stored if name not in fields]
+        lacking = [name for name in fields if name not in stored]
+        try:
+            instance = how.build(content, reader)
+            if unknown and lacking and is_model(cls):  # a validator may read old names
+                lacking = [n for n in lacking if n not in instance.model_fields_set]
+            elif unknown and lacking and how.plain_fields is None:
+                written = how.take(instance)
+                if unknown := [n for n in unknown if _is_lost(n, stored[n], written)]:
+                    lacking = [
+                        n for n in lacking if _is_default(fields[n], instance, n)
+                    ]
+            return instance
+        finally:  # also if the constructor misses the field
+            self.found = self.found or describe_rename(
+                cls, unknown, lacking, self._retired
+            )
+
+    def refuse(self) -> None:
+        """Raise `RenamedField` if a renamed field was found."""
+        _refuse(self.found)
+
+
+def refuse_renamed_keys(
+    function: Callable[..., Any],
+    skip: int,
+    args: Sequence[Any],
+    kwargs: Mapping[str, Any],
+    retired: Retired,
+) -> None:
+    """Raise `RenamedField` if a `TypedDict` in the arguments has a renamed key.
+
+    A `TypedDict` is stored as a plain map, so only the annotations of `function` show it.
+
+    Args:
+        function: The handler or task.
+        skip: How many of its parameters come before the arguments.
+        args: The positional arguments.
+        kwargs: The keyword arguments.
+        retired: The keys that are known to be removed, by class.
+    """
+    if LEAVES.issuperset(map(type, [*args, *kwargs.values()])):
+        return
+    signature = signature_of(function)
+    try:
+        bound = signature.bind(*[None] * skip, *args, **kwargs)
+    except TypeError:  # the call reports that
+        return
+    for name, value in bound.arguments.items():
+        parameter = signature.parameters[name]
+        hint = _evaluated(function, name)
+        if parameter.kind is Parameter.VAR_POSITIONAL:
+            _refuse(_first(_in_value(item, hint, retired) for item in value))
+        elif parameter.kind is Parameter.VAR_KEYWORD:
+            _refuse(_first(_in_value(item, hint, retired) for item in value.values()))
+        else:
+            _refuse(_in_value(value, hint, retired))
+
+
+def annotations_of(function: Callable[..., Any]) -> list[Any]:
+    """Return the annotations of a function's parameters and of its result."""
+    return [
+        _evaluated(function, name)
+        for name in (*signature_of(function).parameters, "return")
+    ]
+
+
+def classes_in(annotations: list[Any]) -> dict[type, list[str]]:
+    """Return the classes that annotations name at any depth, each with its fields."""
+    found: dict[type, list[str]] = {}
+    waiting, seen = list(annotations), {}
+    while waiting:
+        hint, _ = qualifiers_of(waiting.pop())
+        if hint is not None and id(hint) not in seen:
+            seen[id(hint)] = hint
+            cls = get_origin(hint) or hint
+            waiting += [aliased(cls), *get_args(hint)]
+            if isinstance(cls, type) and (fields := _fields(cls)):
+                found[cls] = list(fields)
+                waiting += [field.annotation for field in fields.values()]
+    return found
+
+
+@lru_cache(maxsize=1024)
+def _evaluated(function: Callable[..., Any], parameter: str) -> Any:
+    signature = signature_of(function)
+    found = signature.parameters.get(parameter)
+    annotation = found.annotation if found else signature.return_annotation
+    try:
+        return evaluated(annotation, getattr(unwrap(function), "__globals__", {}))
+    except Exception:  # noqa: BLE001 - it may name what only type checkers import
+        return Any
+
+
+@lru_cache(maxsize=1024)
+def _fields(cls: type) -> dict[str, Field]:
+    if cls.__module__ == "pydantic.main" and cls.__name__ == "BaseModel":
+        return {}  # an annotation may name it, but it has no list of fields
+    return fields_of(cls) or {}
+
+
+def _stored_fields(cls: type, content: dict[Any, Any]) -> dict[Any, Any]:
+    """Return the entries that were fields of the class that has written them."""
+    if not is_model(cls):  # those with `init=False` have a prefix
+        return {
+            str(name).removeprefix(OPTIONAL): value
+            for name, value in content.items()
+            if name != FINGERPRINT
+        }
+    items = [item for item in content.items() if not str(item[0]).startswith(OPTIONAL)]
+    count = len(content.get(FINGERPRINT, b"")) // SIZE - 1  # extra values follow them
+    extras = [item for item in items[count:] if item[0] in _fields(cls)]
+    return dict(items[:count] + extras if count > 0 else items)
+
+
+def _is_default(field: Field, instance: Any, name: str) -> bool:
+    if field.factory is None:
+        return not field.is_required and bool(getattr(instance, name) == field.default)
+    default = field.factory(instance) if field.takes else field.factory()
+    return bool(getattr(instance, name) == default)
+
+
+def _is_lost(name: str, value: Any, written: Any) -> bool:
+    """Return whether `encode` no longer writes an entry, under any name."""
+    return type(written) is dict and not (name in written or value in written.values())
+
+
+def _in_value(value: Any, annotation: Any, retired: Retired) -> str:
+    """Describe a renamed key of a `TypedDict` in a value. Instances are checked apart."""
+    if type(value) not in (dict, list, tuple):
+        return ""
+    annotation, _ = qualifiers_of(annotation)
+    if (named := aliased(annotation)) is not None:
+        return _in_value(value, named, retired)
+    cls, inner = get_origin(annotation) or annotation, get_args(annotation)
+    if cls in (Union, UnionType):
+        found = [_in_value(value, each, retired) for each in inner if fits(value, each)]
+        return _first(found) if all(found) else ""
+    if type(value) is dict and is_typed_dict(cls):
+        fields = _fields(cls)
+        unknown = [name for name in value if name not in fields]
+        lacking = [n for n in fields if n not in value and _is_required(cls, n)]
+        return describe_rename(cls, unknown, lacking, retired) or _first(
+            _in_value(value[n], f.annotation, retired)
+            for n, f in fields.items()
+            if n in value
+        )
+    if type(value) is dict:
+        is_map = isinstance(cls, type) and issubclass(cls, Mapping)
+        value, inner = value.values(), inner[1:] if is_map else ()
+    is_row = cls is tuple and ... not in inner
+    pairs = zip(value, inner if is_row else inner[:1] * len(value), strict=False)
+    return _first(_in_value(item, hint, retired) for item, hint in pairs)
+
+
+def _is_required(cls: Any, name: str) -> bool:
+    # `__required_keys__` misses a qualifier in an annotation that was text.
+    _, qualifiers = qualifiers_of(_fields(cls)[name].annotation)
+    is_listed = name in cls.__required_keys__
+    return "Required" in qualifiers or (is_listed and "NotRequired" not in qualifiers)
+
+
+def _first(texts: Iterable[str]) -> str:
+    return next(filter(None, texts), "")
+
+
+def _refuse(found: str) -> None:
+    if found:
+        raise RenamedField(
+            f"{found}; roll back, or declare the old field again while stored values have it"
+        )

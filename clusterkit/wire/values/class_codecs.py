@@ -1,0 +1,144 @@
+"""How instances of registered classes are taken apart, and built again.
+
+A conversion has two functions. `take` returns what is sent for an instance. `build`
+returns an instance for what has arrived, which may come from another version of the
+class. `register` in `registration.py` gives a class its conversion. Those of
+dataclasses and models are in `dataclass_and_model_codecs.py`.
+"""
+
+from __future__ import annotations
+
+from dataclasses import is_dataclass
+from enum import Enum
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from clusterkit.shortcuts import is_on
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.wire.values.class_fields import Field
+    from clusterkit.wire.values.fingerprint import Fingerprint
+
+MISSING: Final = object()
+"""Stands for an absent value, where None is a valid one."""
+
+OPTIONAL: Final = "="
+"""Begins the key of each value that is not an argument of the constructor. No field can have
+such a name, so a release that does not know the key ignores it."""
+
+FINGERPRINT: Final = OPTIONAL + "#"
+"""The key of the `Fingerprint` of the class."""
+
+
+class OptionalValue:
+    """Wraps a value that the receiver can do without, such as a private attribute.
+
+    It is sent as the bytes of its encoding, so a receiver that cannot decode it still
+    reads what surrounds it. If it cannot be encoded, None is sent.
+
+    Args:
+        value: The wrapped value.
+        label: `Class.field` for a warning, if leaving the value out makes instances unequal.
+    """
+
+    __slots__ = ("label", "value")
+
+    def __init__(self, value: Any, label: str | None) -> None:
+        self.value = value
+        self.label = label
+
+
+class Findings:
+    """Collects warnings while one stored value is encoded or decoded.
+
+    Args:
+        takes_subclasses: Whether a subclass of a container, such as `Counter`, may be
+            stored as the plain container.
+
+    Attributes:
+        made_plain: The names of the subclasses that were stored in that way.
+        left_out: The labels of the optional values that could not be encoded.
+        unchecked: The classes that refused values of another version, each with the
+            class of its error. The instances were built all the same.
+    """
+
+    __slots__ = ("left_out", "made_plain", "takes_subclasses", "unchecked")
+
+    def __init__(self, *, takes_subclasses: bool = False) -> None:
+        self.takes_subclasses = takes_subclasses
+        self.made_plain: set[str] = set()
+        self.left_out: set[str] = set()
+        self.unchecked: dict[str, str] = {}
+
+    def build(self, cls: type, how: Conversion, content: Any, reader: Reader) -> Any:
+        """Return an instance of a registered class in the value."""
+        return how.build(content, reader)
+
+    def refuse(self) -> None:
+        """Raise `DecodeError` if the value must not be used. A subclass decides that."""
+
+
+class Reader:
+    """The context that a codec passes to `Conversion.build`.
+
+    Attributes:
+        decode_optional: Decodes an `OptionalValue`; returns `MISSING` if that fails.
+        findings: Collects the warnings for a stored value; None for a message.
+        takes_shortcut: Whether plain models are built by the shortcut `model`.
+    """
+
+    __slots__ = ("decode_optional", "findings", "takes_shortcut")
+
+    def __init__(self, decode_optional: Callable[[bytes], Any]) -> None:
+        self.decode_optional = decode_optional
+        self.findings: Findings | None = None
+        self.takes_shortcut = is_on("model")
+
+
+class Conversion(NamedTuple):
+    """How the instances of one class are sent.
+
+    Attributes:
+        take: Returns the content for an instance.
+        build: Returns an instance for a content.
+        fingerprint: Returns the class's fingerprint, if its instances carry one.
+        plain_fields: Returns the fields, if `build` runs no code of the application and
+            sets nothing else. An enum has none.
+    """
+
+    take: Callable[[Any], Any]
+    build: Callable[[Any, Reader], Any]
+    fingerprint: Callable[[], Fingerprint] | None = None
+    plain_fields: Callable[[], dict[str, Field] | None] | None = None
+
+
+def conversion_of(cls: type[Any]) -> Conversion | None:
+    """Return the conversion for an enum, dataclass or pydantic model, else None."""
+    if issubclass(cls, Enum):
+        return _of_enum(cls)
+    # Imported late: it would slow down `import clusterkit`.
+    from clusterkit.wire.values import dataclass_and_model_codecs  # noqa: PLC0415
+
+    if is_dataclass(cls):
+        return dataclass_and_model_codecs.DataclassFields(cls).conversion()
+    # pydantic is not imported: only a program that uses it has it.
+    validate = getattr(cls, "model_validate", None)
+    if "by_name" in (getattr(validate, "__kwdefaults__", None) or ()):
+        return dataclass_and_model_codecs.ModelFields(cls).conversion()
+    return None
+
+
+def _of_enum(cls: type[Enum]) -> Conversion:
+    def take(member: Enum) -> Any:
+        # A combination of flags has no name of its own.
+        named = type(member).__members__.get(member.name) is member
+        return member.name if named else [member.value]
+
+    def build(content: Any, _: Reader) -> Enum:
+        if type(content) is str:
+            return cls[content]
+        (value,) = content
+        return cls(value)
+
+    return Conversion(take, build, plain_fields=dict)

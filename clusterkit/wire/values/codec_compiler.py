@@ -1,0 +1,318 @@
+"""Generates the compiled codec of a registered class from its annotations.
+
+The code checks each field inline: a loop over the fields would cost as much
+as the shortcut gains. msgpack gets the map of the fields as an array of names and values,
+which differs only in its header; so it builds no map, and interns no keys.
+
+A plain model, one whose validation only checks, is built without validation. The result is
+the same: `Codec` also accepts values of the declared types from the same version of a
+class, whatever its constraints say, and keeps them as they were sent.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from enum import Enum
+from functools import lru_cache
+from keyword import iskeyword
+from types import NoneType, UnionType
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Final,
+    Literal,
+    TypeVar,
+    Union,
+    get_args,
+    get_origin,
+)
+
+import msgpack
+
+from clusterkit.introspection import signature_of
+from clusterkit.wire.frame import array_header
+from clusterkit.wire.validation import KEYS
+from clusterkit.wire.values import (
+    compiled_codec as codecs,
+    extensions as ext,
+    registration,
+)
+from clusterkit.wire.values.class_codecs import FINGERPRINT, MISSING, OPTIONAL
+from clusterkit.wire.values.class_fields import is_model
+from clusterkit.wire.values.compiled_codec import MAX_ITEMS, CompiledCodec, Declined
+from clusterkit.wire.values.declared_types import aliased, marked_type, qualifiers_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Iterator
+
+_compile: Final = lru_cache(maxsize=1024)(compile)
+"""Each registration discards all compiled codecs, but their source mostly stays the same."""
+
+_MAX_NESTING: Final = 24
+"""Most annotations inside each other. It ends the search in a recursive class."""
+
+_LEAVES: Final = (str, int, float, bool, NoneType, bytes)
+_CONCRETE: Final[dict[Any, type]] = {Sequence: list, Mapping: dict}
+_MODEL_SLOTS: Final = (
+    *("__dict__", "__pydantic_fields_set__"),
+    *("__pydantic_extra__", "__pydantic_private__"),
+)
+
+
+def compile_codec(cls: type) -> CompiledCodec | None:
+    """Return the compiled codec of a registered class; None if it has none."""
+    try:
+        return _Compiler().of_class(cls, _MAX_NESTING)
+    except Exception:  # noqa: BLE001 - `Declined`, or an annotation or default raises
+        return None
+
+
+class _Compiler:
+    """Builds the codecs of annotations; each method raises if an annotation has none."""
+
+    def __init__(self) -> None:
+        # Shared by all compilers: a class may be inside many others.
+        cache = registration.derived.setdefault(None, {})
+        self._classes: dict[type, CompiledCodec] = cache
+
+    def of(self, annotation: Any, depth: int) -> CompiledCodec:  # noqa: PLR0911 - one for each kind
+        if depth == 0:
+            raise Declined
+        annotation, _ = qualifiers_of(annotation)
+        origin, arguments = get_origin(annotation), get_args(annotation)
+        cls = NoneType if annotation is None else origin or annotation
+        if (named := aliased(annotation)) is not None:
+            return self.of(named, depth - 1)
+        if origin in (Union, UnionType):
+            return codecs.of_union([self.of(each, depth - 1) for each in arguments])
+        if origin is Literal and all(type(each) in _LEAVES for each in arguments):
+            return codecs.of_literal(arguments)
+        if cls is Any or cls is object or type(cls) is TypeVar:
+            return codecs.of_leaves(*_LEAVES)
+        if cls in _LEAVES:
+            return codecs.of_leaves(*((float, int) if cls is float else (cls,)))
+        if cls in (list, dict, tuple, set, frozenset, *_CONCRETE):
+            return self._of_items(_CONCRETE.get(cls, cls), arguments, depth - 1)
+        if not isinstance(cls, type):
+            raise Declined
+        cls = marked_type(cls) or cls
+        return (
+            codecs.of_scalar(cls) if cls in ext.ENCODERS else self.of_class(cls, depth)
+        )
+
+    def _of_items(self, cls: Any, args: tuple[Any, ...], depth: int) -> CompiledCodec:
+        if cls is dict:
+            key, item = (self.of(each, depth) for each in args or (Any, Any))
+            keys = tuple(kind for kind in key.leaves if kind in KEYS)
+            if not keys:
+                raise Declined
+            return codecs.of_dict(keys, item)
+        if cls is tuple and args and args[1:] != (...,):
+            items = codecs.of_row([self.of(each, depth) for each in args])
+        else:
+            items = codecs.of_list(self.of(args[0] if args else Any, depth))
+        return items if cls is list else codecs.of_collection(cls, items)
+
+    def of_class(self, cls: type, depth: int) -> CompiledCodec:
+        if cls not in self._classes:
+            self._classes[cls] = self._of_new_class(cls, depth)
+        return self._classes[cls]
+
+    def _of_new_class(self, cls: Any, depth: int) -> CompiledCodec:
+        name, conversion = registration.current_registration(cls) or ("", None)
+        if conversion is None or conversion.plain_fields is None:
+            raise Declined
+        if issubclass(cls, Enum):
+            parts = ((conversion.take(m), m) for m in cls.__members__.values())
+            members = {msgpack.packb([name, content]): m for content, m in parts}
+            return codecs.of_enum(cls, name, members)
+        fields = conversion.plain_fields()
+        if fields is None or _runs_code(cls) or not all(map(_is_attribute, fields)):
+            raise Declined
+        found = {n: self.of(field.annotation, depth - 1) for n, field in fields.items()}
+        if conversion.fingerprint is None:
+            return _DataclassCode(cls, name, found).codec()
+        for key, field in fields.items():
+            # Lenient validation takes a default for an equal value, even of another type.
+            if field.default is not MISSING and field.default is not None:
+                found[key].pack(field.default, msgpack.packb)
+        return _ModelCode(cls, name, found, conversion.fingerprint().short).codec()
+
+
+def _runs_code(cls: Any) -> bool:
+    """Return whether the application would notice an instance that is thrown away."""
+    return (
+        cls.__new__ is not object.__new__
+        or type(cls).__call__ is not type.__call__
+        or hasattr(cls, "__del__")
+    )
+
+
+def _is_attribute(name: str) -> bool:
+    """Return whether a name may stand in code. A subclass may print as any text."""
+    is_ascii = type(name) is str and name.isascii()
+    return is_ascii and name.isidentifier() and not iskeyword(name)
+
+
+def _unpacker(fields: Collection[CompiledCodec]) -> Callable[[bytes], Any]:
+    """Return the fastest function that can unpack the values of these fields."""
+    if not all(each.is_plain for each in fields):
+        return codecs.unpack_parts
+    if any(dict in each.tags for each in fields):
+        return codecs.unpack_plain
+    # Without options it is faster; a map or an extension value fails the checks.
+    return msgpack.unpackb  # type: ignore[no-any-return]
+
+
+class _DataclassCode:
+    """Writes `pack` and `unpack` for a class. `v0` is the value of its first field."""
+
+    def __init__(self, cls: Any, name: str, fields: dict[str, CompiledCodec]) -> None:
+        self._cls, self._name, self._fields = cls, name, fields
+        self._values = {field: f"v{n}" for n, field in enumerate(fields)}
+        self._as_dict = (
+            f"{{{', '.join(f'{k!r}: {v}' for k, v in self._values.items())}}}"
+        )
+        self._globals: dict[str, Any] = {
+            "cls": cls,
+            "Declined": Declined,
+            "new_tuple": tuple.__new__,
+            "ExtType": msgpack.ExtType,
+            "unpackb": _unpacker(fields.values()),
+        }
+
+    def codec(self) -> CompiledCodec:
+        """Compile the functions."""
+        pack = [
+            "def pack(instance, packer):",
+            "if type(instance) is not cls: raise Declined",
+            *(f"{v} = instance.{field}" for field, v in self._values.items()),
+            *self._conversions(packs=True),
+            *self._write(),
+            f"return new_tuple(ExtType, ({ext.RECORD}, data))",
+        ]
+        unpack = [
+            "def unpack(value):",
+            f"if type(value) is not slice or value.start != {ext.RECORD}: raise Declined",
+            "data = value.stop",
+            *self._read(),
+            "else: raise Declined",
+            *self._conversions(packs=False),
+            *self._build(),
+        ]
+        for lines in (pack, unpack):
+            code = _compile("\n ".join(lines), f"<codec of {self._name!r}>", "exec")
+            exec(code, self._globals)  # noqa: S102 - as dataclasses do
+        levels = 1 + max((each.levels for each in self._fields.values()), default=0)
+        tags: dict[type, object] = {self._cls: self._name.encode()}
+        functions = self._globals["pack"], self._globals["unpack"]
+        return CompiledCodec(*functions, tags, levels)
+
+    def _constant(self, value: object) -> str:
+        """Return a name by which the code reaches a value."""
+        name = f"c{len(self._globals)}"
+        self._globals[name] = value
+        return name
+
+    def _conversions(self, *, packs: bool) -> Iterator[str]:
+        """Yield the lines that check and convert the value of each field."""
+        for v, codec in zip(self._values.values(), self._fields.values(), strict=True):
+            if codec.leaves:
+                yield f"if {self._is_none_of(v, codec.leaves)}: raise Declined"
+            elif codec.items and codec.keys:
+                yield f"if type({v}) is not dict or len({v}) > {MAX_ITEMS}: raise Declined"
+                yield f"for key, item in {v}.items():"
+                yield f" if {self._is_none_of('key', codec.keys)}: raise Declined"
+                yield f" if {self._is_none_of('item', codec.items)}: raise Declined"
+            elif codec.items:
+                yield f"if type({v}) is not list: raise Declined"
+                if packs:
+                    yield f"if len({v}) > {MAX_ITEMS}: raise Declined"
+                yield f"for item in {v}:"
+                yield f" if {self._is_none_of('item', codec.items)}: raise Declined"
+            elif packs:
+                yield f"{v} = {self._constant(codec.pack)}({v}, packer)"
+            else:
+                yield f"{v} = {self._constant(codec.unpack)}({v})"
+
+    def _is_none_of(self, value: str, types: tuple[type, ...]) -> str:
+        return " and ".join(f"type({value}) is not {self._constant(t)}" for t in types)
+
+    def _headers(self, count: int) -> tuple[bytes, bytes]:
+        """Return what precedes so many entries on the wire, and in an array."""
+        packer = msgpack.Packer()
+        start = array_header(2) + packer.pack(self._name)
+        return start + packer.pack_map_header(count), array_header(2 * count)
+
+    def _packed(self, more: dict[str, str]) -> str:
+        """Return an expression that packs the fields, and `more` entries."""
+        entries = self._values | more
+        start, array = self._headers(len(entries))
+        items = ", ".join(f"{key!r}, {v}" for key, v in entries.items())
+        return f"packer([{items}]).replace({array!r}, {start!r}, 1)"
+
+    def _unpacked(self, keyword: str, more: dict[str, str]) -> Iterator[str]:
+        """Yield a branch that reads the fields, and `more` entries, into variables."""
+        entries = self._values | more
+        start, array = self._headers(len(entries))
+        targets = ", ".join(f"k{n}, {v}" for n, v in enumerate(entries.values()))
+        yield f"{keyword} data.startswith({start!r}):"
+        yield f" [{targets}] = unpackb(data.replace({start!r}, {array!r}, 1))"
+        for n, key in enumerate(entries):
+            yield f" if k{n} != {key!r}: raise Declined"
+
+    def _write(self) -> Iterator[str]:
+        yield f"data = {self._packed({})}"
+
+    def _read(self) -> Iterator[str]:
+        return self._unpacked("if", {})
+
+    def _build(self) -> Iterator[str]:
+        parameters = signature_of(self._cls.__init__).parameters.values()
+        in_order = [p.name for p in parameters if p.kind is p.POSITIONAL_OR_KEYWORD]
+        if in_order[1:] == [*self._values]:
+            yield f"return cls({', '.join(self._values.values())})"
+        else:
+            yield f"return cls(**{self._as_dict})"
+
+
+class _ModelCode(_DataclassCode):
+    """Writes the code for a model, which also has a fingerprint and may have unset fields."""
+
+    def __init__(
+        self, cls: Any, name: str, fields: dict[str, CompiledCodec], fingerprint: bytes
+    ) -> None:
+        super().__init__(cls, name, fields)
+        self._fingerprint = repr(fingerprint)
+        base: Any = next(filter(is_model, reversed(cls.__mro__)))
+        if {*base.__slots__} != {*_MODEL_SLOTS}:
+            raise Declined
+        self._setters = [vars(base)[slot].__set__ for slot in _MODEL_SLOTS]
+        self._globals |= {"names": {*fields}, "order": [*fields], "new": object.__new__}
+
+    def _write(self) -> Iterator[str]:
+        last = {FINGERPRINT: self._fingerprint}
+        unset = {OPTIONAL: "[name for name in order if name not in given]"}
+        yield "if instance.__pydantic_extra__: raise Declined"
+        yield "if instance.__pydantic_private__: raise Declined"
+        yield "given = instance.__pydantic_fields_set__"
+        yield f"if given >= names: data = {self._packed(last)}"
+        yield f"else: data = {self._packed(unset | last)}"
+
+    def _read(self) -> Iterator[str]:
+        last = {FINGERPRINT: "fingerprint"}
+        yield from self._unpacked("if", last)
+        yield " given = {*names}"
+        yield from self._unpacked("elif", {OPTIONAL: "unset"} | last)
+        yield " if type(unset) is not list: raise Declined"
+        yield " if not names.issuperset(unset): raise Declined"
+        yield " given = names.difference(unset)"
+
+    def _build(self) -> Iterator[str]:
+        extra = "{}" if self._cls.model_config.get("extra") == "allow" else "None"
+        values = (self._as_dict, "given", extra, "None")
+        yield f"if fingerprint != {self._fingerprint}: raise Declined"
+        yield "model = new(cls)"
+        for setter, value in zip(self._setters, values, strict=True):
+            yield f"{self._constant(setter)}(model, {value})"
+        yield "return model"

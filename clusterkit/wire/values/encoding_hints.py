@@ -1,0 +1,126 @@
+"""The path to a value that cannot be sent, and advice for it."""
+
+from __future__ import annotations
+
+import builtins
+from enum import Enum
+from typing import TYPE_CHECKING, Any, Final
+
+from clusterkit.errors import ENDS_PROGRAM
+from clusterkit.wire.messages import (
+    ARGS,
+    CALL,
+    CAST,
+    CHUNK,
+    DATA,
+    KIND,
+    KWARGS,
+    LEAVES,
+    REPLY,
+    VALUE,
+)
+from clusterkit.wire.values.class_codecs import conversion_of
+from clusterkit.wire.values.extensions import ENCODERS
+from clusterkit.wire.values.registration import record_parts
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from clusterkit.wire.messages import Record
+
+_CONTAINERS: Final = (list, dict, tuple, set, frozenset)
+_PLAIN: Final[dict[type, Callable[[Any], Any]]] = {
+    str: str.__str__,
+    int: int.__index__,
+    float: float.__float__,
+    bytes: bytes.__bytes__,
+}
+
+
+def plain_member(value: object) -> str | int | float | bytes | None:
+    """Return the text or number that a member of an enum is, None for all else.
+
+    Members of an `IntEnum`, a `StrEnum` and a `(str, Enum)` are equal to it.
+    """
+    if isinstance(value, Enum):
+        for kind, plain in _PLAIN.items():
+            if isinstance(value, kind):
+                return plain(value)  # type: ignore[no-any-return]
+    return None
+
+
+def remedy(value: Any) -> str:
+    """Return why a value cannot be sent, and what to send in its place."""
+    kind = type(value)
+    if kind is int:
+        return "the integer has more than 64 bits; send str(value)"
+    name = kind.__qualname__
+    is_taken = hasattr(builtins, name) or any(name == c.__name__ for c in ENCODERS)
+    if is_taken and kind.__module__ != "builtins":
+        name = f"{kind.__module__}.{name}"  # numpy has a `bool` of its own
+    unknown = f"{name} is not a type that can be sent"
+    if conversion_of(kind) is not None:
+        return f"{unknown}; register() it on both nodes"
+    for base in kind.__mro__:
+        if (base in LEAVES or base in _CONTAINERS) and _is_equal(value, base):
+            return f"{name} is not plain {base.__name__}; send {base.__name__}(value)"
+    if not hasattr(value, "__len__") and _is_equal(value, lambda value: value.item()):
+        return f"{unknown}; send value.item()"  # a number of numpy
+    return f"{unknown}; send plain data, or register() it on both nodes, with encode= and decode="
+
+
+def _is_equal(value: Any, make: Callable[[Any], Any]) -> bool:
+    """Return whether a conversion gives plain data that is equal to `value`."""
+    try:
+        plain = make(value)
+        is_plain = type(plain) in LEAVES or type(plain) in _CONTAINERS
+        return is_plain and bool(plain == value or value != value)  # noqa: PLR0124 - NaN
+    except ENDS_PROGRAM:
+        raise
+    except BaseException:  # noqa: BLE001 - the type's own methods may raise anything
+        return False
+
+
+def named_values(record: Record) -> Iterator[tuple[str, Any]]:
+    """Yield the user's values in a record, each with its name in the call."""
+    if record[KIND] in (CALL, CAST):
+        for index, value in enumerate(record[ARGS]):
+            yield f"args[{index}]", value
+        for key, value in (record[KWARGS] or {}).items():
+            yield "a keyword", key
+            yield f"kwargs[{key!r}]", value
+    elif record[KIND] == REPLY:
+        yield "the result", record[VALUE]
+    elif record[KIND] == CHUNK:
+        yield "the message", record[DATA]
+    else:
+        yield "the message", record[1:]
+
+
+def paths_in(value: Any, path: str, level: int) -> Iterator[tuple[str, Any, int]]:
+    """Yield every value inside `value` with its path and level, outermost first."""
+    yield path, value, level
+    if (record := record_parts(value)) is not None:
+        content = record[1]
+        inside = (
+            [(f"{path}.{name}", item) for name, item in content.items()]
+            if type(content) is dict
+            else [(path, content)]
+        )
+    elif type(value) is dict:
+        inside = [(f"{path}[{key!r}]", item) for key, item in value.items()]
+    elif type(value) in (list, tuple):
+        inside = [(f"{path}[{i}]", item) for i, item in enumerate(value)]
+    elif type(value) in (set, frozenset):
+        inside = [(f"{path}{{…}}", item) for item in value]
+    else:
+        inside = []
+    for inner_path, item in inside:
+        yield from paths_in(item, inner_path, level + 1)
+
+
+def unawaited(value: Any) -> str | None:
+    """Return what to do about a coroutine; None for other values."""
+    if not hasattr(type(value), "cr_await"):
+        return None
+    return f"{value.__qualname__}(…) was not awaited; write await before it"

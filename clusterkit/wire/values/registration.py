@@ -1,0 +1,307 @@
+"""The classes that an application has registered, so that their instances can be sent.
+
+They travel as the extension type `RECORD`; `class_codecs.py` takes them apart.
+"""
+
+from __future__ import annotations
+
+import sys
+from dataclasses import is_dataclass
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, overload
+
+from clusterkit.errors import ENDS_PROGRAM, ConfigError
+from clusterkit.wire.messages import LEAVES
+from clusterkit.wire.values.class_codecs import FINGERPRINT, Conversion, conversion_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.wire.values.class_codecs import Reader
+
+T = TypeVar("T")
+C = TypeVar("C", bound=type[Any])
+
+
+class _Registered(NamedTuple):
+    name: str
+    cls: type[Any]
+    conversion: Conversion
+    stored_name: str
+
+
+_registered: dict[str, _Registered] = {}
+_names: dict[type, _Registered] = {}
+
+derived: dict[type | bytes | None, Any] = {}
+"""The cache of compiled codecs: by class, by name, and under None those that others may
+contain. A codec depends on other classes, so each registration replaces this map. A thread
+that still fills the old one does no harm."""
+
+
+@overload
+def register(cls: C, /, *, name: str | None = None) -> C: ...
+@overload
+def register(
+    cls: type[T],
+    /,
+    *,
+    name: str | None = None,
+    encode: Callable[[T], Any],
+    decode: Callable[[Any], T],
+) -> type[T]: ...
+@overload
+def register(
+    *,
+    name: str | None = None,
+    encode: Callable[[Any], Any] | None = None,
+    decode: Callable[[Any], Any] | None = None,
+) -> Callable[[C], C]: ...
+def register(
+    cls: Any = None,
+    /,
+    *,
+    name: str | None = None,
+    encode: Callable[[Any], Any] | None = None,
+    decode: Callable[[Any], Any] | None = None,
+) -> Any:
+    """Allow instances of a class as arguments and results.
+
+    Register the same class under the same name on both nodes. `register` works as a
+    decorator, with or without arguments. Dataclasses, enums and pydantic models need
+    none:
+
+        @register
+        @dataclass(frozen=True)
+        class Order:
+            item: str
+            count: int = 1
+
+    Any other class needs two functions:
+
+        register(Path, encode=str, decode=Path)
+
+    The fields of dataclasses and models are sent by name. So a later version of the
+    class may add a field with a default: it takes the default if an older node sends
+    the value. The receiver drops fields that it does not know. A stored post or durable
+    task that has such a field and also lacks one, as after a rename, is refused and waits.
+
+    **Dataclasses and models.** An instance arrives with the values that its fields had.
+    Its constructor runs on the receiver, and so sets the attributes that are not fields.
+    If the constructor changes a field, the field is set back. For a pydantic model (2.11
+    or later), the constructor is strict validation. A field with `init=False` is left to
+    the constructor if its value cannot be sent or decoded, or contains the instance
+    itself. Give an `InitVar` a default, because instances do not keep its value.
+
+    **Instances that the constructor refuses.** This happens when a `FutureDatetime` has
+    passed, or after a field was assigned. The result depends on which version of the
+    class made the instance. A version consists of the fields, constraints, validators and
+    `__post_init__`.
+
+    - From the same version, a message arrives and a stored value loads. The exception is
+      a message with a model that has no validators and a value of the wrong type.
+    - From another version, a message is refused, unless lenient validation of a model
+      gives equal values. A stored or handed-over value loads if its fields have the
+      declared types.
+
+    Such an instance lacks the attributes that `__post_init__` would have set after it
+    raised. If the constructor converts a field of another version to another type, the
+    field stays converted. So a new version of a class can read the form of an old one.
+
+    **Enums.** A member arrives as the member of the same name. A member of an
+    unregistered `IntEnum`, `StrEnum` or `(str, Enum)` arrives as a plain number or text.
+
+    **Subclasses** of `str`, `int`, `UUID`, `Decimal` and `datetime`, such as asyncpg's
+    `UUID`, arrive as the base class. Register one whose instances have attributes.
+
+    **Datetimes** need no registration. A `datetime` keeps its `ZoneInfo` if the receiver
+    has the same rules for that zone. Otherwise it arrives with a fixed offset.
+
+    **Numpy arrays** need no registration, only numpy on both nodes. A node without numpy
+    answers a call with `BadArguments`.
+
+    - An array may hold booleans, numbers, text, bytes, `datetime64`, `timedelta64` or
+      structures. It arrives writable, with its shape, byte order and dtype, but without
+      the dtype's `metadata`. An array in Fortran order keeps that order; any other
+      arrives in C order.
+    - The sender gets `EncodeError` for objects, `StringDType`, `longdouble`, the dtypes
+      of other packages, and subclasses such as masked arrays.
+    - A scalar that equals a `bool`, `int`, `float`, `str` or `bytes` arrives as that
+      plain value. Other scalars keep their type.
+    - Arrays and scalars are not sent in private attributes or in fields with
+      `init=False`. In the arguments and attributes of a `Rejected` they become text.
+    - The sender copies an array over 64 KiB once, or more often if it is inside a tuple
+      or an instance. The receiver copies it once more than it would copy `bytes`.
+    - `register(numpy.ndarray, encode=…, decode=…)` replaces this form. Keep that call as
+      long as stored values have its form.
+    - Tables and `dump` take arrays. The state of a durable entity is JSON, so it needs
+      `array.tolist()` or that call of `register`.
+
+    Args:
+        cls: The class. Its subclasses must be registered themselves.
+        name: Its name in messages and stored values; the class's name by default.
+            After `register(cls, name=…)` of a dataclass, messages have the class's name,
+            and both names are read.
+        encode: Returns a value that can be sent, for an instance. It may run several
+            times for one message.
+        decode: Returns an instance, for what `encode` returned.
+
+    Returns:
+        The class itself. If a module was imported twice, as a script is that its own
+        actors import, both get the class that was registered first.
+
+    Raises:
+        ConfigError: Another class has the name, or the class needs `encode` and
+            `decode`.
+    """
+    if cls is None:
+        return lambda cls: register_conversion(
+            cls, name, _conversion(cls, encode, decode)
+        )
+    conversion = _conversion(cls, encode, decode)
+    as_before = encode is None and bool(is_dataclass(cls))
+    if name is None or not as_before:
+        return register_conversion(cls, name, conversion)
+    # The first release ignored the name here and sent the class's own. All nodes of a
+    # program must go on with that, so the given name is only read and stored.
+    register_conversion(cls, name, conversion)
+    return register_conversion(cls, None, conversion, stored_name=name)
+
+
+def _conversion(
+    cls: Any,
+    encode: Callable[[Any], Any] | None,
+    decode: Callable[[Any], Any] | None,
+) -> Conversion:
+    if not isinstance(cls, type):
+        raise ConfigError(f"{cls!r} is not a dataclass or another class")
+    if encode is None and decode is None:
+        found = conversion_of(cls)
+        if found is None:
+            raise ConfigError(
+                f"{cls!r} is not a dataclass, an enum or a pydantic model; register it "
+                "with encode= and decode="
+            )
+        return found
+    if encode is None or decode is None:
+        raise ConfigError(f"{cls!r} needs both encode= and decode=")
+    # Imported late: its `decimal` and `uuid` would slow down `import clusterkit`.
+    from clusterkit.wire.values.extensions import ENCODERS  # noqa: PLC0415
+
+    if cls in LEAVES or cls in ENCODERS or cls in (list, dict):
+        raise ConfigError(f"{cls!r} is sent without encode= and decode=")
+    return Conversion(encode, lambda content, _: decode(content))
+
+
+def register_conversion(
+    cls: type[Any], name: str | None, conversion: Conversion, stored_name: str = ""
+) -> type[Any]:
+    """Register a class without checking it; see `register`."""
+    global derived  # noqa: PLW0603
+    name = name or cls.__name__
+    entry = _Registered(name, cls, conversion, stored_name or name)
+    holder = _registered.get(name, entry)
+    # A reloaded module registers its class again: same module and name, new object.
+    if (holder.cls.__module__, holder.cls.__qualname__) == (
+        cls.__module__,
+        cls.__qualname__,
+    ):
+        _registered[name] = _names[cls] = entry
+        derived = {}
+        return cls
+    if not same_source(holder.cls, cls):
+        raise ConfigError(
+            f"{name!r} is registered for {_place_of(holder.cls)}; register "
+            f"{_place_of(cls)} under another name, on all nodes"
+        )
+    _names[cls] = holder
+    derived = {}
+    return holder.cls
+
+
+def registered_name(cls: type) -> str | None:
+    """Return the name that stored values have for a class; None if it has none."""
+    entry = _names.get(cls)
+    return None if entry is None else entry.stored_name
+
+
+def registered_class(name: str) -> type | None:
+    """Return the class that is registered under a name, if any."""
+    entry = _registered.get(name)
+    return None if entry is None else entry.cls
+
+
+def current_registration(cls: type) -> tuple[str, Conversion] | None:
+    """Return the name and conversion of a class, if its instances arrive as that class.
+
+    They do not if its module was reloaded, or imported twice.
+    """
+    entry = _names.get(cls)
+    if (
+        entry is None
+        or entry.cls is not cls
+        or _registered.get(entry.name) is not entry
+    ):
+        return None
+    return entry.name, entry.conversion
+
+
+def same_source(one: type, other: type) -> bool:
+    """Return whether two modules of one file define a class each.
+
+    A script is the module `__main__`. If its actors import it, it is also a module
+    under its own name.
+    """
+    files = {
+        getattr(sys.modules.get(c.__module__), "__file__", None) for c in (one, other)
+    }
+    return (
+        one.__qualname__ == other.__qualname__ and len(files) == 1 and None not in files
+    )
+
+
+def _place_of(cls: type) -> str:
+    return f"{cls.__module__}.{cls.__qualname__}"
+
+
+def record_parts(
+    value: object, *, is_stored: bool = False, with_fingerprint: bool = False
+) -> list[Any] | None:
+    """Return `[name, content]` for an instance of a registered class, else None.
+
+    Raises:
+        ValueError: The instance cannot be taken apart.
+    """
+    entry = _names.get(type(value))
+    if entry is None:
+        return None
+    try:
+        conversion = entry.conversion
+        content = conversion.take(value)
+        if with_fingerprint and conversion.fingerprint is not None:
+            fingerprint = conversion.fingerprint()
+            content[FINGERPRINT] = fingerprint.long if is_stored else fingerprint.short
+    except ENDS_PROGRAM:
+        raise
+    except BaseException as error:
+        # An application's `encode` may raise anything, and a field may have no value.
+        text = f"{type(error).__name__}: {error}"
+        raise ValueError(
+            f"{type(value).__qualname__} cannot be encoded: {text}"
+        ) from error
+    return [entry.stored_name if is_stored else entry.name, content]
+
+
+def record_whole(reader: Reader, parts: Any) -> object:
+    """Build an instance from the `[name, content]` that `record_parts` returned.
+
+    Raises:
+        ValueError: No class is registered here under that name.
+        TypeError: A field without a default is missing.
+    """
+    name, content = parts
+    entry = _registered.get(name)
+    if entry is None:
+        raise ValueError(f"class {name!r} is not registered on this node")
+    if reader.findings is not None:
+        return reader.findings.build(entry.cls, entry.conversion, content, reader)
+    return entry.conversion.build(content, reader)

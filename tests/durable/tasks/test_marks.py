@@ -1,0 +1,548 @@
+"""The tasks of a durable entity are parts of its turns and commits."""
+
+import json
+from dataclasses import dataclass, field
+
+import pytest
+import trio
+
+from clusterkit import DurableEntity, TaskGaveUp, TaskRunning, call, task
+from clusterkit.entities.durable.tasks import durable_tasks, task_recovery
+from clusterkit.errors import (
+    ConfigError,
+    DecodeError,
+    EncodeError,
+    Rejected,
+    RemoteFault,
+)
+from clusterkit.testing import simulated
+from tests.durable.diaries import in_order
+from tests.waiting import until
+
+once = simulated(seeds=[0])
+STORE = "app.db"
+LONG = 1000
+"""Seconds that no test waits for."""
+
+
+@dataclass
+class Log:
+    lines: list[str] = field(default_factory=list)
+
+
+class World:
+    """Hosts of an entity that follows steps; and what its tasks and hooks have seen."""
+
+    def __init__(self, sim, init=(), hook=(), attempts=3):
+        self.sim, self.store = sim, sim.store(STORE)
+        self.begun, self.cut, self.hooks, self.seen = [], [], [], []
+        self.init, self.hook = init, hook
+        world = self
+
+        class Job(DurableEntity[Log], kind="job"):
+            idle = 1
+
+            async def init(self):
+                await self.follow(world.init)
+
+            @call
+            async def do(self, *steps):
+                await self.follow(steps)
+                return self.work.keys
+
+            @task(durable=True, attempts=attempts)
+            async def work(self, run, *steps, note=None):
+                world.begun.append((run.attempt, note))
+                try:
+                    await self.follow(steps, run)
+                except BaseException:
+                    world.cut.append(note)
+                    raise
+                return note
+
+            @task
+            async def light(self, run, lines):
+                await trio.sleep(1)
+                world.seen.append(list(lines))
+
+            @work.ended
+            @light.ended
+            async def ended(self, run):
+                world.hooks.append(run)
+                self.state.lines.append(f"{run.outcome} {run.result}")
+                await self.follow(world.hook)
+
+            async def follow(self, steps, run=None):
+                for step in steps:
+                    match step:
+                        case int() | float():
+                            await trio.sleep(step)
+                        case "reject":
+                            raise Rejected("no")
+                        case "crash":
+                            raise ValueError(step)
+                        case "delete":
+                            self.delete()
+                        case "cancel":
+                            await self.work.cancel()
+                        case "light":
+                            await self.light.start(self.state.lines)
+                        case "look":
+                            world.seen.append((self.work.running, world.lines()))
+                        case "add", line:
+                            self.state.lines.append(line)
+                        case "start", note, *inner:
+                            await self.work.start(*inner, note=note)
+                        case "start as", key, *inner:
+                            await self.work[key].start(*inner, note=key)
+                        case "post", *inner:
+                            await self.ref.post(Job.do, *inner)
+                        case "turn", *inner:
+                            async with run.turn():
+                                await self.follow(inner)
+                        case "try", *inner:
+                            try:
+                                await self.follow(inner, run)
+                            except Exception as error:
+                                world.seen.append(error)
+                        case function:
+                            raise AssertionError(function)
+
+        self.Job = Job
+
+    async def start(self, name="a", cls=None):
+        seeds = [node.address for node in self.sim.nodes.values()]
+        entities = [cls or self.Job]
+        self.node = await self.sim.start(
+            name, entities=entities, store=STORE, seeds=seeds
+        )
+        return self
+
+    async def do(self, *steps, key="k"):
+        return list(await self.node.entity(self.Job, key).call(self.Job.do, *steps))
+
+    async def kill_and_restart(self):
+        await self.sim.crash("a")
+        self.node = await self.sim.restart("a")
+
+    def marks(self, columns="state, attempt, unfinished, crashes"):
+        return self.store.execute(f"select {columns} from ck_task order by key, id")
+
+    def lines(self):
+        found = self.store.execute("select value from ck_state where key = 'k'")
+        return found and found[0][0] and json.loads(found[0][0])["state"]["lines"]
+
+    def outcomes(self):
+        return [run.outcome for run in self.hooks]
+
+    def active(self):
+        return sum(kind.active for kind in self.node.statistics().entities)
+
+    async def settled(self):
+        await until(lambda: not self.marks())
+
+
+@once
+async def test_a_task_begins_after_the_commit_and_its_hook_removes_the_mark(sim):
+    world = await World(sim).start()
+    world.store.latency(0.2)
+    assert await world.do(("add", "x"), ("start", "n", "look", 5), 1) == [""]
+    await until(lambda: world.seen)
+    assert world.seen == [(True, ["x"])]
+    assert world.marks() == [("running", 1, 1, 0)]
+    await trio.sleep(4)
+    assert world.active() == 1  # beyond `idle`
+    await world.settled()
+    assert world.lines() == ["x", "done n"]
+    assert await world.do() == []
+    await until(lambda: not world.active())
+    assert world.begun == [(1, "n")]
+
+
+@pytest.mark.parametrize("end", ["reject", "crash"])
+@once
+async def test_an_undone_turn_starts_nothing(sim, end):
+    world = await World(sim).start()
+    with pytest.raises((Rejected, RemoteFault)):
+        await world.do(("start", "n"), "light", "look", end)
+    assert await world.do() == []
+    await trio.sleep(2)
+    assert (world.begun, world.marks(), world.seen) == ([], [], [(True, [])])
+
+
+@once
+async def test_an_undone_turn_cancels_and_deletes_nothing(sim):
+    world = await World(sim).start()
+    await world.do(("start", "n", 2))
+    for step in "cancel", "delete":
+        with pytest.raises(Rejected):
+            await world.do(step, "reject")
+    with pytest.raises(TaskRunning):
+        await world.do(("start", "m"))
+    await world.settled()
+    assert (world.cut, world.lines()) == ([], ["done n"])
+
+
+@once
+async def test_a_new_start_follows_the_hook_of_the_cancelled_one(sim):
+    world = await World(sim).start()
+    await world.do(("start", "old", LONG))
+    world.store.latency(0.2)
+    assert await world.do("cancel", "look", ("start", "new", "look")) == [""]
+    await world.settled()
+    assert [seen[0] for seen in world.seen] == [False, True]
+    assert world.seen[1][1] == ["cancelled None"]
+    assert world.lines() == ["cancelled None", "done new"]
+
+
+@once
+async def test_starts_cannot_outrun_the_hooks_without_bound(sim, monkeypatch):
+    monkeypatch.setattr(durable_tasks, "MAX_QUEUED", 3)
+    world = await World(sim).start()
+    with pytest.raises(TaskRunning, match="3 cancelled runs of the task work"):
+        await world.do(*[("start", "n"), "cancel"] * 4)
+    await world.do(*[("start", "n"), "cancel"] * 2, ("start", "last"))
+    await world.settled()
+    assert world.lines() == ["cancelled None", "cancelled None", "done last"]
+
+
+@once
+async def test_a_task_that_its_own_turn_cancels_has_only_its_hook(sim):
+    world = await World(sim).start()
+    await world.do(("start", "n"), "cancel")
+    await world.settled()
+    assert (world.begun, world.lines()) == ([], ["cancelled None"])
+
+
+@once
+async def test_a_cancelled_task_gets_no_turn_while_the_commit_is_under_way(sim):
+    world = await World(sim).start()
+    await world.do(("start", "n", 0.5, ("turn", ("add", "late"))))
+    world.store.latency(2)
+    await world.do("cancel")
+    await world.settled()
+    assert world.lines() == ["cancelled None"]
+
+
+@once
+async def test_the_hook_of_a_cancelled_task_outlives_its_host(sim):
+    world = await World(sim, hook=[1], attempts=1).start()
+    await world.do(("start", "n", LONG))
+    await world.do("cancel")
+    await world.kill_and_restart()
+    await world.settled()
+    assert (world.begun, world.lines()) == ([(1, "n")], ["cancelled None"])
+
+
+@once
+async def test_only_a_turn_has_the_state_and_its_end_waits_for_the_commit(sim):
+    world = await World(sim).start()
+    world.store.latency(0.2)
+    outside = ("try", ("add", "before")), ("try", "cancel")
+    await world.do(("start", "n", *outside, ("turn", ("add", "x")), "look", *outside))
+    await world.settled()
+    assert world.seen.pop(2) == (True, ["x"])
+    assert len(world.seen) == 4
+    assert all("async with run.turn()" in str(error) for error in world.seen)
+
+
+@once
+async def test_rejected_undoes_the_turn_of_a_task_and_nothing_else(sim):
+    world = await World(sim).start()
+    refused = "turn", ("add", "x"), ("post", ("add", "y")), "reject"
+    await world.do(
+        ("start", "n", ("try", refused), ("turn", ("post", ("add", "z"))), 1)
+    )
+    await world.settled()
+    assert [type(error) for error in world.seen] == [Rejected]
+    assert (world.begun, world.lines()) == ([(1, "n")], ["z", "done n"])
+
+
+@once
+async def test_a_task_does_not_go_on_after_a_turn_that_is_not_committed(sim):
+    world = await World(sim, attempts=1).start()
+    await world.do(("start", "n", 1, ("try", ("turn", ("add", "x"))), "look"))
+    world.store.down()
+    await until(lambda: world.cut)
+    await trio.sleep(3)
+    assert world.seen == []
+    world.store.up()
+    await world.settled()  # without a caller, and with no attempt used up
+    assert (world.begun, world.lines()) == ([(1, "n"), (2, "n")], ["x", "done n"])
+
+
+@once
+async def test_the_arguments_of_a_task_are_not_the_state(sim):
+    world = await World(sim).start()
+    world.node._runtime.copies = False  # as outside of a simulation
+    await world.do(("add", "x"), "light")
+    await world.do(("add", "y"))
+    assert world.marks() == []
+    await until(lambda: world.hooks)
+    assert world.seen == [["x"]]
+
+
+@once
+async def test_what_cannot_be_stored_is_refused_at_the_start(sim):
+    world = World(sim, init=[("try", ("start", object())), ("try", ("start as", "\0"))])
+    await world.start()
+    assert await world.do() == []
+    assert [type(error) for error in world.seen] == [EncodeError, ConfigError]
+
+
+@once
+async def test_turns_that_share_a_commit_leave_the_last_word(sim):
+    world = await World(sim).start()
+    await world.do()
+    world.store.latency(0.5)
+    turns = (
+        [("add", "x")],
+        [("start as", "a", LONG)],
+        [("start", "b", LONG)],
+        ["cancel"],
+    )
+    await in_order(*(world.do(*steps) for steps in turns))
+    assert world.marks("task_key, state") == [("a", "running"), ("", "cancelled")]
+
+
+# Hosts that end.
+
+
+@once
+async def test_tasks_go_on_at_another_host_without_a_caller(sim):
+    world = await World(sim).start()
+    await world.start("b")
+    await sim.converged()
+    keys = [f"k{n}" for n in range(6)]
+    for key in keys:
+        await world.do(("start as", key, 10), key=key)
+    lost = [key for key in keys if world.node.owner(key, kind="job").id == "a"]
+    await sim.crash("a")
+    await world.settled()
+    assert 0 < len(lost) < len(keys)
+    assert sorted(note for attempt, note in world.begun if attempt == 2) == lost
+    assert sorted(run.key for run in world.hooks) == keys
+
+
+@once
+async def test_init_sees_a_task_that_goes_on(sim):
+    world = await World(sim, init=["look"]).start()
+    await world.do(("start", "n", LONG))
+    await world.kill_and_restart()
+    await until(lambda: len(world.begun) == 2, 1)
+    assert [running for running, _ in world.seen] == [False, True]
+
+
+@pytest.mark.parametrize(
+    ("steps", "gives_up"),
+    [([], True), ([("turn",)], True), ([("turn", ("add", "x"))], False)],
+)
+@once
+async def test_deaths_use_up_the_attempts_unless_a_turn_makes_progress(
+    sim, steps, gives_up
+):
+    world = await World(sim, attempts=2).start()
+    await world.do(("start", "n", *steps, 1))
+    for _ in range(2):
+        await trio.sleep(0.5)
+        await world.kill_and_restart()
+    await world.settled()
+    [run] = world.hooks
+    assert isinstance(run.error, TaskGaveUp) == gives_up
+    assert [attempt for attempt, _ in world.begun] == [1, 2, 3][: 3 - gives_up]
+
+
+@once
+async def test_deploys_and_crashes_of_handlers_use_up_no_attempt(sim):
+    world = await World(sim, attempts=1).start()
+    await world.do(("start", "n", 10))
+    with pytest.raises(RemoteFault):
+        await world.do("crash")
+    for old, new in "ab", "bc":
+        await world.start(new)
+        await sim.converged()
+        await sim.stop(old)
+        await until(lambda: len(world.begun) > len(world.cut), 1)
+    await world.settled()
+    assert world.outcomes() == ["done"]
+    assert world.hooks[0].attempt == len(world.begun) >= 3
+
+
+@pytest.mark.long
+@once
+async def test_two_sides_of_a_partition_do_not_use_up_each_others_attempts(sim):
+    world = await World(sim).start()
+    await world.start("b")
+    await sim.converged()
+    await world.do(("start", "n", *[3, ("turn",)] * 20))
+    sim.network.partition({"a"}, {"b"})
+    await trio.sleep(40)
+    assert len(world.begun) == 3
+    sim.network.heal()
+    await until(lambda: not world.marks(), 120)
+    assert world.lines() == ["done n"]
+
+
+@once
+async def test_a_turn_that_always_crashes_uses_up_the_attempts(sim):
+    world = await World(sim).start()
+    await world.do(
+        ("start", "n", ("turn", ("add", "x")), ("turn", ("add", "y"), "crash"))
+    )
+    await world.settled()
+    assert world.lines() == ["x", "x", "x", "failed None"]
+    assert "in 3 its own turn or hook" in str(world.hooks[0].error)
+
+
+@once
+async def test_a_hook_that_always_crashes_loses_the_task(sim, caplog):
+    world = await World(sim, hook=["crash"]).start()
+    await world.do(("start", "n", ("turn", ("add", "x"))))
+    await world.settled()
+    await trio.sleep(3)
+    assert world.outcomes() == ["done"] * 3 + ["failed"]
+    assert world.lines() == ["x"] * 3
+    assert "entity_lost entity=job/k reason='its task work is dropped" in caplog.text
+
+
+@once
+async def test_a_hook_that_never_outlives_its_host_loses_the_task(sim, caplog):
+    world = await World(sim, hook=[LONG], attempts=1).start()
+    await world.do(("start", "n"))
+    for n in range(6):
+        await trio.sleep(0.5)
+        while len(world.hooks) <= n:
+            await trio.sleep(1)
+        await world.kill_and_restart()
+    await world.settled()
+    await until(lambda: "its hook has not ended" in caplog.text)
+    assert world.outcomes() == ["done"] + ["failed"] * 5
+
+
+@once
+async def test_an_entity_that_cannot_start_keeps_its_task(sim, caplog):
+    world = await World(sim, attempts=2).start()
+    await world.do(("start", "n", 1))
+    world.init = ["crash"]
+    await world.kill_and_restart()
+    await trio.sleep(8)
+    assert "tasks_wait entity=job/k" in caplog.text
+    world.init = []
+    await world.settled()
+    assert (world.begun, world.outcomes()) == ([(1, "n"), (2, "n")], ["done"])
+
+
+# Deletions, and other writers.
+
+
+@pytest.mark.parametrize("by", ["entity", "task", "store"])
+@once
+async def test_a_deletion_ends_tasks_without_their_hooks(sim, by):
+    world = await World(sim).start()
+    own = [("turn", "delete")] if by == "task" else []
+    await world.do(("add", "x"), ("start as", "a", LONG), ("start", "b", *own, LONG))
+    if by == "entity":
+        await world.do("delete")
+    elif by == "store":
+        assert await world.node.store.delete("job", "k")
+    await until(lambda: len(world.cut) == 2)
+    await until(lambda: not world.active())
+    assert (world.marks(), world.lines(), world.hooks) == ([], None, [])
+
+
+@once
+async def test_a_start_after_a_deletion_counts(sim):
+    world = await World(sim).start()
+    await world.do(("start", "old", LONG))
+    await world.do("delete", ("start", "new"))
+    await world.settled()
+    assert (world.cut, world.lines()) == (["old"], ["done new"])
+
+
+@once
+async def test_a_running_entity_finds_the_mark_of_another_writer(sim):
+    world = await World(sim).start()
+    await world.do(("start as", "a", LONG))
+    world.store.execute(
+        "insert into ck_task select kind, key, id + 1, name, 'b', state, 1, 1, 0, :data "
+        "from ck_task",
+        data=b"\xc1",
+    )
+    world.store.execute("update ck_state set version = version + 1 where key = 'k'")
+    [run] = await until(lambda: world.hooks)
+    assert (run.key, type(run.error)) == ("b", DecodeError)
+
+
+@once
+async def test_a_mark_waits_for_a_class_that_has_its_task(sim, caplog):
+    world = await World(sim).start()
+    await world.do(("start", "n", 1))
+    await sim.crash("a")
+    world.store.execute("update ck_task set name = 'newer'")
+    world.node = await sim.restart("a")
+    await trio.sleep(1)
+    assert not world.active()
+    assert (await world.do(), len(world.marks())) == ([], 1)
+    assert "task_unknown entity=job/k task=newer" in caplog.text
+    await world.do("delete")
+    assert world.marks() == []
+
+
+@once
+async def test_marks_cost_one_page_at_a_time_until_the_hosts_change(sim, monkeypatch):
+    reads, page = [], task_recovery._page
+    monkeypatch.setattr(task_recovery, "PAGE", 2)
+    monkeypatch.setattr(task_recovery, "_page", lambda *a: reads.append(a) or page(*a))
+    world = await World(sim).start()
+    for n in range(9):
+        await world.do(("start", n, LONG), key=f"k{n}")
+    await world.kill_and_restart()
+    await until(lambda: len(world.begun) == 18, 1)
+    await trio.sleep(1)
+    reads.clear()
+    [before] = world.store.execute("select total_changes()")
+    await trio.sleep(6 * task_recovery.PAUSE)
+    assert len(reads) == 6
+    assert world.store.execute("select total_changes()") == [before]
+    assert (len(world.begun), world.active()) == (18, 9)
+
+
+@once
+async def test_a_shutdown_without_time_for_an_entity_uses_up_no_attempt(sim):
+    world = await World(sim).start()
+    await world.do(("start", "n", LONG))
+    await world.node.entity(world.Job, "k").post(world.Job.do, "look", LONG)
+    await until(lambda: world.seen)
+    await sim.stop("a")
+    assert world.marks() == [("running", 1, 0, 0)]
+
+
+@once
+async def test_a_host_that_is_slow_to_join_starts_no_task_of_the_others(sim):
+    begun = []
+
+    class Job(DurableEntity[Log], kind="job"):
+        @call
+        async def begin(self):
+            await self.work.start()
+
+        @task(durable=True, grace=LONG)
+        async def work(self, run):
+            begun.append(self.node.name)
+            await trio.sleep(100)
+
+    options = {"entities": [Job], "store": STORE}
+    a = await sim.start("a", **options)
+    await a.entity(Job, "one").call(Job.begin)
+    sim.network.partition({"b"})
+    await sim.start("b", seeds=["a@a:7022"], **options)
+    await trio.sleep(8)
+    sim.network.heal()
+    await trio.sleep(30)
+    assert begun == ["a"]
+
+    await sim.crash("a")
+    await sim.crash("b")
+    await sim.start("c", seeds=["a@a:7022"], **options)  # its seed stays dead
+    await trio.sleep(30)
+    assert begun == ["a", "c"]

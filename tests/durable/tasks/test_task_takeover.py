@@ -1,0 +1,170 @@
+"""In a partition whose sides all reach the store, one side runs a durable task."""
+
+import pytest
+import trio
+
+from clusterkit import DurableEntity, call, task
+from clusterkit.testing import simulated
+from tests.durable.tasks.test_marks import STORE
+from tests.waiting import until
+
+once = simulated(seeds=[0])
+
+
+class Sides:
+    """Hosts that are parted while a task takes steps, and commits after each."""
+
+    def __init__(self, sim, step, steps=1000, *, init_writes=False):
+        self.sim, self.begun, self.done, self.running = sim, [], [], []
+        world = self
+
+        class Walk(DurableEntity[dict[str, int]], kind="walk"):
+            async def init(self):
+                if init_writes:
+                    self.note()
+
+            @call
+            async def begin(self):
+                self.state["steps"] = 0
+                await self.walk.start()
+
+            @call
+            def show(self):
+                return self.state["steps"]
+
+            @call
+            def note(self):
+                self.state["notes"] = self.state.get("notes", 0) + 1
+
+            @task(durable=True)
+            async def walk(self, run):
+                world.begun.append(self.node.name)
+                world.running.append(self.node.name)
+                try:
+                    async with run.turn():
+                        taken = self.state["steps"]
+                    for n in range(taken, steps):
+                        await trio.sleep(step)
+                        async with run.turn():
+                            self.state["steps"] += 1
+                        world.done.append(n)
+                finally:
+                    world.running.remove(self.node.name)
+
+        self.cls = Walk
+
+    async def part(self, hosts="ab"):
+        sim = self.sim
+        for name in hosts:
+            seeds = [node.address for node in sim.nodes.values()]
+            await sim.start(name, entities=[self.cls], store=STORE, seeds=seeds)
+        await sim.converged()
+        await trio.sleep(2)
+        await self.call("a", self.cls.begin)
+        sim.partition(*({name} for name in hosts))
+        return self
+
+    async def call(self, host, handler):
+        return await self.sim.nodes[host].entity(self.cls, "k").call(handler)
+
+    async def winner_and_loser(self):
+        await trio.sleep(30)
+        [winner] = self.running
+        return winner, "b" if winner == "a" else "a"
+
+
+@pytest.mark.parametrize(
+    ("hosts", "init_writes"),
+    [("ab", False), ("ab", True), pytest.param("abcd", False, marks=pytest.mark.long)],
+)
+@once
+async def test_one_side_makes_progress(sim, hosts, init_writes):
+    world = await Sides(sim, 3, init_writes=init_writes).part(hosts)
+    await trio.sleep(60)
+    assert len(world.done) > 12
+    assert len(world.begun) <= 2 * len(hosts)
+    assert len(world.running) == 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("hosts", ["ab", "abc"])
+@once
+async def test_a_task_that_is_silent_for_minutes_ends(sim, hosts):
+    world = await Sides(sim, 400, steps=1).part(hosts)
+    await trio.sleep(1000)
+    assert world.done == [0]
+    assert len(world.begun) <= 2 * len(hosts)
+
+
+@once
+async def test_reads_on_the_losing_side_leave_the_task_alone(sim):
+    world = await Sides(sim, 3).part()
+    winner, loser = await world.winner_and_loser()
+    begun, first = len(world.begun), await world.call(loser, world.cls.show)
+    for _ in range(20):
+        await trio.sleep(1)
+        await world.call(winner, world.cls.show)
+        last = await world.call(loser, world.cls.show)
+    assert last >= first + 6
+    assert len(world.begun) == begun
+
+
+@once
+async def test_the_task_follows_the_side_that_writes(sim):
+    world = await Sides(sim, 3).part()
+    _, loser = await world.winner_and_loser()
+    begun, done = len(world.begun), len(world.done)
+    for _ in range(20):
+        await world.call(loser, world.cls.note)
+        await trio.sleep(1)
+    assert world.begun[begun:] == [loser]
+    assert len(world.done) >= done + 5
+
+
+@pytest.mark.parametrize("has_calls", [False, True])
+@once
+async def test_the_loser_takes_over_from_a_winner_that_dies(sim, has_calls):
+    world = await Sides(sim, 3).part()
+    winner, loser = await world.winner_and_loser()
+    if has_calls:
+        await world.call(loser, world.cls.show)
+        await trio.sleep(4)
+    await sim.crash(winner)
+    await until(lambda: world.running == [loser], 23)
+
+
+@once
+async def test_the_heartbeats_end_with_the_partition(sim):
+    world = await Sides(sim, 1000).part()
+    await trio.sleep(10)
+    await world.call("a", world.cls.show)  # it finds that it is stale
+    await trio.sleep(50)
+    store, version = sim.store(STORE), "select version from ck_state where key = 'k'"
+    before = store.execute(version)
+    await trio.sleep(4)
+    assert store.execute(version) != before
+    sim.heal()
+    await sim.converged()
+    await trio.sleep(5)
+    before = store.execute(version)
+    await trio.sleep(12)
+    assert store.execute(version) == before
+    assert world.running == [sim.nodes["a"].owner("k", kind="walk").id]
+
+
+@pytest.mark.parametrize(("gap", "steps"), [(1, 0), (5, 11)])
+@once
+async def test_writes_on_both_sides_slow_a_task_down_unless_it_progresses(
+    sim, gap, steps
+):
+    world = await Sides(sim, 3).part()
+    await world.winner_and_loser()
+    begun, done = len(world.begun), len(world.done)
+    for n in range(60 // gap):
+        await world.call("ab"[n % 2], world.cls.note)
+        await trio.sleep(gap)
+    assert len(world.begun) - begun <= 14
+    assert len(world.done) - done >= steps
+    sim.heal()
+    done = len(world.done)
+    await until(lambda: len(world.done) > done + 1, 20)

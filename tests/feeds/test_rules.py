@@ -1,0 +1,29 @@
+"""The audit notices each rule that is switched off. So the random schedules test it."""
+
+import os
+
+import pytest
+
+from tests.marks import some_long
+
+from .room_world import play
+from .rules import RULES
+
+SEEDS = 32
+"""Seeds in which the audit has to miss a rule. Mostly the first will do."""
+
+NAMES = list(RULES)
+
+
+@pytest.mark.parametrize("name", some_long(NAMES, *NAMES[1:]))
+def test_a_promise_breaks_without_the_rule(name):
+    assert any(RULES[name].is_missed(seed) for seed in range(SEEDS))
+
+
+@pytest.mark.skipif(
+    not os.environ.get("CLUSTERKIT_TEST_RULES"), reason="set CLUSTERKIT_TEST_RULES=1"
+)
+@pytest.mark.parametrize("name", RULES)
+def test_no_promise_breaks_with_the_rule(name, sim_seed):
+    violations, _, story = play(RULES[name].schedule(sim_seed))
+    assert not violations, story

@@ -1,0 +1,56 @@
+"""The guides to deployment, Kubernetes and discovery, followed with three machines.
+
+`guide_program.py` has the steps. The tests are skipped where namespaces cannot be
+created.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+
+import pytest
+import trio
+
+from .machines import ALONE, can_be_alone
+
+ROOT = Path(__file__).parents[2]
+QUIET = os.environ.get("CLUSTERKIT_TEST_GUIDES", "")
+GUIDES = [
+    *("deploy", "kubernetes", "empty-dir", "leave"),
+    *("program", "beacons", "seed-file", "master-list", "dns", "srv"),
+]
+
+pytestmark = pytest.mark.skipif(
+    not can_be_alone(), reason="namespaces need rights, and iproute2"
+)
+
+
+async def follow(guide, folder, *arguments):
+    program = [sys.executable, "-m", "tests.integration.guide_program", guide, folder]
+    done = await trio.run_process(
+        [*ALONE, *program, *arguments], cwd=ROOT, capture_stdout=True, check=False
+    )
+    print(done.stdout.decode())
+    assert done.returncode == 0
+    return done.stdout.decode().splitlines()
+
+
+@pytest.mark.long
+async def test_all_pods_may_restart_at_new_addresses(tmp_path):
+    lines = await follow("kubernetes", tmp_path, "0", "move")
+    assert [line.partition(":")[0] for line in lines] == [
+        "start",
+        "all at new addresses",
+    ]
+
+
+@pytest.mark.skipif(
+    not QUIET, reason="CLUSTERKIT_TEST_GUIDES says for how long to look"
+)
+@pytest.mark.timeout(3600)
+@pytest.mark.parametrize("guide", GUIDES)
+async def test_a_guide_holds_through_restarts_moves_and_scaling(guide, tmp_path):
+    lines = await follow(guide, tmp_path, QUIET)
+    assert lines[-1].startswith("up to three:")
