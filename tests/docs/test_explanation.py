@@ -88,6 +88,13 @@ def drawn():
     return found
 
 
+def test_the_paths_of_the_architecture_name_files_that_exist():
+    page = (DOCS / "explanation" / "architecture.md").read_text()
+    named = re.findall(r"`(?:clusterkit/)?(\w+/[\w/]+\.py)`", page)
+    assert len(named) > 30
+    assert [n for n in named if not (DOCS.parent / "clusterkit" / n).exists()] == []
+
+
 def test_the_picture_of_the_floors_has_every_package():
     home = DOCS.parent / "clusterkit"
     packages = {str(p.parent.relative_to(home)) for p in home.rglob("*/__init__.py")}
