@@ -35,7 +35,7 @@ TIGHT = {
     "answers.caller_row.ROW_BYTES": 40,
     "answers.idempotency_keys.MAX_KNOWN": 2,
     "committer.BATCH": 2,
-    "gate.MAX_TURNS": 3,
+    "output_gate.MAX_TURNS": 3,
     "tables.PRUNE_INTERVAL": 2.0,
 }
 """Limits that a small bank reaches only if they are lowered."""
