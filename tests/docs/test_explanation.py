@@ -90,7 +90,7 @@ def drawn():
 
 def test_the_paths_of_the_architecture_name_files_that_exist():
     page = (DOCS / "explanation" / "architecture.md").read_text()
-    named = re.findall(r"`(?:clusterkit/)?(\w+/[\w/]+\.py)`", page)
+    named = re.findall(r"`(?:clusterkit/|(?=\w+/))([\w/]+\.py)`", page)
     assert len(named) > 30
     assert [n for n in named if not (DOCS.parent / "clusterkit" / n).exists()] == []
 
