@@ -79,10 +79,14 @@ class Feed(Generic[S_contra, E_co]):
     Attributes:
         function: The method, which returns the snapshot.
         name: The name of the attribute.
+        is_read_only: Whether the method promises to change nothing of its durable entity.
     """
 
-    def __init__(self, function: Callable[[Any], E_co]) -> None:
+    def __init__(
+        self, function: Callable[[Any], E_co], *, read_only: bool = False
+    ) -> None:
         _check(function)
+        self.is_read_only = read_only
         self.function = function
         self.name = function.__name__
         self.__doc__ = function.__doc__
@@ -171,7 +175,15 @@ if TYPE_CHECKING:
             """Return the feed on the class, its `Publisher` on an actor."""
 
 
-def feed(function: Callable[[S], E], /) -> FeedMethod[S, E]:
+class _FeedDecorator(Protocol):
+    def __call__(self, function: Callable[[S], E], /) -> FeedMethod[S, E]: ...
+
+
+@overload
+def feed(function: Callable[[S], E], /) -> FeedMethod[S, E]: ...
+@overload
+def feed(*, read_only: bool = False) -> _FeedDecorator: ...
+def feed(function: Any = None, /, *, read_only: bool = False) -> Any:
     """Mark a method as a feed, which others follow with `ref.subscribe`.
 
         @feed
@@ -194,11 +206,17 @@ def feed(function: Callable[[S], E], /) -> FeedMethod[S, E]:
     Args:
         function: A plain `def` that takes only `self`. Its return annotation is the type
             of the snapshot and of all events.
+        read_only: Promise that this snapshot of a `DurableEntity` changes nothing, under
+            the rules of `call`. Without it, the entity encodes its whole state after each
+            snapshot, to undo any change.
 
     Raises:
         ConfigError: It is no such method, its name is private, or `GenServer` uses it.
+            Or it is read-only, and its class is no `DurableEntity`.
     """
-    return Feed(function)  # type: ignore[return-value]
+    if function is None:
+        return lambda function: Feed(function, read_only=read_only)
+    return Feed(function, read_only=read_only)
 
 
 def _check(function: Any) -> None:

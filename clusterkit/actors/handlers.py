@@ -77,6 +77,7 @@ class Handler:
         is_stream: Whether `run` takes a `Stream` before the arguments.
         yields: Whether it is a stream that yields; its function gets no `Stream`.
         is_plain: Whether the function was written without `async`.
+        is_read_only: Whether it promises to change nothing of its durable entity.
         concurrent: Whether it runs beside other handlers, as a task in the actor's
             nursery.
         cancellable: Whether it is cancelled when its caller gives up.
@@ -100,6 +101,7 @@ class Handler:
         "function",
         "is_call",
         "is_plain",
+        "is_read_only",
         "is_stream",
         "time_limit",
         "yields",
@@ -114,6 +116,7 @@ class Handler:
         concurrent: bool = False,
         cancellable: bool = False,
         time_limit: Duration | None = None,
+        read_only: bool = False,
         bound: bool = False,
         is_stream: bool = False,
     ) -> None:
@@ -126,6 +129,7 @@ class Handler:
         self.is_call = is_call
         self.concurrent = concurrent
         self.cancellable = cancellable or concurrent
+        self.is_read_only = read_only
         self.bound = bound
         self.is_stream = is_stream
         if not (is_stream if self.yields else self.is_plain or is_async(function)):
@@ -203,6 +207,16 @@ def _argument_counts(signature: inspect.Signature) -> Container[int]:
 def is_durable_class(cls: type) -> bool:
     """Return whether a class inherits from `DurableEntity`, which imports this module."""
     return hasattr(cls, "_clusterkit_version")
+
+
+def require_durable(cls: type, name: str) -> None:
+    """Raise a `ConfigError` if a class with a read-only handler or feed is not durable."""
+    if not is_durable_class(cls):
+        raise ConfigError(
+            f"{cls.__qualname__}.{name} cannot be read-only, since only a DurableEntity "
+            "encodes its state after each call; remove read_only=True. A base class of "
+            "durable entities can subclass DurableEntity[S]"
+        )
 
 
 class DecoratedMethod:
@@ -300,11 +314,13 @@ class CallHandler(DecoratedMethod, Generic[S_contra, P, R_co]):
         concurrent: bool = False,
         cancellable: bool = False,
         time_limit: Duration | None = None,
+        read_only: bool = False,
     ) -> None:
         handler = Handler(
             function,
             event_of(function),
             is_call=True,
+            read_only=read_only,
             concurrent=concurrent,
             cancellable=cancellable,
             time_limit=time_limit,
@@ -378,6 +394,12 @@ class _CallDecorator(Protocol):
     ) -> CallMethod[S, Callable[P, Coroutine[Any, Any, R]]]: ...
 
 
+class _PlainOrAsyncCallDecorator(Protocol):
+    def __call__(
+        self, function: Callable[Concatenate[S, P], R], /
+    ) -> CallMethod[S, Callable[P, R]]: ...
+
+
 class _CastDecorator(Protocol):
     def __call__(
         self, function: Callable[Concatenate[S, P], Coroutine[Any, Any, None]], /
@@ -389,11 +411,14 @@ def call(
     function: Callable[Concatenate[S, P], R], /
 ) -> CallMethod[S, Callable[P, R]]: ...
 @overload
+def call(*, read_only: bool) -> _PlainOrAsyncCallDecorator: ...
+@overload
 def call(
     *,
     concurrent: bool = False,
     cancellable: bool = False,
     time_limit: Duration | None = None,
+    read_only: bool = False,
 ) -> _CallDecorator: ...
 def call(
     function: Any = None,
@@ -402,6 +427,7 @@ def call(
     concurrent: bool = False,
     cancellable: bool = False,
     time_limit: Duration | None = None,
+    read_only: bool = False,
 ) -> Any:
     """Mark a method as a handler that answers calls.
 
@@ -433,10 +459,18 @@ def call(
             actor then crashes with a `TimeoutError`, since its state may be half changed.
             Before that time the log does not call it stuck; so `math.inf` marks a handler
             that rightly waits for long.
+        read_only: Promise that this handler of a `DurableEntity` changes nothing. Its
+            turn then does not encode the state, so a large state does not slow it down.
+            It still answers only with committed data, and it never creates the state of
+            a new key. A post, a reminder, `delete`, a task's `start` and `cancel`, a log's
+            `append` and `trim`, and an assignment to `self.state` raise a `RuntimeError`
+            in it. It may call, cast and publish. A node does not notice a change in place,
+            and stores it with a later turn; the simulator fails the call.
 
     Raises:
-        ConfigError: The method yields, or it has one of these options and no `async`. Or
-            its name is private, or one that `GenServer` uses.
+        ConfigError: The method yields, or it has no `async` and an option other than
+            `read_only`. Or its name is private, or one that `GenServer` uses. Or it is
+            read-only, and its class is no `DurableEntity`.
     """
     if function is None:
         return lambda function: CallHandler(
@@ -444,8 +478,9 @@ def call(
             concurrent=concurrent,
             cancellable=cancellable,
             time_limit=time_limit,
+            read_only=read_only,
         )
-    return CallHandler(function)
+    return CallHandler(function, read_only=read_only)
 
 
 @overload

@@ -14,12 +14,14 @@ from traceback import walk_stack
 from typing import TYPE_CHECKING, Any, ClassVar, Literal, TypeVar, cast as typed
 
 from clusterkit.actors.class_options import check_settings
+from clusterkit.actors.feeds import Feed
 from clusterkit.actors.handler_errors import unknown_handler
 from clusterkit.actors.handlers import (
     DecoratedMethod,
     Handler,
     event_name,
     own_handlers,
+    require_durable,
 )
 from clusterkit.actors.metadata import metadata_of
 from clusterkit.actors.runner import ON_TRIO, Runner
@@ -246,6 +248,9 @@ class GenServer:
                     table[name] = cls._clusterkit_runner.adapt(member.handler)
                 elif name in table:
                     del table[name]  # overridden by something that is not a handler
+                declared = member.handler if name in table else member
+                if isinstance(declared, Handler | Feed) and declared.is_read_only:
+                    require_durable(cls, name)
         cls._clusterkit_handlers = table
         cls._clusterkit_tasks = specs_of(cls)
         cls._clusterkit_process = typed("Process", NoProcess(cls))

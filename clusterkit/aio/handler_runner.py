@@ -126,7 +126,13 @@ def _made_async(plain: Handler) -> Handler:
     async def function(*args: Any, **kwargs: Any) -> Any:
         return plain.function(*args, **kwargs)
 
-    return Handler(function, plain.event, is_call=plain.is_call, bound=plain.bound)
+    return Handler(
+        function,
+        plain.event,
+        is_call=plain.is_call,
+        bound=plain.bound,
+        read_only=plain.is_read_only,
+    )
 
 
 class AioHandler(Handler):

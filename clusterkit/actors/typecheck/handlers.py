@@ -33,6 +33,7 @@ class CheckedHandler(Handler):
             concurrent=handler.concurrent,
             cancellable=handler.cancellable,
             time_limit=handler.time_limit,
+            read_only=handler.is_read_only,
             bound=handler.bound,
             is_stream=handler.is_stream,
         )

@@ -229,9 +229,14 @@ class DurableActivation(Activation):
 
     def begin(self, record: Record | None = None, origin: Any = None) -> Turn:
         """Begin a turn in the entity's task; `end` must follow."""
-        if self.withheld and origin is not None and not self.gate.is_deleted:
-            creation.release(self)
-        turn = self.turn = Turn(self, record, origin)
+        turn = Turn(self, record, origin)
+        if record is not None and origin is not None:
+            handler = self.server._clusterkit_handlers.get(record[m.EVENT])  # noqa: SLF001
+            if handler is not None and handler.is_read_only:
+                turn.is_read_only = True
+            elif self.withheld and not self.gate.is_deleted:
+                creation.release(self)
+        self.turn = turn
         self.current_caller = None
         self.mailbox.on_post = partial(store_beside_turn, self)
         if self.mailbox.posts:
@@ -286,6 +291,12 @@ class DurableActivation(Activation):
         if turn.has_ended or entity is not self.server:
             turn.require_open(what)
             raise RuntimeError(f"{what} is used by an instance that has ended")
+        return turn
+
+    def writing_turn(self, entity: object, what: str) -> Turn:
+        """Return the turn as `open_turn` does, and also raise if it is read-only."""
+        turn = self.open_turn(entity, what)
+        turn.require_writable(what)
         return turn
 
     def wake_for_posts(self) -> bool:
@@ -344,6 +355,13 @@ class DurableActivation(Activation):
         self.end(turn)
         return value
 
+    def call_read_only(self, read: Callable[[], T]) -> T:
+        """Make the turn of `read_in_turn` read-only, and call a function in it."""
+        turn: Turn = current_turn.get()
+        turn.is_read_only = True
+        with outcome.expect_no_change(turn):
+            return read()
+
     async def edit_row(self, edit: RowEdit) -> tuple[int, int] | None:
         """Commit an edit as a turn, ahead of the queued messages."""
         return await _EditTurn(self, edit).run()
@@ -357,12 +375,13 @@ class DurableActivation(Activation):
 
     def set_state(self, entity: DurableEntity[Any], value: Any) -> None:
         """Replace the state."""
-        self.open_turn(entity, "self.state")
+        turn = self.open_turn(entity, "self.state")
+        turn.require_writable("an assignment to self.state")
         self.kept.value = value
 
     def delete_state(self, entity: DurableEntity[Any]) -> None:
         """Reset the state, and let the commit remove all that the key has."""
-        turn = self.open_turn(entity, "self.delete()")
+        turn = self.writing_turn(entity, "self.delete()")
         self.kept.reset(entity.initial)
         turn.deleted = self.kept.encode()
         reminders.clear(turn)
@@ -373,11 +392,11 @@ class DurableActivation(Activation):
         self, entity: Entity, name: str, times: tuple[object, object, object, object]
     ) -> None:
         """Set a reminder, with the commit of this turn."""
-        await reminders.remind(self.open_turn(entity, "self.remind()"), name, times)
+        await reminders.remind(self.writing_turn(entity, "self.remind()"), name, times)
 
     async def cancel_reminder(self, entity: Entity, name: str) -> None:
         """Remove a reminder, with the commit of this turn."""
-        reminders.cancel(self.open_turn(entity, "self.cancel_reminder()"), name)
+        reminders.cancel(self.writing_turn(entity, "self.cancel_reminder()"), name)
 
     async def list_reminders(self) -> tuple[Reminder, ...]:
         """Return the reminders as this turn has left them so far."""

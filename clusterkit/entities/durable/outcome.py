@@ -2,10 +2,14 @@
 
 The value and the answer are encoded before middleware learns the outcome. So a result or
 a state that cannot be written is an error of the handler, like any other.
+
+A read-only turn does not encode the state, so its cost does not depend on the state's size.
+Only a simulation checks that the handler has left the state unchanged.
 """
 
 from __future__ import annotations
 
+from contextlib import contextmanager
 from functools import partial
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any
@@ -32,7 +36,7 @@ from clusterkit.wire import messages as m
 from clusterkit.wire.turn import Answered
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Iterator
 
     from clusterkit.actors.handlers import Handler
     from clusterkit.entities.durable.activation import DurableActivation
@@ -133,10 +137,47 @@ async def finish(turn: Turn) -> None:
 def _call(turn: Turn, handler: Handler | None, record: Record) -> Awaitable[Any]:
     activation = turn.activation
     if handler is not None:
-        return handler.run(activation.server, record[m.ARGS], record[m.KWARGS] or {})
+        work = handler.run(activation.server, record[m.ARGS], record[m.KWARGS] or {})
+        return _run_read_only(turn, work) if turn.is_read_only else work
     if not turn.is_cast:  # a post that no handler takes has to fail
         handler_for(activation, record)
     return result_of(without_handler(activation, record, turn.origin))
+
+
+async def _run_read_only(turn: Turn, work: Awaitable[Any]) -> Any:
+    with expect_no_change(turn):
+        return await work
+
+
+@contextmanager
+def expect_no_change(turn: Turn) -> Iterator[None]:
+    """Surround the application's code in a read-only turn, which `undo` trusts.
+
+    Code that crashes is not trusted: it may have been refused halfway through a change.
+    """
+    activation = turn.activation
+    try:
+        yield
+    except BaseException as error:
+        if is_an_answer(ungrouped(error)):
+            _refuse_change(activation)
+        elif is_crash(error):
+            call_method(activation.server, activation.kept.undo)
+        raise
+    _refuse_change(activation)
+
+
+def _refuse_change(activation: DurableActivation) -> None:
+    """In a simulation, undo a change of the state and raise a `RuntimeError` for it."""
+    if activation.runtime.copies:
+        state, value = activation.kept, activation.kept.value
+        call_method(activation.server, state.undo)
+        if state.value is not value:
+            raise RuntimeError(
+                f"a read-only call or feed of {activation.name} has changed self.state in "
+                "place; remove read_only=True, or change a copy. A real node does not "
+                "notice this, and stores the change with a later turn"
+            )
 
 
 def _keep(turn: Turn, handler: Handler | None, value: Any) -> None:
@@ -173,6 +214,9 @@ def keep_value(turn: Turn) -> None:
         EncodeError: The state cannot be written.
     """
     activation = turn.activation
+    if turn.is_read_only:
+        _renew_if_aliased(turn)
+        return
     state, row = activation.kept, activation.kept.encode()
     if activation.runtime.copies:
         refuse_shared(activation)
@@ -184,7 +228,14 @@ def keep_value(turn: Turn) -> None:
     if turn.deleted is not None or state.is_change(row):
         turn.changes_value, turn.value = True, row
     state.keep(row)
-    if turn.shares_state or (activation.runtime.copies and has_alias(activation)):
+    if turn.shares_state:
+        renew_state(turn)
+    else:
+        _renew_if_aliased(turn)
+
+
+def _renew_if_aliased(turn: Turn) -> None:
+    if turn.activation.runtime.copies and has_alias(turn.activation):
         renew_state(turn)
 
 
@@ -199,9 +250,9 @@ def undo(turn: Turn) -> None:
     activation = turn.activation
     turn.changes_value, turn.value = False, None
     turn.drop_effects()
-    call_method(activation.server, activation.kept.undo)
-    if activation.runtime.copies and has_alias(activation):
-        renew_state(turn)
+    if not turn.is_read_only:
+        call_method(activation.server, activation.kept.undo)
+    _renew_if_aliased(turn)
 
 
 def answer_with(turn: Turn, error: BaseException) -> None:

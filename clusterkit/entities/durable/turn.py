@@ -43,6 +43,8 @@ class Turn:
         is_repeatable: Whether the caller may repeat the call; see `wire.turn`. An error
             then travels as `Answered`, which ends the repeats.
         is_outside_post: Whether it only stores a post, which later turns cannot see.
+        is_read_only: Whether its handler or feed has `read_only=True`. The turn may still
+            write rows of its own, such as the answer for an idempotency key.
         needs_commit: Whether it needs a commit even without changes, and not a check.
         answer: The encoded answer, after `run_turn`; see `encoded_answer`.
         error: What the handler or middleware has raised; the turn is undone then.
@@ -73,6 +75,7 @@ class Turn:
         "is_call",
         "is_cast",
         "is_outside_post",
+        "is_read_only",
         "is_repeatable",
         "needs_commit",
         "origin",
@@ -95,7 +98,7 @@ class Turn:
         self.record = record
         self.origin = origin
         self.is_call = self.is_cast = self.is_repeatable = False
-        self.is_outside_post = self.needs_commit = False
+        self.is_outside_post = self.is_read_only = self.needs_commit = False
         self.has_ended = self.changes_value = self.shares_state = False
         self.answer: bytes | None = None
         self.error: BaseException | None = None
@@ -167,6 +170,15 @@ class Turn:
                 f"{what} is used by a task that has outlived its turn of "
                 f"{self.activation.name}; await the task in the handler, or let it call "
                 "the entity"
+            )
+
+    def require_writable(self, what: str) -> None:
+        """Raise a `RuntimeError` if the turn is read-only; `what` would change something."""
+        if self.is_read_only:
+            raise RuntimeError(
+                f"{what} is not allowed in a read-only call or feed of "
+                f"{self.activation.name}; remove read_only=True, or make the change in "
+                "another handler"
             )
 
     def add(self, statement: CommitStatement, row: Row) -> None:

@@ -65,6 +65,7 @@ class TurnPost:
 
         Raises:
             ConfigError: The turn's node sends it with a key, or to another store.
+            RuntimeError: The turn is read-only.
             TypeError: The arguments do not fit the handler.
         """
         host = self._host
@@ -104,6 +105,8 @@ class TurnPost:
     def _join(self) -> bool:
         """Decide in the thread of the turn, which may have ended meanwhile."""
         turn = self._turn
+        if not turn.has_ended:
+            turn.require_writable("a post")
         if self._sender is self._host:
             turn.require_open("post")
             if self._key is not None:

@@ -122,7 +122,7 @@ class DurableTasks(Tasks):
     ) -> None:
         """Let the start of a task join the turn; see `KeyedTask.start`."""
         activation = self.activation
-        turn = activation.open_turn(self.server, f"self.{spec.name}.start()")
+        turn = activation.writing_turn(self.server, f"self.{spec.name}.start()")
         self.require_startable(spec, key)
         if len(queue := self._queue_of(spec, key)) >= MAX_QUEUED:
             raise TaskRunning(
@@ -145,7 +145,7 @@ class DurableTasks(Tasks):
 
     async def cancel(self, spec: TaskSpec, key: str) -> None:
         """Let the cancellation of a task join the turn; see `KeyedTask.cancel`."""
-        turn = self.activation.open_turn(self.server, f"self.{spec.name}.cancel()")
+        turn = self.activation.writing_turn(self.server, f"self.{spec.name}.cancel()")
         record = self._latest_record(spec, key)
         if record is not None and record.progress is not None:
             self._change(turn, record, record.progress.cancelled())
