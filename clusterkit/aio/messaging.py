@@ -14,6 +14,7 @@ from clusterkit.aio.streams import AioStream
 from clusterkit.bridge.facades import MessagingFacade
 from clusterkit.events import Event
 from clusterkit.node.messaging import Messaging, check_event
+from clusterkit.node.search_methods import FindAll
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterable, Mapping
@@ -33,7 +34,7 @@ K = TypeVar("K", bound=Entity)
 E = TypeVar("E", bound=Event)
 
 
-class AioMessaging(MessagingFacade[Bridge, M]):
+class AioMessaging(MessagingFacade[Bridge, M], FindAll):
     """Calls, casts, streams and events of a node or client, for asyncio tasks.
 
     Args:
@@ -139,6 +140,8 @@ class AioMessaging(MessagingFacade[Bridge, M]):
         where: Mapping[str, object] | None = None,
         *,
         order: str | None = None,
+        at_least: object = None,
+        below: object = None,
         limit: int = 100,
         after: str | None = None,
         timeout: Duration | None = None,
@@ -151,6 +154,8 @@ class AioMessaging(MessagingFacade[Bridge, M]):
         where: Mapping[str, object] | None = None,
         *,
         order: str | None = None,
+        at_least: object = None,
+        below: object = None,
         limit: int = 100,
         after: str | None = None,
         timeout: Duration | None = None,
@@ -162,12 +167,15 @@ class AioMessaging(MessagingFacade[Bridge, M]):
         where: Mapping[str, object] | None = None,
         *,
         order: str | None = None,
+        at_least: object = None,
+        below: object = None,
         limit: int = 100,
         after: str | None = None,
         timeout: Duration | None = None,
     ) -> Page[Found[Any]]:
         """Return a page of the entities with these values; see `ClusterNode.find`."""
         find = partial(self._target.find, cls, order=order, limit=limit, after=after)
+        find = partial(find, at_least=at_least, below=below)
         page: Page[Found[Any]] = await self._bridge.run(find, where, timeout=timeout)
         return page
 

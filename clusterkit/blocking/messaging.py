@@ -21,7 +21,7 @@ from clusterkit.node.messaging import Messaging, check_event
 from clusterkit.runtime.addressing import kind_and_key, name_and_node
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Iterable, Iterator, Mapping
 
     from clusterkit.actors.durable import DurableEntity
     from clusterkit.actors.handlers import CallHandler
@@ -149,6 +149,8 @@ class BlockingMessaging(MessagingFacade[Bridge, M]):
         where: Mapping[str, object] | None = None,
         *,
         order: str | None = None,
+        at_least: object = None,
+        below: object = None,
         limit: int = 100,
         after: str | None = None,
         timeout: Duration | None = None,
@@ -161,6 +163,8 @@ class BlockingMessaging(MessagingFacade[Bridge, M]):
         where: Mapping[str, object] | None = None,
         *,
         order: str | None = None,
+        at_least: object = None,
+        below: object = None,
         limit: int = 100,
         after: str | None = None,
         timeout: Duration | None = None,
@@ -172,6 +176,8 @@ class BlockingMessaging(MessagingFacade[Bridge, M]):
         where: Mapping[str, object] | None = None,
         *,
         order: str | None = None,
+        at_least: object = None,
+        below: object = None,
         limit: int = 100,
         after: str | None = None,
         timeout: Duration | None = None,
@@ -179,8 +185,52 @@ class BlockingMessaging(MessagingFacade[Bridge, M]):
         """Return a page of the entities with these values; see `ClusterNode.find`."""
         bridge, left = self._bridge.within(timeout, "durable_timeout")
         find = partial(bridge.node.find, cls, order=order, limit=limit, after=after)
+        find = partial(find, at_least=at_least, below=below)
         page: Page[Found[Any]] = bridge.run(find, where, timeout=left)
         return page
+
+    @overload
+    def find_all(
+        self,
+        cls: type[DurableEntity[T | None]],
+        /,
+        where: Mapping[str, object] | None = None,
+        *,
+        order: str | None = None,
+        at_least: object = None,
+        below: object = None,
+        timeout: Duration | None = None,
+    ) -> Iterator[Found[T]]: ...
+    @overload
+    def find_all(
+        self,
+        cls: type[DurableEntity[T]],
+        /,
+        where: Mapping[str, object] | None = None,
+        *,
+        order: str | None = None,
+        at_least: object = None,
+        below: object = None,
+        timeout: Duration | None = None,
+    ) -> Iterator[Found[T]]: ...
+    def find_all(
+        self,
+        cls: type[DurableEntity[Any]],
+        /,
+        where: Mapping[str, object] | None = None,
+        *,
+        order: str | None = None,
+        at_least: object = None,
+        below: object = None,
+        timeout: Duration | None = None,
+    ) -> Iterator[Found[Any]]:
+        """Iterate over all that `find` finds; see `ClusterNode.find_all`."""
+        find = partial(self.find, cls, where, order=order, timeout=timeout)
+        after: str | None = ""
+        while after is not None:
+            page = find(at_least=at_least, below=below, after=after)
+            yield from page.items
+            after = page.next
 
     def keys(
         self,

@@ -27,12 +27,15 @@ class Operation(NamedTuple):
             members.
         changes: Whether it changes something. It is then not repeated if its outcome is
             unknown.
+        feature: What an error calls the operation if a node's release lacks it. It is
+            empty if only clusterkit 0.1.0 does.
     """
 
     code: str
     scope: Literal["entity", "kind", "actor"]
     is_for_clients: bool = False
     changes: bool = False
+    feature: str = ""
 
     def function(self) -> Callable[..., Awaitable[Any]]:
         """Return the function."""
@@ -52,6 +55,13 @@ OPERATIONS: Final = {
         "inspection.stored_state:edit_stored", "entity", changes=True
     ),
     "find": Operation("inspection.search_operations:find", "kind", is_for_clients=True),
+    # It has its own name, so that the sender passes over a host that knows no bounds.
+    "find_range": Operation(
+        "inspection.search_operations:find",
+        "kind",
+        is_for_clients=True,
+        feature="`find` with bounds",
+    ),
     "keys": Operation("inspection.search_operations:keys", "kind", is_for_clients=True),
     "read": Operation("inspection.rows:read", "entity"),
     "write": Operation("inspection.rows:write", "entity", changes=True),

@@ -11,7 +11,7 @@ from clusterkit.actors.class_keywords import kind_of
 from clusterkit.actors.durable import DurableEntity, indexes_of
 from clusterkit.errors import ConfigError
 from clusterkit.wire.state.index import MAX_FIELDS
-from clusterkit.wire.state.json_text import bytes_of
+from clusterkit.wire.state.json_text import bytes_of, plain_of
 from clusterkit.wire.state.schema import Mismatch, ReadContext
 
 if TYPE_CHECKING:
@@ -25,25 +25,36 @@ MAX_LIMIT: Final = 1000
 
 
 class Query:
-    """The values and the order of one `find`.
+    """The values, the order and the bounds of one `find`.
 
     Args:
         cls: The class of the entities.
         where: The values, by the names of their fields.
         order: A field, after `-` for a descending order; or None.
+        at_least: The lowest value of that field, or None.
+        below: The value above its highest, or None.
 
     Attributes:
         kind: The kind of the class.
         texts: The JSON of the values, by the names of their fields.
         order: The field to sort by; None if any order will do.
         descending: Whether the greatest comes first.
+        bounds: The JSON of the bounds that are given, by the names of the arguments.
         identity: Bytes that are equal for equivalent queries. They tie a cursor to its query.
+            They leave out the bounds, which a caller may compute from the clock for each page.
 
     Raises:
         ConfigError: No index of the class fits, or a field cannot have its value.
     """
 
-    def __init__(self, cls: Any, where: object, order: object) -> None:
+    def __init__(
+        self,
+        cls: Any,
+        where: object,
+        order: object,
+        at_least: object = None,
+        below: object = None,
+    ) -> None:
         if not (isinstance(cls, type) and issubclass(cls, DurableEntity)):
             raise ConfigError(
                 f"find takes a subclass of DurableEntity, not {cls!r:.100}; keys lists "
@@ -61,6 +72,16 @@ class Query:
             value = _typed(cls, field, values[field.name])
             self.texts[field.name] = _text(field, value)
             self._wanted[field] = _comparable(field, value)
+        self.bounds: dict[str, bytes] = {}
+        self._range: _Range | None = None
+        if at_least is not None or below is not None:
+            if self.order is None:
+                raise ConfigError(
+                    "at_least and below are bounds of the field that find sorts by; name "
+                    'it, as in order="placed", and leave it out of where'
+                )
+            self._range = _Range(cls, indexes[0].fields[len(values)], at_least, below)
+            self.bounds = self._range.texts
         wanted = [(field.name, text) for field, text in self._wanted.items()]
         self.identity = ascii((self.kind, wanted, self.order, self.descending)).encode()
 
@@ -68,15 +89,48 @@ class Query:
         return f"<Query of {self.kind} by {list(self.texts)}>"
 
     def matches(self, state: Any) -> bool:
-        """Return whether a state has the values.
+        """Return whether a state has the values, and is within the bounds.
 
         An index may also return states that do not match, because it truncates long values
         and does not see what `migrate` changes.
+
+        Raises:
+            ConfigError: A bound lacks a time zone, and the state's value has one.
         """
-        return state is not None and all(
+        has_values = state is not None and all(
             _comparable(field, _value_in(state, field.name)) == wanted
             for field, wanted in self._wanted.items()
         )
+        return has_values and (self._range is None or self._range.has(state))
+
+
+class _Range:
+    """The bounds of the field that a query sorts by."""
+
+    def __init__(self, cls: type, field: IndexField, at_least: Any, below: Any) -> None:
+        given = {"at_least": at_least, "below": below}
+        bounds = {n: _typed(cls, field, v) for n, v in given.items() if v is not None}
+        self.texts = {name: _text(field, value) for name, value in bounds.items()}
+        self._keys = {name: _sort_key(field, value) for name, value in bounds.items()}
+        self._field = field
+        self._lacks_zone = any(
+            isinstance(value, datetime) and value.tzinfo is None
+            for value in bounds.values()
+        )
+
+    def has(self, state: Any) -> bool:
+        """Return whether the value in a state is within the bounds; see `Query.matches`."""
+        value = _value_in(state, self._field.name)
+        if value is None:
+            return False
+        if self._lacks_zone and isinstance(value, datetime) and value.tzinfo:
+            raise ConfigError(
+                f"{self._field.name} has a time zone, so its bounds need one, too; use "
+                "datetime.now(UTC), for example"
+            )
+        key = _sort_key(self._field, value)
+        low, high = self._keys.get("at_least"), self._keys.get("below")
+        return (low is None or low <= key) and (high is None or key < high)
 
 
 def fitting(
@@ -179,6 +233,12 @@ def _text(field: IndexField, value: Any) -> bytes:
 def _comparable(field: IndexField, value: Any) -> bytes:
     """Return bytes that are equal for equal values, even for times in different zones."""
     return field.code(value) if isinstance(value, datetime) else _text(field, value)
+
+
+def _sort_key(field: IndexField, value: Any) -> tuple[bytes, Any]:
+    """Return what sorts as in the index, and also orders the values that share a code."""
+    whole = None if isinstance(value, datetime) else plain_of(_text(field, value))
+    return field.code(value), whole
 
 
 def _value_in(state: Any, name: str) -> Any:

@@ -52,14 +52,18 @@ async def find(
         "order": query.order,
         "descending": query.descending,
         "limit": checked_limit(limit),
+        **query.bounds,
     }
     position = position_in(query.identity, after)
-    hosts = _Hosts(runtime, "find", query.kind, timeout)
+    operation = "find_range" if query.bounds else "find"
+    hosts = _Hosts(runtime, operation, query.kind, timeout, action="find")
     while True:  # a page is empty only at the end
         try:
             page = await hosts.read(arguments | {"after": position})
         except NoSuchHandler as error:
-            if after:  # the index may have been removed since the last page
+            # The index may have been removed since the last page. With bounds, an earlier
+            # release is the likelier cause.
+            if after and not query.bounds:
                 raise bad_cursor(after) from error
             raise
         position, retired = page["next"], retired_of(cls, page.get("history"))
@@ -101,10 +105,17 @@ class _Hosts:
     """Asks the hosts of a kind. A read changes nothing, so it is retried until its timeout."""
 
     def __init__(
-        self, runtime: Runtime, operation: str, kind: str, timeout: Duration | None
+        self,
+        runtime: Runtime,
+        operation: str,
+        kind: str,
+        timeout: Duration | None,
+        *,
+        action: str | None = None,
     ) -> None:
         self._runtime = runtime
         self._operation = operation
+        self._action = action or operation
         self._kind = kind
         default = runtime.durable.longest_call(kind)
         self._seconds = default if timeout is None else check_timeout(timeout)
@@ -128,7 +139,7 @@ class _Hosts:
             await trio.sleep_until(min(self._deadline, runtime.now() + pause))
             pause = min(2 * pause, LONGEST_PAUSE)
         raise failure or CallTimeout(
-            f"no page within {self._seconds:g} s", to=self._kind, event=self._operation
+            f"no page within {self._seconds:g} s", to=self._kind, event=self._action
         )
 
     async def _try(self, arguments: dict[str, Any], seconds: float) -> dict[str, Any]:
@@ -136,11 +147,16 @@ class _Hosts:
         arguments = arguments | {"room": runtime.config.max_message}
         try:
             page: dict[str, Any] = await ask(
-                runtime, self._operation, name, arguments, timeout=seconds
+                runtime,
+                self._operation,
+                name,
+                arguments,
+                action=self._action,
+                timeout=seconds,
             )
         except EarlierRelease as error:  # as a `Rejected` it would reach browsers
             raise NoSuchHandler(
-                *error.args, to=self._kind, event=self._operation
+                *error.args, to=self._kind, event=self._action
             ) from None
         return page
 

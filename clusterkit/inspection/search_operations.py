@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
     from clusterkit.inspection.request import InspectionRequest
-    from clusterkit.wire.state.index import Index
+    from clusterkit.wire.state.index import Index, IndexField
 
 TAG_BYTES: Final = 4
 """A position begins with a hash of this length that identifies its index, since hosts of
@@ -53,6 +53,8 @@ async def find(
     after: Any,
     limit: Any,
     room: Any,
+    at_least: Any = None,
+    below: Any = None,
 ) -> dict[str, Any]:
     """Return `rows` of a key and its data, and the position `next` for `after`, or None.
 
@@ -64,16 +66,20 @@ async def find(
         after: The `next` of the page before, or None.
         limit: The most rows to return.
         room: The largest message that the caller takes.
+        at_least: The JSON of the lower bound of `order`, or None.
+        below: The JSON of its upper bound, or None.
 
     Raises:
         EarlierRelease: The class on this host cannot answer; that on another host may.
         StoreError: A row lacks a field of the query.
     """
+    bounds = [text for text in (at_least, below) if text is not None]
     if not (
         type(where) is dict
         and all(type(n) is str and type(text) is bytes for n, text in where.items())
         and (order is None or type(order) is str)
-        and (where or order)
+        and (order or (where and not bounds))
+        and all(type(text) is bytes for text in bounds)
         and type(descending) is bool
         and (after is None or type(after) is bytes)
     ):
@@ -81,13 +87,21 @@ async def find(
     if request.requester.role == "tool" and not request.runtime.config.show_values:
         raise Rejected(FORBIDDEN)
     index = _index_for(request, where, order, after)
+    equal = index.fields[: len(where)]
+    codes = [field.code(_value(request, field, where[field.name])) for field in equal]
+    within = None
+    if bounds:
+        field = index.fields[len(where)]
+        low, high = (_value(request, field, text) for text in (at_least, below))
+        within = field.range(low, high)
     host: Any = request.host  # with an index it has durable kinds
     with _store_timeout():
         await host.durables.history.prepare()
         page = await host.durables.indexes.page(
             request.kind_name,
             index,
-            _codes(request, index, where),
+            codes,
+            bounds=within,
             descending=descending,
             after=after and after[TAG_BYTES:],
             limit=checked_limit(limit),
@@ -160,20 +174,20 @@ def _index_for(
     raise _class_differs(request, f"has no index {declaration(where, order)}")
 
 
-def _codes(
-    request: InspectionRequest, index: Index, where: dict[str, bytes]
-) -> list[bytes]:
-    codes = []
-    for field in index.fields[: len(where)]:
-        try:
-            plain = plain_of(where[field.name])
-        except (ValueError, RecursionError):
-            raise BadArguments(f"the value of {field.name} is no JSON") from None
-        try:
-            codes.append(field.code(field.schema.read(plain, ReadContext())))
-        except Mismatch:
-            raise _class_differs(request, f"cannot have this {field.name}") from None
-    return codes
+def _value(request: InspectionRequest, field: IndexField, text: bytes | None) -> Any:
+    """Return the value of a field that the caller has sent as JSON; None for no text."""
+    if text is None:
+        return None
+    try:
+        plain = plain_of(text)
+    except (ValueError, RecursionError):
+        raise BadArguments(f"the value of {field.name} is no JSON") from None
+    try:
+        value = field.schema.read(plain, ReadContext())
+        field.code(value)
+    except Mismatch:
+        raise _class_differs(request, f"cannot have this {field.name}") from None
+    return value
 
 
 def _tag(index: Index) -> bytes:

@@ -164,9 +164,11 @@ class _Route:
             try:
                 value, failure = await runtime.call(node, NODE, EVENT, values, {}, left)
             except NoSuchHandler as error:
+                lack = f"clusterkit 0.1.0, which has no `{self._action}`"
+                if feature := OPERATIONS[self._operation].feature:
+                    lack = f"an earlier release of clusterkit, which has no {feature}"
                 raise EarlierRelease(
-                    f"{named} runs clusterkit 0.1.0, which has no `{self._action}` "
-                    f"for {self._name.removesuffix('/')}; upgrade it"
+                    f"{named} runs {lack} for {self._name.removesuffix('/')}; upgrade it"
                 ) from error
             except NoSuchActor as error:  # it has no `_node`
                 raise NodeDown(

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from collections import deque
+from functools import partial
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 
     from clusterkit.actors.durable import DurableEntity
     from clusterkit.actors.entity import Entity
@@ -16,7 +18,83 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-class Search:
+class _Items(Generic[T]):
+    """Iterates over the items of all pages.
+
+    It is no async generator, since trio warns of one that a loop has left early.
+    """
+
+    def __init__(self, read: Callable[..., Awaitable[Page[T]]]) -> None:
+        self._read = read
+        self._items: deque[T] = deque()
+        self._after: str | None = ""
+
+    def __aiter__(self) -> _Items[T]:
+        return self
+
+    async def __anext__(self) -> T:
+        while not self._items:
+            if self._after is None:
+                raise StopAsyncIteration
+            page = await self._read(after=self._after)
+            self._items, self._after = deque(page.items), page.next
+        return self._items.popleft()
+
+
+class FindAll:
+    """The method `find_all`, for a node or client on trio or asyncio."""
+
+    find: Callable[..., Any]
+
+    @overload
+    def find_all(
+        self,
+        cls: type[DurableEntity[T | None]],
+        /,
+        where: Mapping[str, object] | None = None,
+        *,
+        order: str | None = None,
+        at_least: object = None,
+        below: object = None,
+        timeout: Duration | None = None,
+    ) -> AsyncIterator[Found[T]]: ...
+    @overload
+    def find_all(
+        self,
+        cls: type[DurableEntity[T]],
+        /,
+        where: Mapping[str, object] | None = None,
+        *,
+        order: str | None = None,
+        at_least: object = None,
+        below: object = None,
+        timeout: Duration | None = None,
+    ) -> AsyncIterator[Found[T]]: ...
+    def find_all(
+        self,
+        cls: type[DurableEntity[Any]],
+        /,
+        where: Mapping[str, object] | None = None,
+        *,
+        order: str | None = None,
+        at_least: object = None,
+        below: object = None,
+        timeout: Duration | None = None,
+    ) -> AsyncIterator[Found[Any]]:
+        """Iterate over all that `find` finds, and read the next page when it is needed.
+
+            async for found in node.find_all(Order, {"status": "open"}):
+                print(found.key)
+
+        It holds one page of up to 100 items, and nothing in the store. So the loop may
+        take long, change the entities, or end early. The arguments, errors and guarantees
+        are those of `find`. The loop raises the errors, and `timeout` counts for each page.
+        """
+        find = partial(self.find, cls, where, order=order, timeout=timeout)
+        return _Items(partial(find, at_least=at_least, below=below))
+
+
+class Search(FindAll):
     """Requests for stored entities, which a host of their kind carries out in the store."""
 
     _runtime: Runtime
@@ -29,6 +107,8 @@ class Search:
         where: Mapping[str, object] | None = None,
         *,
         order: str | None = None,
+        at_least: object = None,
+        below: object = None,
         limit: int = 100,
         after: str | None = None,
         timeout: Duration | None = None,
@@ -41,6 +121,8 @@ class Search:
         where: Mapping[str, object] | None = None,
         *,
         order: str | None = None,
+        at_least: object = None,
+        below: object = None,
         limit: int = 100,
         after: str | None = None,
         timeout: Duration | None = None,
@@ -52,6 +134,8 @@ class Search:
         where: Mapping[str, object] | None = None,
         *,
         order: str | None = None,
+        at_least: object = None,
+        below: object = None,
         limit: int = 100,
         after: str | None = None,
         timeout: Duration | None = None,
@@ -60,10 +144,11 @@ class Search:
 
             page = await node.find(Order, {"status": "open"}, order="-placed")
             keys = [found.key for found in page.items]
+            recent = await node.find(Order, order="placed", at_least=last_week)
 
         It starts no entity. The caller needs the class, but no store and no `register`.
         One item of the class's `index` must begin with the fields of `where`, followed by
-        that of `order`. If several fit, the first counts.
+        that of `order`. If several fit, the first counts. `find_all` iterates over all pages.
 
         Only stored states are found. A key whose state has never differed from `initial()`
         has no row, and a state that is None has no fields. The result has secrets as they
@@ -85,18 +170,23 @@ class Search:
             where: The values, by the names of their fields.
             order: The field to sort by, after `-` for the greatest first. Without it
                 the other fields of the index decide. The key breaks ties.
+            at_least: The lowest value that the field of `order` may have, in either
+                direction. With a bound, a field that is None does not match.
+            below: A value that this field must be less than. The bounds may change from
+                page to page. A stored `datetime` without a zone is compared as UTC.
             limit: Most items, up to 1,000. A page also ends at 1 MiB of states.
             after: The `next` of the page before.
             timeout: Seconds for all tries. By default `Config.durable_timeout`.
 
         Raises:
-            ConfigError: No index fits, or an argument is invalid.
+            ConfigError: No index fits, or an argument is invalid. That includes a bound
+                without a time zone, if a value on the page has one.
             BadCursor: `after` is not from a page of this query.
             Rejected: Middleware refuses the kind, or a key of the page.
             StoreError: A row lacks a field of the query; run `entity rewrite`.
             NewerState: A row has a higher version than `cls`.
             DecodeError: `cls` cannot read a row.
-            NoSuchHandler: No host has a release with this index.
+            NoSuchHandler: No host has a release with this index, or with bounds.
             NodeDown: No host was reached in time.
             StoreDown: The store did not answer, or the index is still being built.
             CallTimeout: No host answered in time.
@@ -111,7 +201,7 @@ class Search:
         """
         from clusterkit.inspection import query, search  # noqa: PLC0415
 
-        wanted = query.Query(cls, where, order)
+        wanted = query.Query(cls, where, order, at_least, below)
         return await search.find(self._runtime, cls, wanted, limit, after, timeout)
 
     async def keys(

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from clusterkit.store.scan import after as key_after
 from clusterkit.store.statements import to_json
-from clusterkit.wire.state.index import FIRST_CODE, LACKING, NO_STATE
+from clusterkit.wire.state.index import ABOVE_ALL, FIRST_CODE, LACKING, NO_STATE
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -20,8 +20,6 @@ if TYPE_CHECKING:
 
 MOST_BYTES: Final = 1024 * 1024
 """The bytes of all values of an index's page. Its first value may have more."""
-
-_ABOVE_ALL: Final = b"\xff"  # no code and no key begins so
 
 _COLUMNS: Final = (
     "key, version, length(value), case when length(value) <= :largest then value end"
@@ -123,14 +121,16 @@ def read_index(
     codes: Sequence[bytes],
     transaction: Transaction,
     *,
+    bounds: tuple[bytes, bytes] | None = None,
     descending: bool = False,
     after: bytes | None = None,
     limit: int,
 ) -> IndexPage | None:
     """Return up to `limit` rows whose leading fields have these codes.
 
-    They come in the order of the other fields, and then of their keys. A state that is
-    None is in no page. The result is None if the index is not built.
+    They come in the order of the other fields, and then of their keys. `bounds` is a range
+    of the next field, from `IndexField.range`. A state that is None is in no page. The
+    result is None if the index is not built.
     """
     if not index.is_valid(transaction):
         return None
@@ -152,11 +152,13 @@ def read_index(
     for n in range(min(len(codes) + 1, len(index.index.fields))):
         start = b"".join(codes[:n])
         if lacking := select(
-            "key", start + NO_STATE + _ABOVE_ALL, start + LACKING + _ABOVE_ALL, 1
+            "key", start + NO_STATE + ABOVE_ALL, start + LACKING + ABOVE_ALL, 1
         ):
             return IndexPage([], [], None, lacking[0][0])
     start = b"".join(codes)
-    low, high = start or FIRST_CODE, start + _ABOVE_ALL
+    low, high = start or FIRST_CODE, start + ABOVE_ALL
+    if bounds is not None:
+        low, high = start + bounds[0], start + bounds[1]
     if after is not None:
         low, high = (low, min(high, after)) if descending else (max(low, after), high)
     rows = select(f"{_COLUMNS}, {position}", low, high, limit + 1)

@@ -38,6 +38,9 @@ async def on_trio(node: ClusterNode, client: ClusterClient) -> None:
     where = {"cents": 5}
     await node.find(Account, where)
     await node.find(Cart, where)  # type: ignore[arg-type]
+    async for found in client.find_all(Loan, order="cents", at_least=5, below=9):
+        assert_type(found, Found[Wallet])
+    node.find_all(Cart, where)  # type: ignore[arg-type]
     await node.keys(Wallet)  # type: ignore[arg-type]
 
 
@@ -45,9 +48,13 @@ async def on_asyncio(node: aio.AioNode, client: aio.AioClient) -> None:
     assert_type(await node.find(Account, {"cents": 5}), Page[Found[Wallet]])
     assert_type(await client.find(Loan, {"cents": 5}), Page[Found[Wallet]])
     assert_type(await client.keys("cart"), Page[str])
+    assert_type(await node.find(Loan, order="cents", below=5), Page[Found[Wallet]])
+    assert_type(await anext(node.find_all(Account, order="cents")), Found[Wallet])
 
 
 def in_threads(node: blocking.BlockingNode, client: blocking.BlockingClient) -> None:
     assert_type(node.find(Account, {"cents": 5}), Page[Found[Wallet]])
     assert_type(client.find(Loan, {"cents": 5}), Page[Found[Wallet]])
     assert_type(client.keys(Loan), Page[str])
+    assert_type(node.find(Loan, order="cents", at_least=5), Page[Found[Wallet]])
+    assert_type(next(client.find_all(Loan, order="cents")), Found[Wallet])

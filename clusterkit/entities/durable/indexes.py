@@ -64,6 +64,7 @@ class Indexes:
         index: Index,
         codes: Sequence[bytes],
         *,
+        bounds: tuple[bytes, bytes] | None = None,
         descending: bool = False,
         after: bytes | None = None,
         limit: int,
@@ -75,9 +76,8 @@ class Indexes:
             StoreError: The store has refused to build it.
         """
         stored = self._stored[kind, index.names]
-        work = partial(
-            read_index, stored, codes, descending=descending, after=after, limit=limit
-        )
+        read = partial(read_index, stored, codes, bounds=bounds)
+        work = partial(read, descending=descending, after=after, limit=limit)
         deadline = trio.current_time() + PATIENCE
         while (page := await self._database.read_replicated(work)) is None:
             self._begin(stored)  # a restore may have removed it

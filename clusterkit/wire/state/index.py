@@ -42,6 +42,10 @@ LACKING: Final = b"1\0"
 FIRST_CODE: Final = b"a"
 """The codes of all values are at least this."""
 
+ABOVE_ALL: Final = b"\xff"
+"""No code and no key begins with this."""
+
+_ABOVE_NONE: Final = b"b"
 _MOMENT_WIDTH: Final = len("2026-07-01T10:00:00.000000Z")  # without the zone
 _TYPES: Final = (str, int, bool, UUID, datetime, date, time)
 _LIMIT: Final = 2**63
@@ -74,6 +78,20 @@ class IndexField(NamedTuple):
         if not -_LIMIT <= plain < _LIMIT:
             return b"d\0" if plain < 0 else b"g\0"
         return b"e%019d\0" % (plain + _LIMIT) if plain < 0 else b"f%019d\0" % plain
+
+    def range(self, at_least: Any, below: Any) -> tuple[bytes, bytes]:
+        """Return two codes between which all values within these bounds sort.
+
+        A bound that is None is open. The value None is in no range.
+
+        Raises:
+            Mismatch: The field cannot have a bound as its value.
+        """
+        low = self.code(at_least) if at_least is not None else _ABOVE_NONE
+        high = self.code(below) if below is not None else ABOVE_ALL
+        # Long texts and huge numbers share their code with values below them.
+        is_shared = high in (b"d\0", b"g\0") or len(high) > TEXT_WIDTH
+        return low, high + ABOVE_ALL if is_shared else high
 
 
 class Index(NamedTuple):
