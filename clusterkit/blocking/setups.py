@@ -110,14 +110,8 @@ class Setups:
                 setup.result = setup.again()
             except Exception as error:  # noqa: BLE001 - the others still count
                 what = " ".join(part for part in key if isinstance(part, str))
-                log(
-                    logger,
-                    logging.ERROR,
-                    "setup_failed",
-                    error,
-                    setup=what,
-                    error=error,
-                )
+                fields = {"setup": what, "error": error}
+                log(logger, logging.ERROR, "setup_failed", error, **fields)
 
 
 def sets_up(

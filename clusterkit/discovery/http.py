@@ -111,13 +111,7 @@ class Http:
         self, method: str, headers: Mapping[str, str], body: bytes | None = None
     ) -> Answer:
         return await send(
-            self._client,
-            method,
-            self._url,
-            headers,
-            body,
-            within=WITHIN,
-            most=MAX_BODY,
+            self._client, method, self._url, headers, body, within=WITHIN, most=MAX_BODY
         )
 
 

@@ -275,15 +275,8 @@ class EntityHost:
         kind.lost += 1
         self.runtime.notify(EntityLost(kind.name, name.partition("/")[2], reason))
         if (due := self._throttle.due("lost", kind.name)) is not None:
-            log(
-                logger,
-                logging.ERROR,
-                "entity_lost",
-                error,
-                entity=name,
-                reason=reason,
-                **due,
-            )
+            fields = {"entity": name, "reason": reason, **due}
+            log(logger, logging.ERROR, "entity_lost", error, **fields)
 
     def report_failure(self, kind: Kind, name: str, error: Exception) -> None:
         """Count and log that an entity could not load or save."""

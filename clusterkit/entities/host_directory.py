@@ -241,9 +241,8 @@ class HostDirectory:
             self._digest = placement.digest()
             self._recent_until = self._runtime.now() + SETTLE_DELAY
             names = tuple(host.node.id for host in placement.hosts)
-            if (
-                names != before or not self._last_of
-            ):  # the last host stays until it ends
+            # The last host stays until it ends.
+            if names != before or not self._last_of:
                 log(logger, logging.INFO, "hosts_changed", hosts=",".join(names))
             self._runtime.notify(HostsChanged(names))
 

@@ -167,9 +167,8 @@ class FeedHost:
             MailboxFull: This host has no room for the entity.
         """
         self._class_of(name)
-        process = self.runtime.registry.get(name) or self.runtime.entities.activate(
-            name
-        )
+        runtime = self.runtime
+        process = runtime.registry.get(name) or runtime.entities.activate(name)
         if process is None:
             raise Moved
         return process

@@ -102,12 +102,7 @@ class Assembly:
     def gossip_loop(self, post: Post, seeds: list[str]) -> GossipLoop:
         """Return the gossip loop."""
         client = GossipClient(
-            self.identity,
-            self.members,
-            post,
-            trio.current_time,
-            self.rng,
-            self.refused,
+            self.identity, self.members, post, trio.current_time, self.rng, self.refused
         )
         return GossipLoop(
             self.identity.name,

@@ -133,12 +133,6 @@ class GossipServer:
         self._refused[reason] += 1
         due = self._throttle.due(reason, source or "") if reason in _LOUD else None
         if due is not None:
-            log(
-                logger,
-                logging.WARNING,
-                f"http_{reason}",
-                source=source,
-                **fields,
-                **due,
-            )
+            event = f"http_{reason}"
+            log(logger, logging.WARNING, event, source=source, **fields, **due)
         return response

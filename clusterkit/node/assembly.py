@@ -349,26 +349,12 @@ class Assembly:
         plan = self._plan
         node = NodeInfo(plan.name, *kernel.address)
         now, rng = plan.platform.wall_clock(), plan.platform.rng
-        config = plan.config
-        if saved is not None:
-            return Membership.restore(
-                saved,
-                node,
-                rng=rng,
-                now=now,
-                weight=plan.rfactor,
-                fanout=config.gossip_fanout,
-                ttl=config.tombstone_ttl,
-            )
-        return Membership(
-            node,
-            incarnation=kernel.me.incarnation,
-            rng=rng,
-            now=now,
-            weight=plan.rfactor,
-            fanout=config.gossip_fanout,
-            ttl=config.tombstone_ttl,
-        )
+        if saved is None:
+            create = partial(Membership, node, incarnation=kernel.me.incarnation)
+        else:
+            create = partial(Membership.restore, saved, node)
+        fanout, ttl = plan.config.gossip_fanout, plan.config.tombstone_ttl
+        return create(rng=rng, now=now, weight=plan.rfactor, fanout=fanout, ttl=ttl)
 
     def _ring(self) -> GossipRing:
         # The same object again after a crash: a new one would have lost the ring.

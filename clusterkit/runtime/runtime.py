@@ -265,10 +265,7 @@ class Runtime:
         return None if self._ended else getattr(self, "_nursery", None)
 
     def spawn(
-        self,
-        task: Callable[..., Awaitable[Any]],
-        *args: Any,
-        name: str | None = None,
+        self, task: Callable[..., Awaitable[Any]], *args: Any, name: str | None = None
     ) -> None:
         """Start a task that ends with the runtime; do nothing when that has ended."""
         if not self._ended:

@@ -73,9 +73,8 @@ def needs_opening(found: Any) -> bool:
     function = class_of(found)
     if inspect.iscoroutinefunction(function) or _yields(function):
         return True
-    if not returned_classes(
-        function, GenServer
-    ):  # that of an actor needs no annotation
+    # The factory of an actor needs no annotation.
+    if not returned_classes(function, GenServer):
         return False
     written = inspect.unwrap(function)
     text = str(signature_of(function).return_annotation).strip("'")

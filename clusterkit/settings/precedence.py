@@ -146,9 +146,7 @@ def _of_environment(
 
 
 def _of_arguments(
-    arguments: Mapping[str, object],
-    spelled: Callable[[Row], str],
-    wrong: list[str],
+    arguments: Mapping[str, object], spelled: Callable[[Row], str], wrong: list[str]
 ) -> Iterator[tuple[Row, Any, str]]:
     given = dict(arguments)
     knobs = given.pop(CONFIG, None)

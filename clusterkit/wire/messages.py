@@ -102,7 +102,6 @@ FORM: Final = 3
 DATA: Final = 4
 GRANTED: Final = 3
 END_CODE: Final = 3
-END_DETAILS: Final = 4
 
 LARGE: Final[dict[int, tuple[type, ...]]] = {
     CALL: (int,),

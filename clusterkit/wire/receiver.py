@@ -146,10 +146,7 @@ class Receiver:
             belonged to an open one.
         """
         kind, about = large
-        if kind in (
-            m.REPLY,
-            m.FAULT,
-        ):  # not `busy`: the handler has run
+        if kind in (m.REPLY, m.FAULT):  # not `busy`: the handler has run
             return [[m.FAULT, about, "fault", ["NoRoom", _NO_ROOM]]]
         if kind in m.OF_STREAMS:
             return [self._end_stream(about)]

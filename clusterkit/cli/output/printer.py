@@ -125,10 +125,7 @@ class Output:
         return self._style.width
 
     def result(
-        self,
-        request: Request,
-        data: Any,
-        beside: Mapping[str, Any] | None = None,
+        self, request: Request, data: Any, beside: Mapping[str, Any] | None = None
     ) -> None:
         """Print the result of a command.
 

@@ -68,8 +68,7 @@ def bar(share: float, whole: int = BAR) -> str:
 
 
 def draw(
-    weights: Mapping[str, int],
-    paint: Callable[[str, int], str] = lambda text, _: text,
+    weights: Mapping[str, int], paint: Callable[[str, int], str] = lambda text, _: text
 ) -> str:
     """Return the picture, with 2 * `RADIUS` + 1 lines.
 

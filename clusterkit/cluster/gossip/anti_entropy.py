@@ -12,7 +12,6 @@ only a single neighbour.
 
 from __future__ import annotations
 
-import logging
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import trio
@@ -31,7 +30,6 @@ if TYPE_CHECKING:
     from clusterkit.cluster.gossip.neighbourhood import Neighbourhood
     from clusterkit.runtime.runtime import Runtime
 
-logger = logging.getLogger("clusterkit.cluster")
 
 STEPS: Final = 64
 """Steps that one repair takes at most. The next round repairs the rest."""

@@ -83,7 +83,6 @@ class GossipRing(GenServer):
         self._fragments = Fragments()
         self._partings = Partings(membership, runtime)
         self._hooks = hooks
-        self._config = runtime.config
         self._platform = platform
         self._command_lock = trio.Lock()
         # A host of entities hands over its keys in it.

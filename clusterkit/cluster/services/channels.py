@@ -112,9 +112,8 @@ class Channels(GenServer):
         self._members: dict[str, tuple[str, ...]] = {}  # nodes by channel
         self._kept: dict[tuple[str, str], Kept] = {}  # by node and channel
         self._epochs = KeptEpochs(runtime.name, announcements, masters)
-        self._overruled: dict[
-            tuple[str, str], None
-        ] = {}  # not delivered, for its epoch
+        # What was not delivered because of its epoch.
+        self._overruled: dict[tuple[str, str], None] = {}
         self._throttle = LogThrottle(runtime.now, silence=10.0)
         announcements.follow(JOINED, self._follow_joined)
         announcements.follow(KEPT, self._follow_kept)

@@ -45,10 +45,7 @@ class NodeState(StateKeys, MemberActor):
     mailbox_policy: ClassVar[Policy | None] = "wait"
 
     def __init__(
-        self,
-        store: StateStore,
-        neighbourhood: Neighbourhood,
-        runtime: Runtime,
+        self, store: StateStore, neighbourhood: Neighbourhood, runtime: Runtime
     ) -> None:
         StateKeys.__init__(self, runtime.name, store, runtime.thread)
         MemberActor.__init__(self, neighbourhood)

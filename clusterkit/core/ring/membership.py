@@ -118,13 +118,7 @@ class Membership:
                 older than `ttl`. The message says what to do.
         """
         made = cls(
-            node,
-            incarnation=0,
-            rng=rng,
-            weight=weight,
-            fanout=fanout,
-            ttl=ttl,
-            now=now,
+            node, incarnation=0, rng=rng, weight=weight, fanout=fanout, ttl=ttl, now=now
         )
         read_snapshot(saved, made._local, ttl=ttl)
         return made

@@ -41,9 +41,8 @@ async def hand_over(activation: Activation, node: str) -> bool:
         return True
     unsaved = None if save is None else save.for_transfer()
     transfer = Transfer(activation.name, [*activation.values], casts, unsaved)
-    request = BatchItem(
-        [*transfer], activation.mailbox.wake, size + sum(map(len, casts))
-    )
+    size += sum(map(len, casts))
+    request = BatchItem([*transfer], activation.mailbox.wake, size)
     activation.host.batches.send(node, "give", request)
     try:
         while request.answer is NoAnswer.PENDING:

@@ -77,9 +77,8 @@ class UnsavedReminders:
         """Note a reminder that was set at the store's time `now`."""
         self.discard(run, name)
         wait, time = (schedule.due - now) / SECOND, trio.current_time()
-        if (
-            wait > UNSAVED_TTL or schedule.repeats
-        ):  # one that repeats comes again by itself
+        # A reminder that repeats comes again by itself.
+        if wait > UNSAVED_TTL or schedule.repeats:
             return
         _, entries = self._runs.pop(run, (time, {}))
         entries[name] = _UnsavedReminder(schedule, time + wait - _MARGIN)
@@ -198,9 +197,8 @@ class Reminders:
         """
         name = name_in(args)
         try:
-            delivery = await ReminderDelivery.begin(
-                activation, self.table_of(activation), name
-            )
+            table = self.table_of(activation)
+            delivery = await ReminderDelivery.begin(activation, table, name)
         except ConfigError as error:
             raise NoSuchHandler(str(error)) from error
         except StoreError as error:

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("clusterkit.entities")
 
+_CORRECT: Final = "correct dump or load; until then the entity's changes get lost"
 _CONVERT: Final = "let load convert it, as in self.counts = Counter(value)"
 
 
@@ -66,18 +67,9 @@ class Dumper:
                 raise
             self.is_checked = True
             if (due := self._throttle.due("failed")) is not None:
-                remedy = (
-                    "correct dump or load; until then the entity's changes get lost"
-                )
-                fields = {"error": describe(error), "remedy": remedy, **due}
-                log(
-                    logger,
-                    logging.ERROR,
-                    "dump_failed",
-                    error,
-                    entity=process.name,
-                    **fields,
-                )
+                fields = {"entity": process.name, "error": describe(error)}
+                fields["remedy"] = _CORRECT
+                log(logger, logging.ERROR, "dump_failed", error, **fields, **due)
             return False, None
         self.is_checked |= data is not None
         return True, data

@@ -89,10 +89,7 @@ class TlsContexts:
     """For dialled connections; made with `ssl.PROTOCOL_TLS_CLIENT`."""
 
     def __post_init__(self) -> None:
-        roles = {
-            "listener": ssl.PROTOCOL_TLS_SERVER,
-            "dialer": ssl.PROTOCOL_TLS_CLIENT,
-        }
+        roles = {"listener": ssl.PROTOCOL_TLS_SERVER, "dialer": ssl.PROTOCOL_TLS_CLIENT}
         for name, protocol in roles.items():
             _check_context(name, getattr(self, name), protocol)
 

@@ -95,12 +95,7 @@ class Benches:
         return f"<Benches for={self._tool}>"
 
     async def measure(
-        self,
-        runtime: Runtime,
-        tool: Peer,
-        target: str,
-        seconds: object,
-        part: object,
+        self, runtime: Runtime, tool: Peer, target: str, seconds: object, part: object
     ) -> dict[str, Any]:
         """Run one part of a bench and return the results.
 

@@ -378,10 +378,7 @@ class CommandServer(CommandDispatcher):
 
     @command
     async def bench(
-        self,
-        id: str | None = None,
-        seconds: float = SECONDS,
-        part: str = "round_trip",
+        self, id: str | None = None, seconds: float = SECONDS, part: str = "round_trip"
     ) -> dict[str, Any]:
         """Run one part of a bench between this node and another."""
         members = [node.id for node in self._ring.nodes()]

@@ -109,9 +109,8 @@ class _Recorder(Middleware):
 
     def incoming(self, message: Message) -> Iterator[None]:
         is_shown = self._has_room("any")
-        arguments = (
-            _arguments(message) if is_shown else None
-        )  # a handler may change them
+        # A handler may change the arguments.
+        arguments = _arguments(message) if is_shown else None
         began = self._now()
 
         def note(error: BaseException | None) -> None:

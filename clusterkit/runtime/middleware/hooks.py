@@ -106,12 +106,6 @@ def log_failure(seldom: LogThrottle, message: Message, error: BaseException) -> 
     """Log an error of a middleware with its traceback, unless the same was just logged."""
     if (due := seldom.due(type(error).__name__)) is not None:
         fields = {"actor": message.actor, "error": describe(error), **due}
+        fields["handler"] = message.event
         raised = as_logged(error, message.type, message.event)
-        log(
-            logger,
-            logging.ERROR,
-            "middleware_failed",
-            raised,
-            **fields,
-            handler=message.event,
-        )
+        log(logger, logging.ERROR, "middleware_failed", raised, **fields)

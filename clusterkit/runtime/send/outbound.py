@@ -248,9 +248,8 @@ class Outbound:
             return
         runtime, context = self._runtime, envelope.context
         what = envelope.actor, envelope.event, envelope.args, envelope.kwargs or {}
-        message = Message(
-            KIND_NAMES[envelope.kind], *what, {}, runtime.name, envelope.node
-        )
+        kind = KIND_NAMES[envelope.kind]
+        message = Message(kind, *what, {}, runtime.name, envelope.node)
         around = runtime.middleware.around_sending(message)
         if context is None:
             around.__enter__()

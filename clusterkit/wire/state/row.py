@@ -287,14 +287,7 @@ class State:
         is_unsaved: Whether the next turn has to write `row`, even without a change.
     """
 
-    __slots__ = (
-        "_codec",
-        "_root",
-        "_unknown",
-        "is_unsaved",
-        "row",
-        "value",
-    )
+    __slots__ = ("_codec", "_root", "_unknown", "is_unsaved", "row", "value")
 
     def __init__(self, codec: StateCodec, value: Any, unknown: Unknown) -> None:
         self._codec = codec

@@ -168,9 +168,7 @@ def register(
 
 
 def _conversion(
-    cls: Any,
-    encode: Callable[[Any], Any] | None,
-    decode: Callable[[Any], Any] | None,
+    cls: Any, encode: Callable[[Any], Any] | None, decode: Callable[[Any], Any] | None
 ) -> Conversion:
     if not isinstance(cls, type):
         raise ConfigError(f"{cls!r} is not a dataclass or another class")

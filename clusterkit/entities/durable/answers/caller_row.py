@@ -144,9 +144,8 @@ class CallerRow:
         data = pack((self.low_water_mark, answers))
         expires = self.expires + -self.expires % EXPIRY_GRAIN
         written.append((f"c{caller.hex()}", expires, data))
-        return written, self.pages.remove_below(
-            self.low_water_mark
-        ) if self.pages else []
+        removed = self.pages.remove_below(self.low_water_mark) if self.pages else []
+        return written, removed
 
 
 def pack_rows(rows: dict[bytes, CallerRow]) -> bytes:
