@@ -41,7 +41,7 @@ async def when_connected(running: AbstractAsyncContextManager[F]) -> AsyncIterat
         yield facade
 
 
-def _made_with(
+def _with_signature_of(
     create: Callable[P, AbstractAsyncContextManager[AioNode]],
 ) -> Callable[Concatenate[Application, P], Application]:
     """Return a function that takes an application and the arguments of `create`."""
@@ -98,7 +98,7 @@ class _NodeMiddleware:
             async with self._node() as node:
                 self._lifespan_node = scope.setdefault("state", {})["node"] = node
                 await lifespan.run(self._application, scope)
-                # After a failure the node stays, so that requests get `NodeDown`.
+                # A failure skips this, so requests find the ended node and get `NodeDown`.
                 self._lifespan_node = None
         except Exception as error:
             await lifespan.report(error)
@@ -212,4 +212,4 @@ class _NodeTask:
             self._started.cancel()  # if this task was cancelled in the start
 
 
-with_node = _made_with(create_cluster)
+with_node = _with_signature_of(create_cluster)

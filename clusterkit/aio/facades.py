@@ -73,7 +73,7 @@ class AioMasters(MastersFacade[Bridge]):
     """The masters of the cluster; see `Masters`."""
 
 
-class AioJoining(Facade[Bridge, C]):
+class AioJoinMixin(Facade[Bridge, C]):
     """The method `join`, which the channels of a node and of a client share."""
 
     async def join(self, pattern: str, handler: Handler, *, kept: bool = False) -> None:
@@ -85,11 +85,11 @@ class AioJoining(Facade[Bridge, C]):
         await self._bridge.run_sync(self._target.join, pattern, wrapped, kept=kept)
 
 
-class AioChannels(AioJoining[Channels], ChannelsFacade[Bridge]):
+class AioChannels(AioJoinMixin[Channels], ChannelsFacade[Bridge]):
     """Publish and subscribe among the members; see `Channels`."""
 
 
-class AioClientChannels(AioJoining[ClientChannels], ClientChannelsFacade[Bridge]):
+class AioClientChannels(AioJoinMixin[ClientChannels], ClientChannelsFacade[Bridge]):
     """Publish and subscribe, for a client; see `ClientChannels`."""
 
 

@@ -65,7 +65,7 @@ class EntityHost:
         waiting: The entities that have no room to start.
         reminders: The reminders of its entities.
         durables: What its durable entities share; None without a durable kind.
-        store_watch: Gives up kinds while only this host cannot reach the store.
+        store_watch: Stops hosting kinds while only this host cannot reach the store.
         postponed: The entities that wait to repeat their last save.
         repairs: The entities that may not start, since an operator changes their rows.
             Each has an event that is set when the repair ends.
@@ -211,7 +211,7 @@ class EntityHost:
 
     def activate_later(self, name: str, peer: Peer, size: int) -> Activation | None:
         """Put an entity on the waiting list for a peer's cast; None if that is refused."""
-        return self.waiting.enlist(name, peer, size)
+        return self.waiting.add_for_peer(name, peer, size)
 
     def no_room(self, name: str) -> MailboxFull:
         """Return the error for a message to an entity that has no room to start."""
@@ -271,7 +271,7 @@ class EntityHost:
     def report_lost(
         self, kind: Kind, name: str, reason: str, error: BaseException | None = None
     ) -> None:
-        """Count, publish and log that a value is dropped, perhaps for an `error`."""
+        """Count, publish and log that an entity's unsaved state is dropped."""
         kind.lost += 1
         self.runtime.notify(EntityLost(kind.name, name.partition("/")[2], reason))
         if (due := self._throttle.due("lost", kind.name)) is not None:

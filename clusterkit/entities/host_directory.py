@@ -11,6 +11,9 @@ that belong to others. It announces that with the digest of its placement.
 A host that is *cut off* from the store stops announcing the kinds that need the store.
 Nodes of release 0.1.0 understand that, too. Meanwhile the host counts as a holder of every
 kind, because it may still have keys of the kinds that it has given up.
+
+Announcements lie in `node.state`, whose size is limited. With `use_reserve`, one still
+fits when the program has filled it.
 """
 
 from __future__ import annotations
@@ -50,7 +53,7 @@ SETTLED: Final = "_settled"
 LEAVING: Final = "_leaving"
 """Announces whether a host hands over its keys in order to leave the ring."""
 
-SAVES: Final = "_saves"
+HAS_STORE: Final = "_saves"
 """Announces that a host has a store."""
 
 CUT_OFF: Final = "_cut_off"
@@ -98,18 +101,18 @@ class HostDirectory:
         self.holders: dict[str, tuple[str, ...]] = {}
         self.changes = 0
         self._changed = trio.lowlevel.ParkingLot()
-        self._own_claim = liveness.own
+        self._own_liveness = liveness.own
         self._announcements = announcements
         self._liveness = liveness
         self._gossip = gossip
         self._runtime = runtime
         self._announced: dict[str, dict[str, Any]] = {
-            key: {} for key in (STATUS, LEAVING, SETTLED, SAVES, CUT_OFF)
+            key: {} for key in (STATUS, LEAVING, SETTLED, HAS_STORE, CUT_OFF)
         }
         self._former: dict[str, None] = {}
         self._versions: dict[str, list[int]] = {}
         self._gone_at: dict[str, dict[float, float]] = {}  # by kind and version
-        self._last_of: set[str] | None = None  # the kinds whose last host this is
+        self._sole_kinds: set[str] | None = None  # hosted nowhere else at shutdown
         self._digest = UNSETTLED
         self._recent_until = -inf
         self._unsettled: dict[tuple[str, bool], tuple[str, ...]] = {}
@@ -131,7 +134,7 @@ class HostDirectory:
     def announce_kinds(self, kinds: Iterable[str], *, has_store: bool) -> None:
         """Make this node a host."""
         if has_store:
-            self._announcements.announce(SAVES, has_store)
+            self._announcements.announce(HAS_STORE, has_store)
             self._announce_cut_off(is_cut_off=False)
         self.announce_leaving(leaving=False)
         self.announce_settled(settled=False)
@@ -182,7 +185,8 @@ class HostDirectory:
 
     def holders_with_store(self, kind: str) -> list[str]:
         """Return the holders of a kind that have a store."""
-        return [n for n in self._announced[SAVES] if kind in self.holders.get(n, ())]
+        with_store = self._announced[HAS_STORE]
+        return [n for n in with_store if kind in self.holders.get(n, ())]
 
     def can_take_over(self, node: str | None) -> bool:
         """Return whether a host can probe the store for another, and take over its saves."""
@@ -217,7 +221,7 @@ class HostDirectory:
 
     def is_last_host(self, kind: str) -> bool:
         """Return whether this node shuts down, and no other holds keys of a kind."""
-        return kind in (self._last_of or ())
+        return kind in (self._sole_kinds or ())
 
     async def changed(self) -> None:
         """Wait until `changes` grows."""
@@ -233,8 +237,8 @@ class HostDirectory:
         before = tuple(host.node.id for host in router.placement.hosts)
         is_new = router.place(placement)
         # A node that refutes its death sees the same hosts, but others had its keys.
-        if is_new or self._own_claim != self._liveness.own:
-            self._own_claim = self._liveness.own
+        if is_new or self._own_liveness != self._liveness.own:
+            self._own_liveness = self._liveness.own
             self.changes += 1
             self._changed.unpark_all()
         if is_new:
@@ -242,7 +246,7 @@ class HostDirectory:
             self._recent_until = self._runtime.now() + SETTLE_DELAY
             names = tuple(host.node.id for host in placement.hosts)
             # The last host stays until it ends.
-            if names != before or not self._last_of:
+            if names != before or not self._sole_kinds:
                 log(logger, logging.INFO, "hosts_changed", hosts=",".join(names))
             self._runtime.notify(HostsChanged(names))
 
@@ -261,19 +265,20 @@ class HostDirectory:
         Its own actors can then use these entities until they have stopped.
         """
         name = self._runtime.name
-        if self._last_of is None:
+        if self._sole_kinds is None:
             if self._announced[STATUS].get(name) != ENDING:
                 return
-            self._last_of = set(self.holders.get(name, ()) if self._gossip.name else ())
+            own = self.holders.get(name, ()) if self._gossip.name else ()
+            self._sole_kinds = set(own)
         for other, kinds in self.holders.items():
             if other != name:
-                self._last_of.difference_update(kinds)
-        if self._last_of:
+                self._sole_kinds.difference_update(kinds)
+        if self._sole_kinds:
             me = NodeInfo(name, *self._runtime.kernel.address)
-            yield Host(me, 1, 0, tuple(sorted(self._last_of)))
+            yield Host(me, 1, 0, tuple(sorted(self._sole_kinds)))
 
-    def _on_hosts(self, node: str, rest: str, kinds: Any) -> None:
-        if rest:
+    def _on_hosts(self, node: str, suffix: str, kinds: Any) -> None:
+        if suffix:
             return
         if type(kinds) is list and all(type(kind) is str for kind in kinds):
             self.holders[node] = tuple(sorted(set(kinds[:MAX_KINDS])))
@@ -284,8 +289,8 @@ class HostDirectory:
                 del self._former[next(iter(self._former))]
         self.refresh()
 
-    def _on_durable(self, node: str, rest: str, value: Any) -> None:
-        if rest:
+    def _on_durable(self, node: str, suffix: str, value: Any) -> None:
+        if suffix:
             return
         self._note_gone(node)
         hosts = dict(self._runtime.durable.hosts or {})
@@ -295,8 +300,8 @@ class HostDirectory:
             hosts.pop(node, None)
         self._runtime.durable.learn(hosts)
 
-    def _on_versions(self, node: str, rest: str, value: Any) -> None:
-        if rest:
+    def _on_versions(self, node: str, suffix: str, value: Any) -> None:
+        if suffix:
             return
         if node in self._versions:
             self._note_gone(node)
@@ -309,8 +314,8 @@ class HostDirectory:
         for kind, version in self._versions_at(node).items():
             self._gone_at.setdefault(kind, {})[version] = self._runtime.now()
 
-    def _on_announcement(self, key: str, node: str, rest: str, value: Any) -> None:
-        if rest:
+    def _on_announcement(self, key: str, node: str, suffix: str, value: Any) -> None:
+        if suffix:
             return
         if value is GONE:
             self._announced[key].pop(node, None)

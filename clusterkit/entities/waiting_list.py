@@ -3,6 +3,7 @@
 Their casts wait in their mailboxes. The list has a limit, as a mailbox does. A peer that
 adds an entity beyond the limit receives a Choke, the message that pauses a sender. The
 Choke applies to the whole kind, because the peer may send to any number of further keys.
+An `Excess` counts the casts that such a peer has still sent after its Choke.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ class WaitingList:
         """Return the entities and the bytes beyond the limit; negative below it."""
         return len(self) - LIMIT, self._bytes - self._host.runtime.config.mailbox_bytes
 
-    def enlist(self, name: str, peer: Peer, size: int) -> Activation | None:
+    def add_for_peer(self, name: str, peer: Peer, size: int) -> Activation | None:
         """Add an entity for a peer's cast of `size` bytes; None if that is refused."""
         runtime, kind = self._host.runtime, self._host.kinds[name.partition("/")[0]]
         beyond = self.beyond_limit()

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio  # noqa: TID251 - the server may run on it
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import anyio
 import trio
@@ -30,6 +30,8 @@ if TYPE_CHECKING:
 
     from clusterkit.bridge.thread import NodeThread
 
+    AsyncFunction: TypeAlias = Callable[[], Awaitable[Any]]
+
 NO_NODE: Final = (
     "web.app() finds no node in the state of this request: pass it one, wrap the "
     'application in aio.with_node, or let the lifespan yield {"node": node}'
@@ -43,18 +45,18 @@ class Relay:
     """An ASGI application that passes each request on to the pages of a node.
 
     Args:
-        front: A node or client of `aio` or `blocking`; None for that in each request.
+        facade: A node or client of `aio` or `blocking`; None for that in each request.
         build: Returns the pages of the node behind it. It runs in that node's loop.
     """
 
-    def __init__(self, front: Any, build: Callable[[Any], ASGIApp]) -> None:
-        self._front = front
+    def __init__(self, facade: Any, build: Callable[[Any], ASGIApp]) -> None:
+        self._facade = facade
         self._build = build
         self._built: tuple[object, ASGIApp] | None = None
         # The pages measure the node from their start on. But a node that starts at its
         # first use must not start here: the server may still fork.
-        if front is not None and not isinstance(front._bridge, LazyBridge):  # noqa: SLF001
-            thread = front._bridge.thread  # noqa: SLF001
+        if facade is not None and not isinstance(facade._bridge, LazyBridge):  # noqa: SLF001
+            thread = facade._bridge.thread  # noqa: SLF001
             _submit(thread, partial(self._pages_of, thread.node), lambda: None)
 
     def __repr__(self) -> str:
@@ -62,14 +64,14 @@ class Relay:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer a request; with 503 if the node's event loop does not run."""
-        front = self._front or scope.get("state", {}).get("node")
-        if front is None:
+        facade = self._facade or scope.get("state", {}).get("node")
+        if facade is None:
             raise ConfigError(NO_NODE)
-        if not isinstance(front, Facade):  # it runs on the server's own trio
-            await self._serve(front, scope, receive, send)
+        if not isinstance(facade, Facade):  # it runs on the server's own trio
+            await self._serve(facade, scope, receive, send)
             return
         try:
-            thread = await _thread_of(front._bridge)  # noqa: SLF001
+            thread = await _thread_of(facade._bridge)  # noqa: SLF001
         except (ClusterError, OSError):  # the start has logged it
             await unable("the node has not started")(scope, receive, send)
             return
@@ -129,7 +131,7 @@ class _Exchange:
 
     async def carry_out(self) -> None:
         """Run the pages until they have answered, and raise what they have raised."""
-        with collapsed_groups(), _posted(self._thread, self._run_pages, lambda: None):
+        with collapsed_groups(), _running(self._thread, self._run_pages, lambda: None):
             async with anyio.create_task_group() as tasks:
                 await self._pass_response(tasks)
                 tasks.cancel_scope.cancel()
@@ -181,15 +183,15 @@ class _Exchange:
         return await anext(self._from_pages, None)
 
 
-async def _run(thread: NodeThread, function: Callable[[], Awaitable[Any]]) -> Any:
+async def _run(thread: NodeThread, function: AsyncFunction) -> Any:
     """Run an async function in a node's loop, for a task of asyncio or of trio."""
     done, soon = anyio.Event(), _call_soon()
 
-    def tell() -> None:
+    def on_done() -> None:
         with suppress(RuntimeError):  # the server's loop has ended, and this task too
             soon(done.set)
 
-    with _posted(thread, function, tell) as request:
+    with _running(thread, function, on_done) as request:
         await done.wait()
     return request.outcome()
 
@@ -203,20 +205,20 @@ def _call_soon() -> Callable[[Callable[[], object]], object]:
 
 
 def _submit(
-    thread: NodeThread, function: Callable[[], Awaitable[Any]], tell: Callable[[], None]
+    thread: NodeThread, function: AsyncFunction, on_done: Callable[[], None]
 ) -> RunAsync:
     request = RunAsync(function)
-    request.on_done = tell
+    request.on_done = on_done
     thread.submit(request)
     return request
 
 
 @contextmanager
-def _posted(
-    thread: NodeThread, function: Callable[[], Awaitable[Any]], tell: Callable[[], None]
+def _running(
+    thread: NodeThread, function: AsyncFunction, on_done: Callable[[], None]
 ) -> Iterator[RunAsync]:
     """Run an async function in a node's loop, no longer than the block."""
-    request = _submit(thread, function, tell)
+    request = _submit(thread, function, on_done)
     try:
         yield request
     finally:

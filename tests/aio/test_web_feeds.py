@@ -326,7 +326,7 @@ async def test_a_quiet_stream_has_pings_and_loses_no_event_to_them(monkeypatch):
 @on_asyncio
 async def test_a_stalled_browser_is_dropped_and_slows_nobody(way, monkeypatch, caplog):
     caplog.set_level(logging.INFO)
-    monkeypatch.setattr(messages, "STALL", 0.01)
+    monkeypatch.setattr(messages, "WRITE_TIMEOUT", 0.01)
     monkeypatch.setattr(websocket, "LINGER", 0.01)
     async with boards() as (site, board):
         stalled, other = (getattr(site, way)(f"/a?who={who}") for who in "sb")

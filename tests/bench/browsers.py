@@ -73,7 +73,7 @@ def application():
                 async for update in updates:
                     yield {"id": update.id, "data": text_of(update)}
 
-        return EventSourceResponse(events(), send_timeout=messages.STALL)
+        return EventSourceResponse(events(), send_timeout=messages.WRITE_TIMEOUT)
 
     @app.get("/usage")
     async def usage():

@@ -39,7 +39,7 @@ IN_THE_LONG_RUN = [
     "feeds/test_feeds.py",
     "feeds/test_feeds_of_hosts.py",
     "tasks/test_tasks_of_entities.py",
-    "durable/tasks/test_marks.py",
+    "durable/tasks/test_task_records.py",
     "locks/test_locks.py",
     "sim/test_autosave.py",
     "sim/test_entities.py",

@@ -29,7 +29,9 @@ class _Lifespans(Protocol[C, N]):
     def __call__(self, *args: N.args, **options: N.kwargs) -> Lifespan: ...
 
 
-def _made_with(client: Callable[C, Any], node: Callable[N, Any]) -> _Lifespans[C, N]:
+def _with_signatures_of(
+    client: Callable[C, Any], node: Callable[N, Any]
+) -> _Lifespans[C, N]:
     """Return a function that takes the arguments of `client` or of `node`."""
 
     def lifespan(*args: Any, **options: Any) -> Lifespan:
@@ -70,4 +72,4 @@ def _made_with(client: Callable[C, Any], node: Callable[N, Any]) -> _Lifespans[C
     return lifespan
 
 
-lifespan = _made_with(create_client, create_cluster)
+lifespan = _with_signatures_of(create_client, create_cluster)

@@ -189,7 +189,7 @@ class _Writer:
         """Write a part of the body; raise `TimeoutError` if the browser stalls."""
         self._is_writing = True
         try:
-            async with asyncio.timeout(messages.STALL):
+            async with asyncio.timeout(messages.WRITE_TIMEOUT):
                 await self._send(_body(data, more=True))
         except TimeoutError:
             messages.log_stall(self._connection)

@@ -28,7 +28,7 @@ logger = logging.getLogger("clusterkit.bridge")
 
 T = TypeVar("T")
 
-STALL: Final = 30.0
+WRITE_TIMEOUT: Final = 30.0
 """Seconds for which a write may wait before its browser is dropped."""
 
 _BREAKS: Final = {c.encode(): b"\\u%04x" % ord(c) for c in "\x85\u2028\u2029"}

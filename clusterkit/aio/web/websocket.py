@@ -139,7 +139,7 @@ class _Sender:
         try:
             async for update in updates:
                 message = {"type": "websocket.send", "text": _text(update)}
-                if not await self._send(message, messages.STALL):
+                if not await self._send(message, messages.WRITE_TIMEOUT):
                     return TRY_AGAIN
                 await asyncio.sleep(0)  # yield, since reading and sending may not
         except EncodeError as error:

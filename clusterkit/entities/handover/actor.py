@@ -1,5 +1,6 @@
 """The actor `_entities`: answers the `take`, `seek` and `give` of other hosts.
 
+`take` and `seek` ask this host for keys, and `give` brings keys to it; see `protocol`.
 None of these handlers blocks. If one cannot do its work at once, it answers `wait`.
 """
 
@@ -52,19 +53,19 @@ class HandoverActor(GenServer):
     @call
     async def take(self, names: Any) -> list[Any]:
         """Move these entities to the caller; return forwarding addresses for absent ones."""
-        asker = self._sender_of(names)
+        asker = self._check_sender(names)
         return [self._take(name, asker, may_hold=False) for name in names]
 
     @call
     async def seek(self, names: Any) -> list[Any]:
         """As `take`, but answer `held` for entities that stay while their tasks run."""
-        asker = self._sender_of(names)
+        asker = self._check_sender(names)
         return [self._take(name, asker, may_hold=True) for name in names]
 
     @call
     async def give(self, items: Any, number: Any) -> list[str]:
         """Accept the keys that this node owns or holds; answer `ok` or `wait` for each."""
-        giver = self._sender_of(items)
+        giver = self._check_sender(items)
         transfers = map(read_transfer, items)
         answers = [OK if t is not None and self._accept(t) else WAIT for t in transfers]
         self._receipts.pop(giver, None)
@@ -82,7 +83,7 @@ class HandoverActor(GenServer):
     @call(concurrent=True)
     async def reaches(self, store_id: Any) -> bool:
         """Return whether the store with this id answers this host now."""
-        self._sender_of([])
+        self._check_sender([])
         store = self._host.store
         if not store.is_configured or store.database().id != store_id:
             return False
@@ -92,12 +93,12 @@ class HandoverActor(GenServer):
     async def wake(self, names: Any) -> None:
         """Let durable entities read their posts. This node's commands call it, too."""
         if self.caller.node != self.node.name:
-            self._sender_of(names)
+            self._check_sender(names)
         for name in names:
             if type(name) is str and self._host.durables is not None:
                 self._host.durables.posts.wake_here(name)
 
-    def _sender_of(self, batch: Any) -> str:
+    def _check_sender(self, batch: Any) -> str:
         """Return the node that has sent a batch. It need not be known as a member yet.
 
         Raises:
@@ -135,7 +136,7 @@ class HandoverActor(GenServer):
     def _accept(self, transfer: Transfer) -> bool:
         host, name = self._host, transfer.name
         kind = host.kind_of(name)
-        if kind is None or host.has_ended or not self._receives(kind, name):
+        if kind is None or host.has_ended or not self._owns_or_holds(kind, name):
             return False
         activation = kind.activations.get(name)
         has_value = bool(transfer.values or transfer.last_save)
@@ -164,7 +165,7 @@ class HandoverActor(GenServer):
             self._deliver(activation, data)
         return True
 
-    def _receives(self, kind: Kind, name: str) -> bool:
+    def _owns_or_holds(self, kind: Kind, name: str) -> bool:
         """Return whether the messages for a key belong here: it is owned or held."""
         host = self._host
         is_owner = host.runtime.router.owner(name) == self.node.name

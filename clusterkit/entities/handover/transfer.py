@@ -33,7 +33,7 @@ async def hand_over(activation: Activation, node: str) -> bool:
     """
     save, has_value = activation.last_save, _has_value(activation)
     if not has_value:
-        _release(activation)
+        _release_key(activation)
     size = sum(map(len, activation.values)) + len((save and save.data) or b"")
     items, casts = _take_casts(activation, activation.host.batches.room(node) - size)
     if not (has_value or casts):
@@ -55,7 +55,7 @@ async def hand_over(activation: Activation, node: str) -> bool:
             activation.host.last_misrouted_at = activation.runtime.now()
         activation.host.forwarding.add(activation.name, node)
         activation.values, activation.last_save = (), None
-        _release(activation)
+        _release_key(activation)
         _redirect_first_calls(activation, node)
         activation.release_senders()
     else:
@@ -79,7 +79,7 @@ def _has_value(activation: Activation) -> bool:
     return bool(activation.values) or activation.last_save is not None
 
 
-def _release(activation: Activation) -> None:
+def _release_key(activation: Activation) -> None:
     activation.kind.moved += activation.has_key
     activation.has_key = False
 

@@ -1,7 +1,8 @@
 """The statements for the table `ck_reminder`. Each takes many rows.
 
 All use an index. SQLite gets and returns the rows as one JSON value;
-`store.compare_and_set` says why.
+`store.compare_and_set` says why. `rows` explains main, extra and orphaned rows, and
+the column `stamp`.
 """
 
 # ruff: noqa: S608 - statements are put together from constants
@@ -26,7 +27,7 @@ if TYPE_CHECKING:
 
 Change: TypeAlias = "Callable[[Schedule | None, int], Schedule | None]"
 
-_TEXTS: Final = ("kind", "key", "name")
+_KEY_COLUMNS: Final = ("kind", "key", "name")
 _COLUMNS: Final = ", ".join(Row._fields)
 _SELECT: Final = f"select {_COLUMNS} from ck_reminder"
 
@@ -90,7 +91,7 @@ def next_claims(
 ) -> list[tuple[int | None, int]]:
     """Return for each kind when a reminder can be claimed, or None; and the time."""
     wanted = [(kind + part,) for kind in kinds for part in ("", CRON)]
-    given, values = _given(transaction, ("kind",), wanted)
+    given, values = _as_query(transaction, ("kind",), wanted)
     [(now, text)] = transaction.execute(
         f"with wanted (kind) as ({given}) select {{wall}}, "
         f"{_AS_OBJECT[transaction.dialect.engine].format(_FIRST_RETRY)} from wanted",
@@ -150,7 +151,9 @@ def of_ids(
 def ahead(
     kind: str, after: Id, latest: int, most: int, transaction: Transaction
 ) -> tuple[list[Id], Id | None]:
-    """Search `most` rows of one of the `row_kinds`, from after a key and a name.
+    """Find reminders that were written while the store's clock was ahead.
+
+    It searches `most` rows of one of the `row_kinds`, from after a key and a name.
 
     Returns:
         The reminders that were written at a time after `latest`, and the last row's key
@@ -200,7 +203,8 @@ def _is_sqlite(transaction: Transaction) -> bool:
 def _lock(transaction: Transaction, kind: str, ids: Sequence[Id]) -> None:
     """Lock the main rows. A read that waited for them would have old extra rows."""
     if not _is_sqlite(transaction):
-        given, values = _given(transaction, _TEXTS, [(kind, *id_) for id_ in ids])
+        keys = [(kind, *id_) for id_ in ids]
+        given, values = _as_query(transaction, _KEY_COLUMNS, keys)
         transaction.execute(
             f"select 1 from ck_reminder where (kind, key, name) in ({given}) "
             "order by key, name for update",  # in one order, against deadlocks
@@ -213,7 +217,7 @@ def _read(
 ) -> dict[Id, list[Row]]:
     found: dict[Id, list[Row]] = {id_: [] for id_ in ids}
     if ids:
-        given, values = _given(transaction, ("key", "name"), ids)
+        given, values = _as_query(transaction, ("key", "name"), ids)
         # One statement, so that the rows of a reminder are of one moment.
         parts = map(_LOOK_UP[transaction.dialect.engine].format, _MATCHES)
         query = f"with wanted (key, name) as ({given}) {' union all '.join(parts)}"
@@ -234,7 +238,7 @@ def _select(transaction: Transaction, query: str, **values: Any) -> list[Row]:
 
 def _write(transaction: Transaction, rows: Sequence[Row]) -> None:
     if rows:
-        given, values = _given(transaction, Row._fields, rows)
+        given, values = _as_query(transaction, Row._fields, rows)
         transaction.execute(
             # Without a `where`, SQLite takes `on` for a part of a join.
             f"insert into ck_reminder ({_COLUMNS}) {given} where true "
@@ -248,14 +252,14 @@ def _delete(transaction: Transaction, rows: Sequence[Row]) -> None:
     if rows:
         # Compare the stamp: an orphaned row has no main row to lock, and may be reused.
         wanted = [(*row[:3], row.stamp) for row in rows]
-        given, values = _given(transaction, (*_TEXTS, "stamp"), wanted)
+        given, values = _as_query(transaction, (*_KEY_COLUMNS, "stamp"), wanted)
         transaction.execute(
             f"delete from ck_reminder where (kind, key, name, stamp) in ({given})",
             **values,
         )
 
 
-def _given(
+def _as_query(
     transaction: Transaction, columns: Sequence[str], rows: Sequence[tuple[Any, ...]]
 ) -> tuple[str, dict[str, Any]]:
     """Return a query that yields the rows, and its parameters."""
@@ -272,4 +276,4 @@ def _given(
 
 
 def _type(column: str) -> str:
-    return "text" if column in _TEXTS else "bigint"
+    return "text" if column in _KEY_COLUMNS else "bigint"

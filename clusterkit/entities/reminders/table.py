@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 PollQueue: TypeAlias = "BatchQueue[str, tuple[int | None, int]]"
 
-FRESH: Final = 2.0
+MAX_CLOCK_AGE: Final = 2.0
 """Seconds for which a reading of the store's clock is used. Each poll makes a new one."""
 
 
@@ -32,7 +32,7 @@ class ReminderTable:
 
     Args:
         polls: The host's queue for `sql.next_claims`.
-        expect: Called after changes, with the seconds until the first of these
+        on_change: Called after changes, with the seconds until the first of these
             reminders can be claimed.
 
     Attributes:
@@ -45,13 +45,13 @@ class ReminderTable:
         database: Database,
         kind: str,
         polls: PollQueue,
-        expect: Callable[[float], None],
+        on_change: Callable[[float], None],
     ) -> None:
         self.clock = StoreClock()
         self.clock_watch = ClockWatch(database, kind, self.change_all)
         self._database = database
         self._kind = kind
-        self._expect = expect
+        self._on_change = on_change
         self._changes = BatchQueue(database, self.change_all)
         self._reads = BatchQueue(database, self._read_all)
         self._polls = polls
@@ -77,11 +77,11 @@ class ReminderTable:
     def note(self, changed: list[Schedule], now: int) -> None:
         """Tell the scheduler of schedules that the store has at its time `now`."""
         self.clock_watch.see(now, changed)
-        self._expect(min((each.retry - now for each in changed), default=inf) / SECOND)
+        self._on_change(min((s.retry - now for s in changed), default=inf) / SECOND)
 
     async def now(self) -> int:
         """Return the store's time, or one that is a little later; mostly without a read."""
-        if trio.current_time() > self.clock.read_at + FRESH:
+        if trio.current_time() > self.clock.read_at + MAX_CLOCK_AGE:
             await self._reads.submit(None)
         return self.estimate()
 

@@ -29,7 +29,7 @@ INTERVAL: Final = 3.0
 """Seconds between two sweeps. A crash loses the changes of about this time, and each
 busy entity costs one save for each sweep."""
 
-# Special values of `StoredValue.seen`.
+# Special values of `StoredValue.seen`, the count of messages at the last dump.
 _UNSEEN: Final = -1  # the next sweep has to dump the value in any case
 _QUEUED: Final = -2  # a dump waits in the entity's mailbox
 
@@ -71,7 +71,8 @@ class Autosave:
         if not activation.awaits_message:
             stored.seen = _QUEUED
             save = partial(self._save_changes, activation, stored)
-            activation.mailbox.put_first([BETWEEN, save])  # however long the queue is
+            # It runs between this handler and the next, however long the queue is.
+            activation.mailbox.put_first([BETWEEN, save])
         elif stored.seen != activation.handled:
             self._save_changes(activation, stored)
             return True

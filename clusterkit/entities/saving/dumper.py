@@ -31,7 +31,8 @@ class Dumper:
     """Dumps the values of the entities of one kind.
 
     Attributes:
-        is_checked: Whether `try_dump` has seen a value, or has reported an error.
+        is_checked: Whether `dump` has been tested for this kind: `try_dump` has seen a
+            value, or has reported an error.
     """
 
     def __init__(self) -> None:

@@ -8,7 +8,7 @@ import trio
 from clusterkit import DurableEntity, TaskGaveUp, call, task
 from clusterkit.errors import RemoteFault
 from clusterkit.testing import simulated
-from tests.durable.tasks.test_marks import LONG, STORE, World
+from tests.durable.tasks.test_task_records import LONG, STORE, World
 from tests.waiting import until
 
 once = simulated(seeds=[0])
@@ -174,7 +174,7 @@ async def test_a_task_that_crashes_does_not_wait_for_the_others(sim, culprit):
     world = await World(sim, hook=["crash"] * (culprit == "hook")).start()
     steps = [("turn", "crash")] * (culprit == "turn")
     await world.do(("start as", "other", LONG), ("start", "n", *steps))
-    await until(lambda: len(world.marks()) == 1, 10)
+    await until(lambda: len(world.records()) == 1, 10)
     assert sorted(world.begun) == [(1, "n"), (1, "other"), (2, "n"), (3, "n")]
     assert isinstance(world.hooks[-1].error, TaskGaveUp)
     assert await world.do() == ["other"]
@@ -187,7 +187,7 @@ async def test_a_single_attempt_is_used_up_only_if_it_has_begun(sim, has_begun):
     world.store.latency(0.1)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(world.do, ("start", "n", 5))
-        await until(world.marks)
+        await until(world.records)
         await trio.sleep(has_begun)
         nursery.cancel_scope.cancel()
         assert bool(world.begun) == has_begun
@@ -231,7 +231,7 @@ async def test_a_task_that_waits_for_an_earlier_hook_loses_no_attempt(sim):
     world = await World(sim, hook=[1], attempts=1).start()
     await world.do(("start", "old"), "cancel", ("start", "new"))
     await world.kill_and_restart()
-    assert world.marks()[1] == ("running", 0, 0, 0)
+    assert world.records()[1] == ("running", 0, 0, 0)
     await world.settled()
     assert world.begun == [(1, "new")]
 

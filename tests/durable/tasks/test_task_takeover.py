@@ -5,7 +5,7 @@ import trio
 
 from clusterkit import DurableEntity, call, task
 from clusterkit.testing import simulated
-from tests.durable.tasks.test_marks import STORE
+from tests.durable.tasks.test_task_records import STORE
 from tests.waiting import until
 
 once = simulated(seeds=[0])

@@ -102,8 +102,8 @@ class Inbox:
         if not self._posts:
             return
         post = self._posts.popleft()
-        uncounted = self._poller.uncounted(activation.name, post)
-        delivery = PostDelivery(activation, uncounted, self._clock.now)
+        restored = self._poller.with_prior_tries(activation.name, post)
+        delivery = PostDelivery(activation, restored, self._clock.now)
         turn = await delivery.run(
             counts_first=self.is_suspect(post), with_count=self._flag_as_begun
         )

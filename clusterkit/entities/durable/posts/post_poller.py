@@ -9,7 +9,8 @@ of a slow scan that counts all posts for the metrics. If more posts may be due t
 poll can read, a faster scan runs beside the polls.
 
 The poller also batches the reads of the inboxes, limits the backlog of each receiver,
-and remembers the tries that must not count against their posts.
+and keeps a post from using up a try through no fault of its own: when its commit meets a
+conflict or an outage, or when the host shuts down.
 """
 
 from __future__ import annotations
@@ -114,28 +115,28 @@ class PostPoller:
 
     async def _serve_reads(self) -> None:
         """Read posts in batches: the inboxes that ask during one query share the next."""
-        most, size = MAX_READERS, READ_BYTES
+        limit, size = MAX_READERS, READ_BYTES
         while True:
             if not self._readers:
                 await self._has_readers.park()
-            batch = self._readers[:most]
-            del self._readers[:most]
+            batch = self._readers[:limit]
+            del self._readers[:limit]
             query = partial(reads.pages, [inbox.begin_read() for inbox in batch], size)
             try:
                 pages, _ = await self._database.request(query, "read")
             except StoreError as error:
-                self._report_unread(error)
-                most, size = max(1, len(batch) // 4), max(1024, size // 4)
+                self._report_read_failure(error)
+                limit, size = max(1, len(batch) // 4), max(1024, size // 4)
                 for inbox in batch:
                     inbox.end()
             else:
                 self._readers[:0] = left_out = batch[len(pages) :]
-                most = min(2 * (len(pages) if left_out else most), MAX_READERS)
+                limit = min(2 * (len(pages) if left_out else limit), MAX_READERS)
                 size = min(2 * size, READ_BYTES)
                 for inbox, page in zip(batch, pages, strict=False):
                     inbox.take(page)
 
-    def _report_unread(self, error: StoreError) -> None:
+    def _report_read_failure(self, error: StoreError) -> None:
         self.report("posts_not_read", logging.WARNING, "", error=describe(error))
 
     def expect_room(self, name: str, event: str) -> None:
@@ -168,8 +169,8 @@ class PostPoller:
 
     def report(self, event: str, level: int, kind: str, **fields: object) -> None:
         """Log an event, unless the same was just logged for this kind."""
-        if (more := self._throttle.due(event, kind)) is not None:
-            log(logger, level, event, **fields, **more)
+        if (repeats := self._throttle.due(event, kind)) is not None:
+            log(logger, level, event, **fields, **repeats)
 
     # Tries that do not count against their post.
 
@@ -183,14 +184,17 @@ class PostPoller:
         self.contention.win(name)
         self._prior_tries.get(name, {}).pop(post.id, None)
 
-    def uncounted(self, name: str, post: Post) -> Post:
+    def with_prior_tries(self, name: str, post: Post) -> Post:
         """Return a post with the tries that it had before its commit failed here."""
         tries = self._prior_tries.get(name, {}).get(post.id)
         return post if tries is None else post._replace(tries=min(tries, post.tries))
 
     @contextmanager
     def releasable(self, delivery: PostDelivery) -> Iterator[None]:
-        """Let a shutdown release a try that was counted first, while the block runs."""
+        """Let a shutdown release a try while the block runs.
+
+        The try was committed as failed before it began. To release it takes that back.
+        """
         if self._runtime.ending is not None:
             delivery.release_try()
         self._running_tries[delivery] = None
@@ -278,7 +282,7 @@ class PostPoller:
             try:
                 await self.poll()
             except StoreError as error:
-                self._report_unread(error)
+                self._report_read_failure(error)
             with self._sleep:
                 await trio.sleep_forever()
 
@@ -311,7 +315,7 @@ class PostPoller:
                 while self._starter.queued > scan.PAGE_SIZE:  # noqa: ASYNC110
                     await trio.sleep(SCAN_PAUSE)
         except StoreError as error:
-            self._report_unread(error)
+            self._report_read_failure(error)
         self._is_scanning = False
 
     def _wake_owned(self, names: Iterable[str]) -> None:

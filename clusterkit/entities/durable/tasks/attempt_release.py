@@ -49,7 +49,7 @@ returning kind, key, id""",
 
 
 async def release_attempts(host: EntityHost) -> None:
-    """Record that the running attempts end with a shutdown, and not with a death."""
+    """Record that the running attempts end with a shutdown, and not with a crash."""
     running = [
         (
             (tasks.activation.kind.name, tasks.activation.key, record.id),

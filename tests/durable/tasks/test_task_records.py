@@ -125,7 +125,7 @@ class World:
         await self.sim.crash("a")
         self.node = await self.sim.restart("a")
 
-    def marks(self, columns="state, attempt, unfinished, crashes"):
+    def records(self, columns="state, attempt, unfinished, crashes"):
         return self.store.execute(f"select {columns} from ck_task order by key, id")
 
     def lines(self):
@@ -139,17 +139,17 @@ class World:
         return sum(kind.active for kind in self.node.statistics().entities)
 
     async def settled(self):
-        await until(lambda: not self.marks())
+        await until(lambda: not self.records())
 
 
 @once
-async def test_a_task_begins_after_the_commit_and_its_hook_removes_the_mark(sim):
+async def test_a_task_begins_after_the_commit_and_its_hook_removes_the_record(sim):
     world = await World(sim).start()
     world.store.latency(0.2)
     assert await world.do(("add", "x"), ("start", "n", "look", 5), 1) == [""]
     await until(lambda: world.seen)
     assert world.seen == [(True, ["x"])]
-    assert world.marks() == [("running", 1, 1, 0)]
+    assert world.records() == [("running", 1, 1, 0)]
     await trio.sleep(4)
     assert world.active() == 1  # beyond `idle`
     await world.settled()
@@ -167,7 +167,7 @@ async def test_an_undone_turn_starts_nothing(sim, end):
         await world.do(("start", "n"), "light", "look", end)
     assert await world.do() == []
     await trio.sleep(2)
-    assert (world.begun, world.marks(), world.seen) == ([], [], [(True, [])])
+    assert (world.begun, world.records(), world.seen) == ([], [], [(True, [])])
 
 
 @once
@@ -277,7 +277,7 @@ async def test_the_arguments_of_a_task_are_not_the_state(sim):
     world.node._runtime.copies = False  # as outside of a simulation
     await world.do(("add", "x"), "light")
     await world.do(("add", "y"))
-    assert world.marks() == []
+    assert world.records() == []
     await until(lambda: world.hooks)
     assert world.seen == [["x"]]
 
@@ -302,7 +302,7 @@ async def test_turns_that_share_a_commit_leave_the_last_word(sim):
         ["cancel"],
     )
     await in_order(*(world.do(*steps) for steps in turns))
-    assert world.marks("task_key, state") == [("a", "running"), ("", "cancelled")]
+    assert world.records("task_key, state") == [("a", "running"), ("", "cancelled")]
 
 
 # Hosts that end.
@@ -379,7 +379,7 @@ async def test_two_sides_of_a_partition_do_not_use_up_each_others_attempts(sim):
     await trio.sleep(40)
     assert len(world.begun) == 3
     sim.network.heal()
-    await until(lambda: not world.marks(), 120)
+    await until(lambda: not world.records(), 120)
     assert world.lines() == ["done n"]
 
 
@@ -447,7 +447,7 @@ async def test_a_deletion_ends_tasks_without_their_hooks(sim, by):
         assert await world.node.store.delete("job", "k")
     await until(lambda: len(world.cut) == 2)
     await until(lambda: not world.active())
-    assert (world.marks(), world.lines(), world.hooks) == ([], None, [])
+    assert (world.records(), world.lines(), world.hooks) == ([], None, [])
 
 
 @once
@@ -460,7 +460,7 @@ async def test_a_start_after_a_deletion_counts(sim):
 
 
 @once
-async def test_a_running_entity_finds_the_mark_of_another_writer(sim):
+async def test_a_running_entity_finds_the_record_of_another_writer(sim):
     world = await World(sim).start()
     await world.do(("start as", "a", LONG))
     world.store.execute(
@@ -474,7 +474,7 @@ async def test_a_running_entity_finds_the_mark_of_another_writer(sim):
 
 
 @once
-async def test_a_mark_waits_for_a_class_that_has_its_task(sim, caplog):
+async def test_a_record_waits_for_a_class_that_has_its_task(sim, caplog):
     world = await World(sim).start()
     await world.do(("start", "n", 1))
     await sim.crash("a")
@@ -482,14 +482,14 @@ async def test_a_mark_waits_for_a_class_that_has_its_task(sim, caplog):
     world.node = await sim.restart("a")
     await trio.sleep(1)
     assert not world.active()
-    assert (await world.do(), len(world.marks())) == ([], 1)
+    assert (await world.do(), len(world.records())) == ([], 1)
     assert "task_unknown entity=job/k task=newer" in caplog.text
     await world.do("delete")
-    assert world.marks() == []
+    assert world.records() == []
 
 
 @once
-async def test_marks_cost_one_page_at_a_time_until_the_hosts_change(sim, monkeypatch):
+async def test_records_cost_one_page_at_a_time_until_the_hosts_change(sim, monkeypatch):
     reads, page = [], task_recovery._page
     monkeypatch.setattr(task_recovery, "PAGE", 2)
     monkeypatch.setattr(task_recovery, "_page", lambda *a: reads.append(a) or page(*a))
@@ -514,7 +514,7 @@ async def test_a_shutdown_without_time_for_an_entity_uses_up_no_attempt(sim):
     await world.node.entity(world.Job, "k").post(world.Job.do, "look", LONG)
     await until(lambda: world.seen)
     await sim.stop("a")
-    assert world.marks() == [("running", 1, 0, 0)]
+    assert world.records() == [("running", 1, 0, 0)]
 
 
 @once

@@ -1,6 +1,6 @@
 """Durable tasks on both engines, and in the store that their first release left.
 
-`python -m tests.durable.tasks.test_marks_in_stores FOLDER` writes such files for a new format.
+`python -m tests.durable.tasks.test_task_records_in_stores FOLDER` writes such files for a new format.
 """
 
 import shutil
@@ -67,7 +67,7 @@ class SlowOven(Oven, kind="oven"):
         await trio.sleep_forever()
 
 
-async def marks(node):
+async def records(node):
     query = "select key, task_key, state, unfinished from ck_task order by key, id"
     return await node.store.database().read(query)
 
@@ -76,7 +76,7 @@ async def finished(url):
     """Return what the tasks in a store report, once they have ended without a caller."""
     async with node_with(url, entities=[Oven]) as node:
         with trio.fail_after(60):
-            while await marks(node):
+            while await records(node):
                 await trio.sleep(0.02)
         return await node.entity(Oven, KEY).call(Oven.show)
 
@@ -87,11 +87,14 @@ async def test_tasks_outlast_a_shutdown_but_not_the_deletion_of_their_key(store_
             await node.entity(Oven, key).call(Oven.order, "", KEY)
         await node.store.delete("oven", "gone")
     async with node_with(store_url) as node:
-        assert await marks(node) == [(KEY, "", "running", 0), (KEY, KEY, "running", 0)]
+        assert await records(node) == [
+            (KEY, "", "running", 0),
+            (KEY, KEY, "running", 0),
+        ]
     assert await finished(store_url) == [f"{k} 2 done (True, 2)" for k in ("", KEY)]
 
 
-async def test_a_refund_counts_once_and_spares_the_attempts_of_other_hosts(store_url):
+async def test_a_release_counts_once_and_spares_the_attempts_of_other_hosts(store_url):
     taken = "update ck_task set attempt = 2 where task_key = 'taken'"
     async with node_with(store_url, entities=[SlowOven]) as node:
         await node.entity(Oven, KEY).call(Oven.order, KEY, "taken")
@@ -99,26 +102,26 @@ async def test_a_refund_counts_once_and_spares_the_attempts_of_other_hosts(store
         await together(
             *(node._features.entities.drain.release_attempts() for _ in "12")
         )
-        found = await marks(node)
+        found = await records(node)
         assert found == [(KEY, KEY, "running", 0), (KEY, "taken", "running", 1)]
 
 
 @pytest.mark.long
-async def test_a_commit_finds_the_marks_that_a_refund_changes_meanwhile(postgres):
-    url = f"{postgres.url()}&schema=refunded"
-    postgres.execute("drop schema if exists refunded cascade")
+async def test_a_commit_finds_the_records_that_a_release_changes_meanwhile(postgres):
+    url = f"{postgres.url()}&schema=released"
+    postgres.execute("drop schema if exists released cascade")
     is_blocked = "select from pg_stat_activity where wait_event_type = 'Lock'"
 
-    async def during_refund(node, handler, *args):
+    async def during_release(node, handler, *args):
         with (
-            psycopg.connect(postgres.url()) as refund,
+            psycopg.connect(postgres.url()) as release,
             psycopg.connect(postgres.url(), autocommit=True) as watch,
         ):
-            refund.execute("update refunded.ck_task set unfinished = 0")
+            release.execute("update released.ck_task set unfinished = 0")
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(node.entity(Oven, KEY).call, handler, *args)
                 await until(lambda: watch.execute(is_blocked).rowcount)
-                refund.commit()
+                release.commit()
 
     hook_may_end = trio.Event()
 
@@ -132,15 +135,15 @@ async def test_a_commit_finds_the_marks_that_a_refund_changes_meanwhile(postgres
 
     async with node_with(url, entities=[Emptied]) as node:
         await node.entity(Oven, KEY).call(Oven.order, "a")
-        await during_refund(node, Emptied.empty)
-        assert await marks(node) == []
+        await during_release(node, Emptied.empty)
+        assert await records(node) == []
         await node.entity(Oven, KEY).call(Oven.order, "b")
-        await during_refund(node, Oven.cancel, "b")
-        assert await marks(node) == [(KEY, "b", "cancelled", 1)]
+        await during_release(node, Oven.cancel, "b")
+        assert await records(node) == [(KEY, "b", "cancelled", 1)]
         hook_may_end.set()
 
 
-async def test_a_mark_keeps_its_arguments_and_counts_its_deaths(store_url):
+async def test_a_record_keeps_its_arguments_and_counts_its_deaths(store_url):
     died = "update ck_task set unfinished = unfinished + 1"
     async with node_with(store_url, entities=[SlowOven]) as node:
         await node.entity(Oven, KEY).call(Oven.order, KEY)
