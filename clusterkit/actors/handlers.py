@@ -209,16 +209,6 @@ def is_durable_class(cls: type) -> bool:
     return hasattr(cls, "_clusterkit_version")
 
 
-def require_durable(cls: type, name: str) -> None:
-    """Raise a `ConfigError` if a class with a read-only handler or feed is not durable."""
-    if not is_durable_class(cls):
-        raise ConfigError(
-            f"{cls.__qualname__}.{name} cannot be read-only, since only a DurableEntity "
-            "encodes its state after each call; remove read_only=True. A base class of "
-            "durable entities can subclass DurableEntity[S]"
-        )
-
-
 class DecoratedMethod:
     """A decorated method: the handler on the class, the bound method on an instance.
 

@@ -20,12 +20,13 @@ from clusterkit.actors.handlers import (
     DecoratedMethod,
     Handler,
     event_name,
+    is_durable_class,
     own_handlers,
-    require_durable,
 )
 from clusterkit.actors.metadata import metadata_of
 from clusterkit.actors.runner import ON_TRIO, Runner
 from clusterkit.actors.tasks import TaskSpec, current_run, specs_of
+from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
 from clusterkit.wire import messages as m
 
@@ -155,6 +156,16 @@ class NoProcess:
         )
 
 
+def _require_durable(cls: type, name: str) -> None:
+    """Raise a `ConfigError` if a class with a read-only handler or feed is not durable."""
+    if not is_durable_class(cls):
+        raise ConfigError(
+            f"{cls.__qualname__}.{name} cannot be read-only, since only a DurableEntity "
+            "encodes its state after each call; remove read_only=True. A base class of "
+            "durable entities can subclass DurableEntity[S]"
+        )
+
+
 def _is_constructing(cls: type) -> bool:
     """Return whether the caller runs in the constructor of the class."""
     found = (vars(base).get("__init__") for base in cls.__mro__)
@@ -250,7 +261,7 @@ class GenServer:
                     del table[name]  # overridden by something that is not a handler
                 declared = member.handler if name in table else member
                 if isinstance(declared, Handler | Feed) and declared.is_read_only:
-                    require_durable(cls, name)
+                    _require_durable(cls, name)
         cls._clusterkit_handlers = table
         cls._clusterkit_tasks = specs_of(cls)
         cls._clusterkit_process = typed("Process", NoProcess(cls))

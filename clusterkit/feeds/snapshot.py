@@ -8,7 +8,7 @@ has confirmed the state that it shows.
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any, cast as typed
+from typing import TYPE_CHECKING, Any
 
 from clusterkit.actors.feeds import feeds_of
 from clusterkit.actors.runner import call_method
@@ -19,7 +19,6 @@ from clusterkit.runtime.faults import is_an_answer, text_of
 
 if TYPE_CHECKING:
     from clusterkit.actors.feeds import Feed
-    from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.feeds.topic import EpochBuffer, Topic
     from clusterkit.feeds.watch_cursor import WatchCursor
     from clusterkit.runtime.process.process import Process
@@ -57,9 +56,8 @@ def _encoded(process: Process, topic: Topic) -> bytes | BaseException:
     try:
         feed = feed_of(type(server), topic.name)
         read = partial(call_method, server, feed.function, server)
-        if feed.is_read_only:
-            read = partial(typed("DurableActivation", process).call_read_only, read)
-        return process.runtime.encode_value(read())
+        value = process.call_read_only(read) if feed.is_read_only else read()
+        return process.runtime.encode_value(value)
     except BaseException as error:  # a read must not end the actor and its tasks
         if not is_crash(error):
             raise

@@ -255,6 +255,10 @@ class Loop:
         confirmed()
         return value
 
+    def call_read_only(self, read: Callable[[], T]) -> T:
+        """Call a function that promises to change nothing, inside `read_in_turn`."""
+        return read()
+
     def pause(self) -> None:
         """Stop handling messages, but keep those that arrive."""
         self.runtime.thread.require()
