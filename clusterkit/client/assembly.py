@@ -98,7 +98,7 @@ async def running_client(
     runtime.absent = view.absent
     event_bus.runtime = runtime
     contact = runtime.contact = Contact(given, runtime, view)
-    client = ClusterClient(
+    client = runtime.node = ClusterClient(
         kernel,
         runtime,
         contact,

@@ -27,6 +27,8 @@ class Operation(NamedTuple):
             members.
         changes: Whether it changes something. It is then not repeated if its outcome is
             unknown.
+        needs_owner: Whether a request for an entity goes to the host where it runs, or else
+            to its owner. Otherwise any host of the kind takes it.
         feature: What an error calls the operation if a node's release lacks it. It is
             empty if only clusterkit 0.1.0 does.
     """
@@ -35,6 +37,7 @@ class Operation(NamedTuple):
     scope: Literal["entity", "kind", "actor"]
     is_for_clients: bool = False
     changes: bool = False
+    needs_owner: bool = True
     feature: str = ""
 
     def function(self) -> Callable[..., Awaitable[Any]]:

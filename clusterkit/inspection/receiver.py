@@ -151,7 +151,7 @@ class Receiver:
     ) -> Any:
         _check_name(request, operation)
         if "/" in request.name:
-            await _require_destination(request, self._members)
+            await _require_destination(request, operation, self._members)
         with request.around():
             function = operation.function()
             try:
@@ -180,7 +180,7 @@ def _runs_here(host: EntityHost | None, name: str) -> bool:
 
 
 async def _require_destination(
-    request: InspectionRequest, members: Callable[[], list[str]]
+    request: InspectionRequest, operation: Operation, members: Callable[[], list[str]]
 ) -> None:
     """Raise unless this node is the right one for a request about an entity or a kind.
 
@@ -199,7 +199,7 @@ async def _require_destination(
         if owner is not None:
             raise Moved(owner)
         await _require_no_host(runtime, request.kind_name, members())
-    elif request.key and not _runs_here(host, name):
+    elif request.key and operation.needs_owner and not _runs_here(host, name):
         if owner not in (None, runtime.name):
             raise Moved(owner)
         # An earlier owner may still run it, for example until its tasks end. If that

@@ -56,7 +56,7 @@ async def find(
     }
     position = position_in(query.identity, after)
     operation = "find_range" if query.bounds else "find"
-    hosts = _Hosts(runtime, operation, query.kind, timeout, action="find")
+    hosts = Hosts(runtime, operation, query.kind, timeout, action="find")
     while True:  # a page is empty only at the end
         try:
             page = await hosts.read(arguments | {"after": position})
@@ -95,13 +95,13 @@ async def keys(
     except (ValueError, ConfigError):
         raise bad_cursor(after) from None
     arguments = {"prefix": prefix, "after": last, "limit": checked_limit(limit)}
-    page = await _Hosts(runtime, "keys", kind, timeout).read(arguments)
+    page = await Hosts(runtime, "keys", kind, timeout).read(arguments)
     last = page["next"]
     cursor = None if last is None else cursor_of(identity, last.encode())
     return Page(page["rows"], cursor)
 
 
-class _Hosts:
+class Hosts:
     """Asks the hosts of a kind. A read changes nothing, so it is retried until its timeout."""
 
     def __init__(
@@ -111,18 +111,20 @@ class _Hosts:
         kind: str,
         timeout: Duration | None,
         *,
+        key: str = "",
         action: str | None = None,
     ) -> None:
         self._runtime = runtime
         self._operation = operation
         self._action = action or operation
-        self._kind = kind
+        self._name = f"{kind}/{key}"
+        self._to = self._name if key else kind
         default = runtime.durable.longest_call(kind)
         self._seconds = default if timeout is None else check_timeout(timeout)
         self._deadline = runtime.now() + self._seconds
 
     async def read(self, arguments: dict[str, Any]) -> dict[str, Any]:
-        """Return a page, with its `rows` and its `next`."""
+        """Return a page: a map with its `rows`."""
         runtime, pause = self._runtime, FIRST_PAUSE
         one_try = runtime.config.call_timeout
         failure: ClusterError | None = None
@@ -139,11 +141,11 @@ class _Hosts:
             await trio.sleep_until(min(self._deadline, runtime.now() + pause))
             pause = min(2 * pause, LONGEST_PAUSE)
         raise failure or CallTimeout(
-            f"no page within {self._seconds:g} s", to=self._kind, event=self._action
+            f"no page within {self._seconds:g} s", to=self._to, event=self._action
         )
 
     async def _try(self, arguments: dict[str, Any], seconds: float) -> dict[str, Any]:
-        runtime, name = self._runtime, f"{self._kind}/"
+        runtime, name = self._runtime, self._name
         arguments = arguments | {"room": runtime.config.max_message}
         try:
             page: dict[str, Any] = await ask(
@@ -155,9 +157,7 @@ class _Hosts:
                 timeout=seconds,
             )
         except EarlierRelease as error:  # as a `Rejected` it would reach browsers
-            raise NoSuchHandler(
-                *error.args, to=self._kind, event=self._action
-            ) from None
+            raise NoSuchHandler(*error.args, to=self._to, event=self._action) from None
         return page
 
 

@@ -95,7 +95,7 @@ async def find(
         low, high = (_value(request, field, text) for text in (at_least, below))
         within = field.range(low, high)
     host: Any = request.host  # with an index it has durable kinds
-    with _store_timeout():
+    with store_timeout():
         await host.durables.history.prepare()
         page = await host.durables.indexes.page(
             request.kind_name,
@@ -114,7 +114,7 @@ async def find(
         for row, position in zip(page.rows, page.positions, strict=True)
     )
     history = request.hosted_kind().history
-    rows = page.rows[: _count_within(request, room, sizes, len(history or b""))]
+    rows = page.rows[: count_within(request, room, sizes, len(history or b""))]
     request.admit(row.key for row in rows or page.rows[:1])
     if page.rows and not rows:
         raise MessageTooLarge(
@@ -144,16 +144,16 @@ async def keys(
             f"the kind {kind.name!r} has no stored keys, because {why}; "
             f"`cluster-cli entities {kind.name}` lists those that run"
         )
-    with _store_timeout():
+    with store_timeout():
         page = await list_keys(request, prefix, after, checked_limit(limit))
     found = [row["key"] for row in page["keys"]]
     sizes = ((len(key.encode()),) * 2 for key in found)
-    rows = found[: _count_within(request, room, sizes)]
+    rows = found[: count_within(request, room, sizes)]
     return {"rows": rows, "next": rows[-1] if len(rows) < len(found) else page["after"]}
 
 
 @contextmanager
-def _store_timeout() -> Iterator[None]:
+def store_timeout() -> Iterator[None]:
     """Raise `StoreDown` just before the request times out, since a timeout names no cause."""
     with trio.move_on_at(trio.current_effective_deadline() - FIRST_PAUSE):
         yield
@@ -171,7 +171,7 @@ def _index_for(
     for index in fitting(request.kind_or_retry().cls, where, order):
         if after is None or after.startswith(_tag(index)):
             return index
-    raise _class_differs(request, f"has no index {declaration(where, order)}")
+    raise class_differs(request, f"has no index {declaration(where, order)}")
 
 
 def _value(request: InspectionRequest, field: IndexField, text: bytes | None) -> Any:
@@ -186,7 +186,7 @@ def _value(request: InspectionRequest, field: IndexField, text: bytes | None) ->
         value = field.schema.read(plain, ReadContext())
         field.code(value)
     except Mismatch:
-        raise _class_differs(request, f"cannot have this {field.name}") from None
+        raise class_differs(request, f"cannot have this {field.name}") from None
     return value
 
 
@@ -194,7 +194,7 @@ def _tag(index: Index) -> bytes:
     return blake2b(" ".join(index.names).encode(), digest_size=TAG_BYTES).digest()
 
 
-def _count_within(
+def count_within(
     request: InspectionRequest,
     room: object,
     sizes: Iterable[tuple[int, ...]],
@@ -213,7 +213,8 @@ def _count_within(
     return count
 
 
-def _class_differs(request: InspectionRequest, problem: str) -> EarlierRelease:
+def class_differs(request: InspectionRequest, problem: str) -> EarlierRelease:
+    """Return the error that makes the caller ask a host with another class."""
     return EarlierRelease(
         f"{request.hosted_kind().cls.__name__} on {request.runtime.name} {problem}; "
         "deploy the caller's class to the hosts"

@@ -63,8 +63,8 @@ async def ask(
     """Let a node run an operation inside its incoming middleware, and return the result.
 
     A request for an entity goes to the host where it runs, or else to its owner. One for
-    a kind goes to any host that answers. If the kind has no host, this node takes it,
-    or the one that this client is connected to.
+    a kind, or without `needs_owner`, goes to any host that answers. If the kind has no
+    host, this node takes it, or the one that this client is connected to.
 
     Args:
         runtime: The node or client that sends the request.
@@ -143,7 +143,7 @@ class _Route:
         hosts = [host.node.id for host in placement.kinds.get(kind, ())]
         if not hosts:  # ask this node, or the one that this client is connected to
             return [runtime.kernel.home]
-        if key:
+        if key and OPERATIONS[self._operation].needs_owner:
             return [runtime.router.owner(self._name) or runtime.name]
         runtime.kernel.rng.shuffle(hosts)
         hosts.sort(key=lambda h: (h == runtime.name, runtime.kernel.is_connected(h)))

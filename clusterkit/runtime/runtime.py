@@ -97,7 +97,7 @@ class Runtime:
         copy_local: Whether messages within the node are encoded and decoded, too.
 
     Attributes:
-        node: The `ClusterNode`; actors have it as `self.node`.
+        node: The `ClusterNode` or `ClusterClient`; actors have it as `self.node`.
         kernel: The node's links; see `attach`.
         thread: Guard for the thread that runs the node.
         foreign: Handles the use of references in other threads.
