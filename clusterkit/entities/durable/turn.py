@@ -8,6 +8,7 @@ the stored answer with the error, are still committed.
 
 from __future__ import annotations
 
+import logging
 from typing import TYPE_CHECKING, Any, Protocol
 
 if TYPE_CHECKING:
@@ -180,6 +181,13 @@ class Turn:
                 f"{self.activation.name}; remove read_only=True, or make the change in "
                 "another handler"
             )
+
+    def log_post_with_key(self, receiver: str) -> None:
+        """Warn that a post does not join this turn, since it has an idempotency key."""
+        remedy = "leave out idempotent(…), so that the turn can undo the post"
+        fields = {"entity": self.activation.name, "to": receiver, "remedy": remedy}
+        poller, kind = self.activation.durables.posts, receiver.partition("/")[0]
+        poller.report("post_outside_turn", logging.WARNING, kind, **fields)
 
     def add(self, statement: CommitStatement, row: Row) -> None:
         """Let the commit run a statement for a row."""

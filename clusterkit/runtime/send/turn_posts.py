@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import logging
 from concurrent.futures import Future
 from contextvars import copy_context
 from types import coroutine
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import trio
 
@@ -23,6 +22,21 @@ if TYPE_CHECKING:
 
 SLICE: Final = 100
 """Other tasks get to run after a turn has added or announced this many posts."""
+
+
+class PostingTurn(Protocol):
+    """What decides whether a post joins a turn; see `entities.durable.turn.Turn`."""
+
+    has_ended: bool
+
+    def require_open(self, what: str) -> None:
+        """Raise a `RuntimeError` if the handler is over."""
+
+    def require_writable(self, what: str) -> None:
+        """Raise a `RuntimeError` if the turn is read-only."""
+
+    def log_post_with_key(self, receiver: str) -> None:
+        """Warn that a post does not join the turn, since it has an idempotency key."""
 
 
 class TurnPost:
@@ -104,7 +118,7 @@ class TurnPost:
 
     def _join(self) -> bool:
         """Decide in the thread of the turn, which may have ended meanwhile."""
-        turn = self._turn
+        turn: PostingTurn = self._turn
         if not turn.has_ended:
             turn.require_writable("a post")
         if self._sender is self._host:
@@ -118,13 +132,7 @@ class TurnPost:
         elif turn.has_ended:
             return False
         elif self._key is not None:  # only a turn of the receiver can store the key
-            fields = {
-                "entity": turn.activation.name,
-                "to": self._actor,
-                "remedy": "leave out idempotent(…), so that the turn can undo the post",
-            }
-            report = turn.activation.durables.posts.report
-            report("post_outside_turn", logging.WARNING, self._kind, **fields)
+            turn.log_post_with_key(self._actor)
             return False
         self._add()
         return True
