@@ -87,8 +87,9 @@ class FindAll:
                 print(found.key)
 
         It holds one page of up to 100 items, and nothing in the store. So the loop may
-        take long, change the entities, or end early. The arguments, errors and guarantees
-        are those of `find`. The loop raises the errors, and `timeout` counts for each page.
+        take long, change the entities, or end early. `cls`, `where`, `order`, `at_least` and
+        `below` are as for `find`, and so are the errors and guarantees. The loop raises the
+        errors, and `timeout` counts for each page.
         """
         find = partial(self.find, cls, where, order=order, timeout=timeout)
         return _Items(partial(find, at_least=at_least, below=below))
