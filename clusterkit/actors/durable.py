@@ -25,13 +25,16 @@ from clusterkit.actors.class_keywords import (
 )
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.handlers import DecoratedMethod
+from clusterkit.actors.log import checked_version, declare_logs, entry_codec, logs_of
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.actors.server import NoProcess, reserve
 from clusterkit.errors import ConfigError
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
 
+    from clusterkit.actors.log import Log
+    from clusterkit.wire.state.entry import EntryCodec
     from clusterkit.wire.state.index import Index
     from clusterkit.wire.state.row import StateCodec
 
@@ -48,8 +51,6 @@ _REFUSED_METHODS: Final = {
     "merge": "the store keeps one state for each key, so remove it",
 }
 """The methods of `Entity` that are refused, each with what to do instead."""
-
-MAX_VERSION: Final = 1_000_000
 
 
 class DurableEntity(Entity, Generic[S]):
@@ -69,11 +70,11 @@ class DurableEntity(Entity, Generic[S]):
             await node.entity(Account, "ann").call(Account.deposit, 30)
 
     A turn is the handling of one message. One commit stores all that the turn has done:
-    its changes of `state`, its answer, its posts, its reminders, and the tasks that it
-    has started or cancelled. Nobody sees them before that. If the handler raises, they
-    are undone. Other attributes of the instance are neither stored nor undone, so after
-    a crash the instance starts anew. That waits until its tasks have ended, for at most
-    ten minutes or their `grace`, whichever is longer.
+    its changes of `state`, its answer, its posts, its reminders, its entries in a `Log`,
+    and the tasks that it has started or cancelled. Nobody sees them before that. If the
+    handler raises, they are undone. Other attributes of the instance are neither stored
+    nor undone, so after a crash the instance starts anew. That waits until its tasks have
+    ended, for at most ten minutes or their `grace`, whichever is longer.
 
     The type in the brackets is that of `state`. It may be a dataclass, a pydantic model,
     a `TypedDict` or an attrs class, each also with `| None`. A number or a container
@@ -106,6 +107,8 @@ class DurableEntity(Entity, Generic[S]):
     _clusterkit_keeps_tasks: ClassVar[bool] = True
     _clusterkit_version: ClassVar[int] = 1
     _clusterkit_codec: ClassVar[StateCodec | None] = None
+    _clusterkit_logs: ClassVar[Mapping[str, Log[Any]]] = {}
+    _clusterkit_entry_codecs: ClassVar[dict[str, EntryCodec]] = {}
     _clusterkit_index: ClassVar[object] = None
     _clusterkit_shares_index: ClassVar[bool] = False
 
@@ -123,7 +126,8 @@ class DurableEntity(Entity, Generic[S]):
             cls._clusterkit_shares_index = offer("index", index, next_hook, kwargs)
             cls._clusterkit_index = index
         if version is not None:
-            cls._clusterkit_version = _checked_version(cls, version)
+            cls._clusterkit_version = checked_version(cls.__qualname__, version)
+        declare_logs(cls)
         _check_names(cls)
         _check_handlers(cls)
         for name in cls._clusterkit_handlers:
@@ -200,10 +204,11 @@ class DurableEntity(Entity, Generic[S]):
     def delete(self) -> None:
         """Erase this key, with the commit of this turn.
 
-        That removes its state, reminders and tasks, and the posts that it has sent to itself
-        in earlier turns. It also removes the posts to it that are set aside, and logs them
-        as `set_aside_posts_deleted`. Other senders' waiting posts still arrive, and so do
+        That removes its state, logs, reminders and tasks, and the posts that it has sent to
+        itself in earlier turns. It also removes the posts to it that are set aside, and logs
+        them as `set_aside_posts_deleted`. Other senders' waiting posts still arrive, and so do
         those of this turn. The tasks end without their hooks. Watchers get a new snapshot.
+        A `Log` begins again at 1, and the store removes its old entries within minutes.
 
         From here on `state` is `initial()` again. For about a day the store keeps the key,
         and no read brings it back: what `init` does counts only with a later change. Stored
@@ -278,6 +283,27 @@ class DurableBackend(Protocol):
     def message_id(self, entity: DurableEntity[Any]) -> str:
         """Return the id of the message of this turn."""
 
+    def logs_for(self, entity: DurableEntity[Any]) -> LogBackend:
+        """Return the logs of the entity; raise outside of a turn."""
+
+
+class LogBackend(Protocol):
+    """The logs of a running entity, by name and with encoded entries; see `BoundLog`."""
+
+    def last_number(self, name: str) -> int:
+        """Return the number of the last entry."""
+
+    def append(self, name: str, data: bytes) -> int:
+        """Add an entry, and return its number."""
+
+    def trim(self, name: str, before: int) -> None:
+        """Hide the entries below a number."""
+
+    async def read(
+        self, name: str, after: int | None, before: int | None, limit: int
+    ) -> list[tuple[Any, ...]]:
+        """Return the number, the time and the data of each entry of a page."""
+
 
 def state_codec(cls: type[DurableEntity[Any]]) -> StateCodec:
     """Return the codec of the states of a class, with its `version` and `migrate`.
@@ -289,6 +315,8 @@ def state_codec(cls: type[DurableEntity[Any]]) -> StateCodec:
         codec = _new_codec(cls, _state_type(cls))
         codec.check()
         _declare_indexes(cls, codec)
+        for name in logs_of(cls):
+            entry_codec(cls, name)
         if cls.initial is DurableEntity.initial:
             codec.check_initial()
         cls._clusterkit_codec = codec
@@ -367,15 +395,6 @@ def _declare_indexes(cls: type[DurableEntity[Any]], codec: StateCodec) -> None:
                 raise
 
 
-def _checked_version(cls: type, version: object) -> int:
-    if type(version) is not int or not 1 <= version <= MAX_VERSION:
-        raise ConfigError(
-            f"the version of {cls.__qualname__} must be a whole number from 1 to "
-            f"{MAX_VERSION:,}, not {version!r:.100}"
-        )
-    return version
-
-
 def _check_names(cls: type[DurableEntity[Any]]) -> None:
     """Refuse a class that hides a name of `DurableEntity`, or has `dump`, `load` or `merge`."""
     for name in (*_RESERVED, *_HOOKS):
@@ -387,6 +406,12 @@ def _check_names(cls: type[DurableEntity[Any]]) -> None:
             raise ConfigError(
                 f"{cls.__qualname__} cannot use the name {name!r}: it is DurableEntity's; "
                 + (use_initial if name == "state" else "rename it")
+            )
+    for name in logs_of(cls):
+        if hasattr(DurableEntity, name):
+            raise ConfigError(
+                f"{cls.__qualname__} cannot name a log {name!r}: that name is "
+                "DurableEntity's; rename it"
             )
     for name in _HOOKS:
         if is_async(getattr(cls, name)):

@@ -127,13 +127,13 @@ async def check(location: StoreLocation, timeout: float) -> dict[str, Any]:
 
 
 async def _durable_warnings(database: Database) -> list[str]:
-    """Return why a host of durable entities or tasks could not start; other nodes can."""
+    """Return why a host of durable entities, tasks or logs could not start; other nodes can."""
 
     def examine(addition: schema.Addition, transaction: Transaction) -> None:
         schema.prepare_addition(addition, transaction, str(database.location))
         raise _RollBack
 
-    for addition in schema.DURABLE, schema.TASKS:
+    for addition in schema.DURABLE, schema.TASKS, schema.LOGS:
         try:
             with suppress(_RollBack):
                 await database.transact(partial(examine, addition))

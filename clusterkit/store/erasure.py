@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.store.answer_rows import erase_answers
+from clusterkit.store.log_rows import discard
 from clusterkit.store.schema import CRON, NEXT, exists, extra_range
 
 if TYPE_CHECKING:
@@ -22,7 +23,8 @@ class Erasure:
     Attributes:
         kind: Its kind.
         key: The key.
-        counts: The rows that were removed from each table.
+        counts: The rows that were removed from each table. If it had logs, `entries` counts
+            their entries, which are only hidden so far.
     """
 
     def __init__(self, kind: str, key: str) -> None:
@@ -48,6 +50,8 @@ class Erasure:
                 self.counts[name] = len(transaction.execute(sql, kind=kind, key=key))
         if exists(transaction, "answer"):
             self.counts["answers"] = erase_answers(kind, key, transaction)
+        if entries := discard(kind, key, transaction):
+            self.counts["entries"] = entries
         low, high = extra_range(key)
         extras = {"cron": kind + CRON, "next": kind + NEXT}
         transaction.execute(_EXTRA_REMINDERS, **extras, low=low, high=high)

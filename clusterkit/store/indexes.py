@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 from typing import TYPE_CHECKING, Final
 
-from clusterkit.store.view import STATEMENTS
+from clusterkit.store.view import statements
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -106,9 +106,12 @@ class StoredIndex(TableIndex):
         return f"{self.kind}({', '.join(self.index.names)})"
 
 
-def index_script(dialect: Dialect, indexes: Iterable[StoredIndex]) -> str:
-    """Return the SQL that adds the view and these indexes, for an administrator."""
-    view = ("begin", *map(dialect.render, STATEMENTS[dialect.engine]), "commit")
+def index_script(
+    dialect: Dialect, indexes: Iterable[StoredIndex], *, with_logs: bool = False
+) -> str:
+    """Return the SQL that adds the views and these indexes, for an administrator."""
+    templates = statements(dialect.engine, with_logs=with_logs)
+    view = ("begin", *map(dialect.render, templates), "commit")
     note = "-- For the view and for find; a store that has the rest needs only what follows."
     parts = ["\n".join([note, *(f"{statement};" for statement in view)])]
     parts += (

@@ -1,7 +1,8 @@
 """The SQL that creates all tables of a store, and the check of their format.
 
 Every node needs the tables for values, locks and reminders. Durable entities add
-`ck_answer` and `ck_post`, and their tasks add `ck_task`; see `Addition`.
+`ck_answer` and `ck_post`, their tasks add `ck_task`, and their logs add three tables; see
+`Addition`.
 """
 
 from __future__ import annotations
@@ -11,7 +12,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from clusterkit.errors import StoreError, StoreReadOnly
 from clusterkit.store import view
-from clusterkit.store.dialect import DURABLE_TABLES, TABLES, TASK_TABLES
+from clusterkit.store.anchors import ENABLE_ANCHORS
+from clusterkit.store.dialect import DURABLE_TABLES, LOG_TABLES, TABLES, TASK_TABLES
 
 if TYPE_CHECKING:
     from clusterkit.store.dialect import Dialect
@@ -106,6 +108,39 @@ create table ck_task (
   primary key (kind, key, id)
 ){large}"""
 
+_CREATE_LOGS: Final = """\
+create table ck_log (
+  kind {t} not null,
+  key {t} not null,
+  name {t} not null,
+  generation {i} not null,
+  first {i} not null,
+  last {i} not null,
+  declared {t} not null,
+  primary key (kind, key, name, generation)
+){strict};
+create table ck_log_entry (
+  kind {t} not null,
+  key {t} not null,
+  name {t} not null,
+  generation {i} not null,
+  number {i} not null,
+  at {i} not null,
+  data {b} not null,
+  primary key (kind, key, name, generation, number)
+){large};
+create table ck_log_removal (
+  id {serial},
+  due {i} not null,
+  kind {t} not null,
+  key {t} not null,
+  name {t} not null,
+  generation {i} not null,
+  first {i} not null,
+  last {i} not null,
+  {second_key} (id)
+){large}"""
+
 
 class Addition(NamedTuple):
     """Tables that only some hosts need, and that the first of those creates.
@@ -155,6 +190,15 @@ TASKS: Final = Addition(
     users="durable tasks",
     contents="tasks",
     part="third",
+)
+LOGS: Final = Addition(
+    key="logs",
+    version=1,
+    tables=LOG_TABLES,
+    create=_CREATE_LOGS,
+    users="logs of entities",
+    contents="entries",
+    part="fourth",
 )
 
 _VERSION: Final = "select version from ck_state where kind = '_format' and key = :key"
@@ -207,6 +251,7 @@ def script(dialect: Dialect) -> str:
         transaction(*schema, *map(dialect.render, _statements(dialect))),
         f"-- For durable entities; an older store needs only this part.\n{added(DURABLE)}",
         f"-- For their durable tasks; a store that has the rest needs only this part.\n{added(TASKS)}",
+        f"-- For their logs; a store that has the rest needs only this part.\n{added(LOGS)}",
         (
             "-- For expired answers; in a PostgreSQL store that is in use, write `create "
             f"index concurrently`.\n{dialect.render(_CREATE_EXPIRES)};"
@@ -262,27 +307,31 @@ def prepare_addition(addition: Addition, transaction: Transaction, store: str) -
             f"release reads format {addition.version}; upgrade clusterkit on this node"
         )
     _check_rights(transaction, addition.tables)
+    if addition is LOGS:
+        transaction.execute(ENABLE_ANCHORS)
 
 
-def add_view(transaction: Transaction) -> bool:
-    """Add the view and its functions if this user may; return whether the store has them."""
+def add_view(transaction: Transaction, *, with_logs: bool = False) -> bool:
+    """Add the views and their functions if this user may; return whether the store has them."""
     dialect = transaction.dialect
+    objects = view.objects(dialect.engine, with_logs=with_logs)
     if dialect.engine == "sqlite":
-        if not exists(transaction, "entity"):
-            transaction.execute(*view.STATEMENTS["sqlite"])
+        for name, statement in objects.items():
+            if not exists(transaction, name):
+                transaction.execute(statement)
         return True
     names = {"table": dialect.qualified("state"), "prefix": dialect.prefix}
     [(_, may_create, found)] = transaction.execute(view.FOUND, **names)
-    if may_create and view.OBJECTS.keys() - found:
+    if may_create and objects.keys() - found:
         _lock_creation(transaction)
         [(schema, _, found)] = transaction.execute(view.FOUND, **names)
         # In full, because a tool that reads the view may have another search path.
         within = transaction.within(schema)
-        for name in view.OBJECTS:
+        for name in objects:
             if name not in found:
-                within.execute(view.OBJECTS[name])
+                within.execute(objects[name])
         return True
-    return not view.OBJECTS.keys() - found
+    return not objects.keys() - found
 
 
 def exists(transaction: Transaction, table: str = "format") -> bool:

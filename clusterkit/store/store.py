@@ -12,6 +12,7 @@ from clusterkit.errors import ConfigError, DecodeError, Stale
 from clusterkit.frozen import frozen
 from clusterkit.logs import LogThrottle, log
 from clusterkit.store.erasure import Erasure
+from clusterkit.store.log_cleaner import LogCleaner
 from clusterkit.store.rows import MAX_KIND, Rows, RowUpdates, check_text
 from clusterkit.store.scan import Scan
 from clusterkit.store.sweep import sweep_hourly
@@ -111,6 +112,7 @@ class Store:
     ) -> None:
         self._codec = codec
         self._require_thread = require_thread
+        self._log_cleaner: LogCleaner | None = None
         self._left_out: set[str] = set()
         self._throttle = LogThrottle(trio.current_time)
         self._parts: tuple[Database, Rows, RowUpdates] | None = None
@@ -185,8 +187,9 @@ class Store:
         """Delete the value of a key, whatever its version; return whether it had one.
 
         The value is not decoded. If the key is an entity's, its reminders, durable tasks,
-        stored answers and the posts to it are deleted too. SQLite's files keep no copy. A
-        call whose answer was on its way raises `DecodeError`, and does not run again.
+        stored answers and the posts to it are deleted too. So are its logs, whose entries the
+        store removes within minutes. SQLite's files keep no copy. A call whose answer was on
+        its way raises `DecodeError`, and does not run again.
 
         An entity that is running keeps its value in memory, but its next save fails. It then
         drops its changes with `EntityLost`, and starts again without a value. Its watchers
@@ -250,6 +253,8 @@ class Store:
         existed = await self.updates().apply(
             erasure.kind, erasure.key, lambda old: (None, old is not None), erasure.run
         )
+        if "entries" in erasure.counts:
+            self.log_cleaner().wake(erases=True)
         if erasure.is_in_log and (more := self._throttle.due("log")) is not None:
             remedy = "another program reads the file; delete again when it has ended"
             log(logger, logging.WARNING, "store_log_kept", remedy=remedy, **more)
@@ -334,6 +339,12 @@ class Store:
     def updates(self) -> RowUpdates:
         """Return the atomic updates of rows; see `database`."""
         return self._require()[2]
+
+    def log_cleaner(self) -> LogCleaner:
+        """Return the task that removes hidden entries of logs; start it at the first use."""
+        if self._log_cleaner is None:
+            self._log_cleaner = LogCleaner(self.database())
+        return self._log_cleaner
 
     def _require(self) -> tuple[Database, Rows, RowUpdates]:
         if self._parts is None:

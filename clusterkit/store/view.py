@@ -1,8 +1,10 @@
-"""The view `ck_entity`, and the functions that it and the indexes need on PostgreSQL."""
+"""The views `ck_entity` and `ck_entity_log`, and the functions for them and for indexes."""
 
 from __future__ import annotations
 
 from typing import Final
+
+from clusterkit.store.anchors import LIVE
 
 # Indexes hold what these two functions have returned, so a change needs new names.
 _JSON: Final = """\
@@ -68,13 +70,46 @@ create view if not exists ck_entity as
         cast(value as text), null) as stored
     from ck_state where value is not null and substr(kind, 1, 1) <> '_')"""
 
-OBJECTS: Final = {
-    "json": _JSON,
-    "position": _POSITION,
-    "values": _ROWS,
-    "entity": _POSTGRES_VIEW,
+_ENTRIES: Final = f"""\
+select kind, key, name as log, number, at, data
+  from ck_log join ck_log_entry using (kind, key, name, generation)
+  where number between first and last and {LIVE}"""  # noqa: S608
+
+_LOG_ROWS: Final = f"""\
+create function ck_log_values() returns table
+  (kind text, key text, log text, number bigint, at bigint, data bytea) language sql stable as $$
+  {_ENTRIES} $$"""
+
+_POSTGRES_LOG_VIEW: Final = """\
+create view ck_entity_log as
+  select kind collate "C", key collate "C", log collate "C", number,
+    timestamptz 'epoch' + at * interval '1 microsecond' as at,
+    case when stored ->> 'version' ~ '^[0-9]+$' then (stored ->> 'version')::numeric end
+      as version, stored -> 'state' as value
+  from ck_log_values(), ck_json(data) stored"""
+
+_SQLITE_LOG_VIEW: Final = f"""\
+create view if not exists ck_entity_log as
+  select kind, key, log, number,
+    strftime('%Y-%m-%d %H:%M:%f', at / 1e6, 'unixepoch') as at,
+    json_extract(stored, '$.version') as version,
+    iif(stored is null, null, json_quote(json_extract(stored, '$.state'))) as value
+  from (select *, iif(json_valid(cast(data as text)), cast(data as text), null) as stored
+    from ({_ENTRIES}))"""  # noqa: S608
+
+_OBJECTS: Final = {
+    "sqlite": {"entity": _SQLITE_VIEW},
+    "postgresql": {
+        "json": _JSON,
+        "position": _POSITION,
+        "values": _ROWS,
+        "entity": _POSTGRES_VIEW,
+    },
 }
-"""The templates for PostgreSQL, by the names of what they create."""
+_LOG_OBJECTS: Final = {
+    "sqlite": {"entity_log": _SQLITE_LOG_VIEW},
+    "postgresql": {"log_values": _LOG_ROWS, "entity_log": _POSTGRES_LOG_VIEW},
+}
 
 FOUND: Final = """
 select nspname, has_schema_privilege(home.oid, 'create') and (select count(*) = 2
@@ -95,8 +130,13 @@ do $add$ begin
 exception when duplicate_function or duplicate_table then null;
 end $add$"""
 
-STATEMENTS: Final = {
-    "sqlite": (_SQLITE_VIEW,),
-    "postgresql": tuple(map(_UNLESS_PRESENT.format, OBJECTS.values())),
-}
-"""The templates that add the view and the functions if they are missing, by engine."""
+
+def objects(engine: str, *, with_logs: bool) -> dict[str, str]:
+    """Return the templates of the views and functions, by the names of what they create."""
+    return _OBJECTS[engine] | (_LOG_OBJECTS[engine] if with_logs else {})
+
+
+def statements(engine: str, *, with_logs: bool) -> list[str]:
+    """Return the templates that add the views and functions if they are missing."""
+    wrap = str if engine == "sqlite" else _UNLESS_PRESENT.format
+    return [wrap(text) for text in objects(engine, with_logs=with_logs).values()]

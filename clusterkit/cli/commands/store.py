@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from clusterkit.actors.durable import indexes_of
+from clusterkit.actors.log import logs_of
 from clusterkit.actors.runner import class_of
 from clusterkit.cli.errors import UsageError
 from clusterkit.cli.output.printer import OK, result_line
@@ -69,12 +70,13 @@ def carry_out_store(request: Request, output: Output) -> int:
 
 
 def _indexes(dialect: Dialect, places: Mapping[str, str]) -> str:
+    classes = {kind: class_of(f) for kind, f in load_entity_classes(places).items()}
     stored = [
         StoredIndex(kind, index)
-        for kind, factory in load_entity_classes(places).items()
-        for index in indexes_of(class_of(factory))
+        for kind, cls in classes.items()
+        for index in indexes_of(cls)
     ]
-    return index_script(dialect, stored)
+    return index_script(dialect, stored, with_logs=any(map(logs_of, classes.values())))
 
 
 def _connections(

@@ -39,7 +39,7 @@ A turn may see changes that are not committed yet. So its messages to other acto
 for the earlier turns (`runtime.send.held_messages`). Its writes to the store and its
 messages to channels wait, too (`earlier_turns`).
 
-**A feature with rows of its own**, such as `posts`, `tasks` or `reminders`, does this:
+**A feature with rows of its own**, such as `posts`, `tasks`, `logs` or `reminders`, does this:
 
 - It declares its table in `store.schema`, and removes a key's rows in `store.erasure`.
 - It writes through a `CommitStatement`. `Turn.add` takes a row at once, and

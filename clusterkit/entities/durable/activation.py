@@ -24,6 +24,7 @@ from clusterkit.entities.durable import creation, outcome, reminders
 from clusterkit.entities.durable.answers.call_attempt import unwrap
 from clusterkit.entities.durable.answers.deduplication_cache import DeduplicationCache
 from clusterkit.entities.durable.late_restart import restart_after_crash
+from clusterkit.entities.durable.logs import Logs, load_logs
 from clusterkit.entities.durable.mailbox import DurableMailbox
 from clusterkit.entities.durable.output_gate import OutputGate
 from clusterkit.entities.durable.outside_posts import store_beside_turn, store_post
@@ -68,6 +69,7 @@ class DurableActivation(Activation):
         kept: The entity's `state`, and its encoding after the last turn. It exists only
             during a run.
         late_restart: After a crash, the restart that waits for the tasks of this run.
+        logs: The entity's logs. It is None outside of a run, and if the class has none.
         storing: While a task stores the posts that arrive during a turn, an event that is
             set when it has finished.
         turn: The turn that has begun and not ended.
@@ -83,6 +85,7 @@ class DurableActivation(Activation):
         "inbox",
         "kept",
         "late_restart",
+        "logs",
         "storing",
         "turn",
         "withheld",
@@ -102,6 +105,7 @@ class DurableActivation(Activation):
         self.inbox: Inbox | None = None
         self.late_restart: LateRestart | None = None
         self.mailbox = DurableMailbox(self.mailbox.mark, self.mailbox.byte_mark)
+        self.logs: Logs | None = None
         self.storing: trio.Event | None = None
         self.turn: Turn | None = None
         self.deleting: Turn | None = None
@@ -141,6 +145,7 @@ class DurableActivation(Activation):
         if recovery is not None and not loaded.rows[TASK_RECORDS]:
             recovery.resumed(self.name)
         self.gate = OutputGate(self, loaded.version, is_deleted=loaded.is_deleted)
+        self.logs = load_logs(self, loaded)
         self.kept = self.state_of(loaded.data)
         if self.runtime.copies:
             constants_of(self.kind.cls)
@@ -385,8 +390,15 @@ class DurableActivation(Activation):
         self.kept.reset(entity.initial)
         turn.deleted = self.kept.encode()
         reminders.clear(turn)
+        if self.logs is not None:
+            self.logs.clear(turn)
         if self.tasks is not None:
             self.tasks.clear(turn)
+
+    def logs_for(self, entity: DurableEntity[Any]) -> Logs:
+        """Return the logs."""
+        self.open_turn(entity, "a log")
+        return typed("Logs", self.logs)
 
     async def set_reminder(
         self, entity: Entity, name: str, times: tuple[object, object, object, object]
@@ -488,7 +500,7 @@ class DurableActivation(Activation):
         super()._lose(lost, reason)
         self._abort_turn()
         inbox, self.inbox = self.inbox, None
-        self.deleting = self.late_restart = self.withheld = None
+        self.deleting = self.late_restart = self.logs = self.withheld = None
         if inbox is not None and self.gate.failure is None:  # else the next poll does
             self.durables.posts.wake(self.name)
         if hasattr(self, "kept"):

@@ -1,9 +1,10 @@
-"""What `self.delete()` does to the posts and the watchers of its entity.
+"""What `self.delete()` does to the posts, the logs and the watchers of its entity.
 
 The commit of a deletion removes the posts that the entity has sent to itself, and those
 that were set aside after they had failed. That statement must see all earlier turns, so
 the deleting turn waits for their commit before it ends. The entity reads no posts until
-the deletion is committed.
+the deletion is committed. The commit also hides all stored logs of the key, whether or not
+its class declares them.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from clusterkit.entities.durable.posts.post import event_of
 from clusterkit.entities.durable.posts.statements import CLEARED, SET_ASIDE_POSTS
 from clusterkit.errors import StoreError
 from clusterkit.logs import log
+from clusterkit.store import log_rows
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.activation import DurableActivation
@@ -35,6 +37,7 @@ async def finish_deletion(turn: Turn) -> None:
     await gate.wait_for_ended()
     try:
         rows = await tables.read(SET_ASIDE_POSTS, activation.kind.name, activation.key)
+        has_logs = await tables.can_delete_logs()
     except StoreError as error:  # as if the commit had failed: the turn runs again
         gate.fail(error)
         return
@@ -42,6 +45,10 @@ async def finish_deletion(turn: Turn) -> None:
         activation.inbox.end()
     activation.deleting = turn
     turn.add(CLEARED, (activation.name,))
+    if has_logs:
+        turn.add(log_rows.ABANDONED, (0,))
+        turn.add(log_rows.CLEARED, (0,))
+        turn.after_commit(activation.durables.log_cleaner.wake)
     turn.after_commit(partial(_after_commit, activation, turn, sorted(rows)))
 
 

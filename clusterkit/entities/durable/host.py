@@ -8,6 +8,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from clusterkit.actors.log import logs_of
 from clusterkit.entities.durable.activation import DurableActivation
 from clusterkit.entities.durable.committer import Committer
 from clusterkit.entities.durable.field_history import FieldHistory
@@ -20,6 +21,7 @@ from clusterkit.entities.durable.tasks.task_recovery import TaskRecovery
 from clusterkit.entities.durable.versions import Versions
 from clusterkit.entities.saving.revalidation import BATCH, are_current, revalidate
 from clusterkit.errors import StoreDown
+from clusterkit.logs import LogThrottle
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.tables import Loaded
@@ -32,6 +34,8 @@ class DurableHost:
 
     Attributes:
         tables: Loads and commits its entities.
+        log_cleaner: Removes the entries of logs that are deleted or trimmed.
+        throttle: Limits the warnings that each load could repeat.
         versions: Notices the rows of a newer release.
         history: Records the fields that this release declares.
         committer: Confirms the turns of its entities.
@@ -48,7 +52,13 @@ class DurableHost:
             if kind.is_durable
             and any(spec.durable for spec in kind.cls._clusterkit_tasks.values())  # noqa: SLF001
         }
-        self.tables = Tables(host.store, has_tasks=bool(self.task_recoveries))
+        self.tables = Tables(
+            host.store,
+            has_tasks=bool(self.task_recoveries),
+            has_logs=any(logs_of(kind.cls) for kind in host.kinds.values()),
+        )
+        self.log_cleaner = host.store.log_cleaner()
+        self.throttle = LogThrottle(host.runtime.now)
         self.versions = Versions(host)
         self.history = FieldHistory(host)
         self.committer = Committer(self.tables)
@@ -71,6 +81,8 @@ class DurableHost:
             await self.history.prepare()
             await self.versions.poll()
         self.indexes.start()
+        if self.tables.has_logs:  # a crash may have left work
+            self.log_cleaner.wake()
         runtime.hold_turns()
         runtime.spawn(self.committer.run_commits)
         runtime.spawn(self.committer.run_checks)

@@ -21,7 +21,7 @@ from clusterkit.entities.reminders.schedule import (
     handled,
     replaced,
 )
-from clusterkit.errors import ConfigError, NoSuchHandler, StoreError
+from clusterkit.errors import ConfigError, NoSuchHandler
 from clusterkit.store.schema import CRON, NEXT, SEPARATOR, extra_range
 from clusterkit.store.statements import CommitStatement, matching_ctids
 
@@ -164,7 +164,7 @@ async def remind(
     activation, table = turn.activation, _table(turn)
     name, timing = checked_name(name), checked_timing(*times)
     if timing.has_first_time and not activation.is_in_init:
-        kept, now = None, await _ask(turn, table.now)
+        kept, now = None, await turn.ask_store("a reminder", table.now)
     else:
         kept, now = await _current(turn, name)
     stamp = activation.host.store.database().rng.getrandbits(STAMP_BITS)
@@ -235,25 +235,7 @@ def _as_changed(turn: Turn, name: str, stored: Schedule | None) -> Schedule | No
 async def _read(turn: Turn, request: Callable[[], Awaitable[T]]) -> T:
     """Read rows, once the store has those of the earlier turns."""
     await turn.activation.committed()
-    return await _ask(turn, request)
-
-
-async def _ask(turn: Turn, request: Callable[[], Awaitable[T]]) -> T:
-    """Ask the store. If that fails, the turn fails as if its commit had: it is repeated.
-
-    Raises:
-        NotSaved: The store has failed.
-    """
-    activation = turn.activation
-    try:
-        answer = await request()
-    except StoreError as error:
-        turn.require_open("a reminder")
-        await activation.committed()  # or `fail` would leave earlier turns in doubt
-        activation.gate.fail(error)
-        raise activation.gate.not_saved() from error
-    turn.require_open("a reminder")
-    return answer
+    return await turn.ask_store("a reminder", request)
 
 
 def _changes(turn: Turn) -> ReminderChanges:

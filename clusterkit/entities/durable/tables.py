@@ -17,8 +17,16 @@ from clusterkit.entities.durable.tasks.statements import TASK_RECORDS
 from clusterkit.store.batch import BatchQueue
 from clusterkit.store.compare_and_set import Save, holds, stamp_for
 from clusterkit.store.engine import OneStatement
+from clusterkit.store.log_rows import HEADS, is_usable, read_pages
 from clusterkit.store.rows import MAX_KIND, check_text
-from clusterkit.store.schema import DURABLE, TASKS, Addition, add_view, prepare_addition
+from clusterkit.store.schema import (
+    DURABLE,
+    LOGS,
+    TASKS,
+    Addition,
+    add_view,
+    prepare_addition,
+)
 from clusterkit.store.snapshots import read_snapshots, read_subquery, read_versions
 from clusterkit.store.statements import to_json
 from clusterkit.store.store_clock import StoreClock
@@ -29,11 +37,15 @@ if TYPE_CHECKING:
 
     from clusterkit.errors import StoreError
     from clusterkit.store.engine import Row, Transaction
+    from clusterkit.store.log_rows import PageRequest
     from clusterkit.store.statements import CommitStatement, LoadSubquery
     from clusterkit.store.store import Store
 
 PRUNE_INTERVAL: Final = 300.0
 """Seconds between two removals of expired answers by a host."""
+
+_ENTRY_SIZE: Final = 1_000
+"""The bytes that a batch of reads expects of each entry of a log."""
 
 _SUBQUERIES: Final = (CALLERS, PAGES, KEYS)
 """What every load reads beside the value. A feature with rows of its own adds to it."""
@@ -106,14 +118,24 @@ class Loaded(NamedTuple):
 class Tables:
     """One host's access to the stored rows of its durable entities.
 
-    With `has_tasks`, it also creates and loads the table of durable tasks.
+    With `has_tasks`, it also creates and loads the table of durable tasks. With `has_logs`,
+    it creates the tables of logs, and loads their heads.
     """
 
-    def __init__(self, store: Store, *, has_tasks: bool = False) -> None:
+    def __init__(
+        self, store: Store, *, has_tasks: bool = False, has_logs: bool = False
+    ) -> None:
+        self.has_logs = has_logs
         self.database = database = store.database()
         self._rows = store.rows()
-        self._additions = (DURABLE, TASKS) if has_tasks else (DURABLE,)
-        self._subqueries = (*_SUBQUERIES, TASK_RECORDS) if has_tasks else _SUBQUERIES
+        self._additions = (DURABLE, *[TASKS] * has_tasks, *[LOGS] * has_logs)
+        self._subqueries = (
+            *_SUBQUERIES,
+            *[TASK_RECORDS] * has_tasks,
+            *[HEADS] * has_logs,
+        )
+        self._pages = BatchQueue(database, self._page_batch)
+        self._log_checks = BatchQueue(database, self._log_check_batch)
         self._loads = BatchQueue(database, self._load_batch)
         self._look_ups = BatchQueue(database, self._look_up_batch)
         self._reads: dict[LoadSubquery, BatchQueue[tuple[str, str], list[Row]]] = {}
@@ -163,6 +185,22 @@ class Tables:
             run = partial(self._read_batch, subquery)
             self._reads[subquery] = BatchQueue(self.database, run)
         return await self._reads[subquery].submit((kind, key))
+
+    async def read_log(self, request: PageRequest) -> list[Row]:
+        """Return the `number`, `at` and `data` of a page of committed entries.
+
+        Raises:
+            StoreError: As for `load`.
+        """
+        return await self._pages.submit(request, request.limit * _ENTRY_SIZE)
+
+    async def can_delete_logs(self) -> bool:
+        """Return whether the store has logs now, perhaps only those of other hosts.
+
+        Raises:
+            StoreError: As for `load`.
+        """
+        return self.has_logs or await self._log_checks.submit(None)
 
     async def commit(self, commits: Sequence[Commit]) -> list[int | StoreError]:
         """Run commits as one transaction, each at most once.
@@ -226,6 +264,12 @@ class Tables:
         work = OneStatement(read_subquery, keys, subquery)
         return (await self.database.request(work, "read"))[0]
 
+    async def _page_batch(self, requests: list[PageRequest]) -> list[list[Row]]:
+        return await self.database.read_replicated(OneStatement(read_pages, requests))
+
+    async def _log_check_batch(self, requests: list[None]) -> list[bool]:
+        return [(await self.database.request(is_usable, "read"))[0]] * len(requests)
+
     async def _look_up_batch(
         self, requests: list[list[tuple[str, str, str]]]
     ) -> list[list[Row]]:
@@ -242,8 +286,8 @@ class Tables:
 
 def _prepare(addition: Addition, store: str, transaction: Transaction) -> None:
     prepare_addition(addition, transaction, store)
-    if addition is DURABLE:
-        add_view(transaction)
+    if addition is not TASKS:
+        add_view(transaction, with_logs=addition is LOGS)
 
 
 def _stamps(rng: Random, n: int) -> list[int]:

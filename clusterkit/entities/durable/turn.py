@@ -9,16 +9,20 @@ the stored answer with the error, are still committed.
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+
+from clusterkit.errors import StoreError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Awaitable, Callable, Mapping, Sequence
 
     from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.errors import NotSaved
     from clusterkit.store.engine import Row
     from clusterkit.store.statements import CommitStatement
     from clusterkit.wire.messages import Record
+
+T = TypeVar("T")
 
 
 class RowSource(Protocol):
@@ -188,6 +192,23 @@ class Turn:
         fields = {"entity": self.activation.name, "to": receiver, "remedy": remedy}
         poller, kind = self.activation.durables.posts, receiver.partition("/")[0]
         poller.report("post_outside_turn", logging.WARNING, kind, **fields)
+
+    async def ask_store(self, what: str, request: Callable[[], Awaitable[T]]) -> T:
+        """Ask the store. If that fails, the turn fails as if its commit had: it is repeated.
+
+        Raises:
+            NotSaved: The store has failed.
+        """
+        activation = self.activation
+        try:
+            answer = await request()
+        except StoreError as error:
+            self.require_open(what)
+            await activation.committed()  # or `fail` would leave earlier turns in doubt
+            activation.gate.fail(error)
+            raise activation.gate.not_saved() from error
+        self.require_open(what)
+        return answer
 
     def add(self, statement: CommitStatement, row: Row) -> None:
         """Let the commit run a statement for a row."""

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from clusterkit.entities.reminders.schedule import MAX_FAILURES
 from clusterkit.entities.reminders.sql import of_ids
+from clusterkit.store.anchors import ANCHOR
 from clusterkit.store.schema import CRON, NEXT, SEPARATOR, extra_range
 
 if TYPE_CHECKING:
@@ -24,9 +25,9 @@ order by key, name limit :limit"""
 _CRON_ROWS: Final = """
 select key from ck_reminder where kind = :kind and key > :key {} order by key limit :limit"""
 _BEFORE_END: Final = "and key < :end"
-_DROP: Final = """
-delete from ck_reminder where kind = :kind
-and (key, name) >= (:first_key, :first_name) and (key, name) <= (:key, :name)"""
+_DROP: Final = f"""
+delete from ck_reminder where kind = :kind and every <> {ANCHOR}
+and (key, name) >= (:first_key, :first_name) and (key, name) <= (:key, :name)"""  # noqa: S608
 
 
 class ReminderFilter(NamedTuple):

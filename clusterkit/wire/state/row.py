@@ -84,6 +84,10 @@ class StateCodec:
     def _has_secrets(self) -> bool:
         return self._is_secret or has_secrets(self._schema)
 
+    @property
+    def _subject(self) -> str:
+        return f"the state of {self._owner.__name__}"
+
     def check(self, *, is_early: bool = False) -> bool:
         """Raise `ConfigError` if a state cannot have this annotation.
 
@@ -100,7 +104,7 @@ class StateCodec:
                 return False
             where = f"{error.field}: " if error.field else ""
             raise ConfigError(
-                f"the state of {self._owner.__name__} cannot be stored: {where}{error}"
+                f"{self._subject} cannot be stored: {where}{error}"
             ) from None
         return True
 
@@ -217,7 +221,7 @@ class StateCodec:
         if self._migrate is None or (plain is None and NoneType in self._schema.types):
             return plain
         for current in range(version, self.version):
-            call = f"{self._owner.__name__}.migrate(old, {current})"
+            call = self._migrate_call(current)
             try:
                 new = (
                     migrated(plain, self._migrate, current)
@@ -234,6 +238,9 @@ class StateCodec:
                 )
             plain = new
         return plain
+
+    def _migrate_call(self, version: int) -> str:
+        return f"{self._owner.__name__}.migrate(old, {version})"
 
     def _unreadable(self, version: int, error: Exception) -> DecodeError:
         remedy = "raise version=, and convert it in migrate"
@@ -258,13 +265,18 @@ def parse_row(row: bytes, codec: Codec) -> tuple[int, Any]:
         if isinstance(value, Undecodable):
             raise DecodeError(f"what dump has stored cannot be decoded: {value.reason}")
         return 0, value
+    return parse_json_row(row, "the stored state")
+
+
+def parse_json_row(row: bytes, what: str) -> tuple[int, Any]:
+    """Return the version and the plain data of a row in JSON; errors call it `what`."""
     try:
         plain = flagged_plain_of(row)
     except (ValueError, RecursionError) as error:
-        raise DecodeError(f"the stored state is damaged: {error}") from None
-    version = plain.get("version")
+        raise DecodeError(f"{what} is damaged: {error}") from None
+    version = plain.get("version") if isinstance(plain, dict) else None
     if type(version) is not int or version < 1 or "state" not in plain:
-        raise DecodeError('the stored state is damaged: it needs "version" and "state"')
+        raise DecodeError(f'{what} is damaged: it needs "version" and "state"')
     return version, plain["state"]
 
 

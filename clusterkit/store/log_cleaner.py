@@ -1,0 +1,155 @@
+"""`LogCleaner`: removes the entries that a deletion or a trim has hidden.
+
+`ck_log_removal` lists them, so any node can go on after a crash. The cleaner works in small
+transactions with pauses, and locks no row that the commit of an entity needs.
+"""
+
+# ruff: noqa: S608 - statements are put together from constants
+
+from __future__ import annotations
+
+import logging
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from clusterkit.errors import StoreError
+from clusterkit.logs import log
+from clusterkit.store.anchors import LIVE
+from clusterkit.store.log_rows import discard_head, is_usable
+from clusterkit.store.sweep import STEP, TIMEOUT, Garbage, sweep_table
+
+if TYPE_CHECKING:
+    from clusterkit.store.database import Database
+    from clusterkit.store.engine import Transaction
+
+logger = logging.getLogger("clusterkit.store")
+
+INTERVAL: Final = 240.0
+"""Seconds between two looks for work that other nodes have left."""
+
+DELAY: Final = 1.0
+"""Seconds from a `wake` to the work, so that many deletions share a transaction."""
+
+PAUSE: Final = 4.0
+"""How many times as long as a transaction took the cleaner pauses after it."""
+
+OVERDUE: Final = 600_000_000
+"""Microseconds after which a removal is so late that the cleaner no longer pauses."""
+
+MAX_RANGES: Final = 50
+MAX_ENTRIES: Final = 250
+MAX_BYTES: Final = 256 * 1024
+"""One transaction ends after so many ranges, entries or bytes."""
+
+_COLUMNS: Final = ("id", "kind", "key", "name", "generation", "first", "last")
+_DUE: Final = f"""
+select {{wall}} - due, {", ".join(_COLUMNS)} from ck_log_removal
+where due <= (select {{wall}}) order by id limit {MAX_RANGES}"""
+_ENTRIES: Final = """from ck_log_entry where kind = :kind and key = :key and name = :name
+  and generation = :generation and number between :first and :last"""
+_FITTING: Final = f"""
+select max(number), count(*), sum(size) from (
+  select number, size, sum(size) over (order by number) - size as used from (
+    select number, length(data) as size {_ENTRIES} order by number limit :entries) head
+) sized where used < :room"""
+
+
+class _Unanchored(Garbage):
+    """The heads of the entities that release 0.2.0 has deleted."""
+
+    def remove(self, rows: str, transaction: Transaction, **parameters: Any) -> int:
+        """Hand their entries to the cleaner."""
+        key = ", ".join(self.first)
+        found = transaction.execute_by_index(
+            f"select {key} from (select {key}, {self.unused} as is_unused {rows} "
+            "limit :step) step where is_unused",
+            step=STEP,
+            **parameters,
+        )
+        for head in found:
+            discard_head(head, transaction)
+        return len(found)
+
+
+_UNANCHORED: Final = _Unanchored(
+    "log", {"kind": "", "key": "", "name": "", "generation": 0}, f"not {LIVE}"
+)
+
+
+class LogCleaner:
+    """One node's task that removes hidden entries. It starts with this object."""
+
+    def __init__(self, database: Database) -> None:
+        self._database = database
+        self._woken = trio.Event()
+        self._erases = False
+        database.spawn(self._run)
+
+    def __repr__(self) -> str:
+        return f"<LogCleaner of {self._database.location}>"
+
+    def wake(self, *, erases: bool = False) -> None:
+        """Begin soon, since entries were hidden. For `erases` see `Transaction`."""
+        self._erases = self._erases or erases
+        self._woken.set()
+
+    async def _run(self) -> None:
+        next_look = trio.current_time() + INTERVAL
+        while True:
+            with trio.move_on_at(next_look):
+                await self._woken.wait()
+                await trio.sleep(DELAY)
+            self._woken = trio.Event()
+            if sweeps := trio.current_time() >= next_look:
+                next_look = trio.current_time() + INTERVAL
+            try:
+                await self.clean(sweeps=sweeps)
+            except StoreError as error:
+                log(logger, logging.WARNING, "store_not_swept", error=error)
+
+    async def clean(self, *, sweeps: bool) -> None:
+        """Remove all entries that are due. With `sweeps`, first look for lost anchors."""
+        database, erases = self._database, self._erases
+        if not await database.read_in_background(is_usable):
+            return
+        if sweeps:
+            await sweep_table(_UNANCHORED, database)
+        while True:
+            began = trio.current_time()
+            lateness = await database.transact(_remove_some, timeout=TIMEOUT)
+            if lateness is None:
+                break
+            if lateness < OVERDUE:
+                await trio.sleep(PAUSE * (trio.current_time() - began))
+        if erases:
+            self._erases = self._erases and self._woken.is_set()
+            await database.transact(_leave_no_copy)
+
+
+def _leave_no_copy(transaction: Transaction) -> None:
+    transaction.erases = True
+
+
+def _remove_some(transaction: Transaction) -> int | None:
+    """Remove the oldest hidden entries; return for how long they were due, or None."""
+    execute, is_sqlite = (
+        transaction.execute_by_index,
+        transaction.dialect.engine == "sqlite",
+    )
+    ranges = execute(_DUE if is_sqlite else f"{_DUE} for update skip locked")
+    entries, room = MAX_ENTRIES, MAX_BYTES
+    for _, *row in ranges:
+        hidden = dict(zip(_COLUMNS, row, strict=True))
+        [(last, count, size)] = execute(_FITTING, **hidden, entries=entries, room=room)
+        if count:
+            execute(f"delete {_ENTRIES}", **hidden | {"last": last})
+            entries, room = entries - count, room - int(size)
+        if count and last < hidden["last"]:
+            update = "update ck_log_removal set first = :first where id = :id"
+            execute(update, id=hidden["id"], first=last + 1)
+        else:
+            execute("delete from ck_log_removal where id = :id", id=hidden["id"])
+        if entries <= 0 or room <= 0:
+            break
+    return int(ranges[0][0]) if ranges else None
