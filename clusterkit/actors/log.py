@@ -6,6 +6,7 @@ This is only what users write. `entities.durable.logs` runs it.
 from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
+from functools import cached_property
 from inspect import getattr_static
 from typing import (
     TYPE_CHECKING,
@@ -20,7 +21,7 @@ from typing import (
 
 from clusterkit.actors.callables import is_async
 from clusterkit.actors.secrecy import is_secret
-from clusterkit.actors.server import NoProcess
+from clusterkit.actors.server import GenServer, NoProcess
 from clusterkit.errors import ConfigError, DecodeError
 from clusterkit.frozen import frozen
 from clusterkit.wire.values.class_codecs import Conversion
@@ -165,7 +166,11 @@ class Log(Generic[T]):
             )
         return BoundLog(entity, self.name)
 
-    def _new_codec(self, cls: type[DurableEntity[Any]]) -> EntryCodec:
+    @cached_property
+    def _codec(self) -> EntryCodec:
+        return self._new_codec(self._owner)
+
+    def _new_codec(self, cls: type) -> EntryCodec:
         from clusterkit.wire.state.entry import EntryCodec  # noqa: PLC0415 - slow to import
 
         codec = EntryCodec(
@@ -173,7 +178,7 @@ class Log(Generic[T]):
             self._owner,
             self.version,
             self._migrate,
-            is_secret=is_secret(cls, None),
+            is_secret=issubclass(cls, GenServer) and is_secret(cls, None),
         )
         codec.name = f"{cls.__name__}.{self.name}"
         return codec
@@ -304,6 +309,11 @@ def entry_codec(cls: type, name: str) -> EntryCodec:
         codec.check()
         codecs[name] = codec
     return codecs[name]
+
+
+def codec_of(log: Log[Any]) -> EntryCodec:
+    """Return the codec of a log for a reader that does not know the class of its entity."""
+    return log._codec  # noqa: SLF001
 
 
 def entries_of(codec: EntryCodec, rows: Iterable[Sequence[Any]]) -> list[LogEntry[Any]]:
