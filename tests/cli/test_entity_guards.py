@@ -101,7 +101,7 @@ async def test_the_error_of_a_row_has_no_secret(foo, at_foo, caplog):
         assert error in ran.out
         assert "sesame" not in ran.out + ran.err
     with pytest.raises(ClusterError, match="its text is hidden"):
-        await foo.entity(Payments, "old").call(Payments.pay)
+        await foo.entity(Payments, "old").within(1).call(Payments.pay)
     assert "sesame" not in caplog.text
 
 
