@@ -49,7 +49,7 @@ async def delete(request: InspectionRequest) -> dict[str, Any]:
 
     Returns:
         `existed`, which says whether it had a value, and the number of its `reminders`,
-        `tasks`, `posts` and `answers`.
+        `tasks`, `posts` and `answers`, and of the `entries` of its logs if it had any.
     """
     store, erasure = request.store, Erasure(request.kind_name, request.key)
     if request.requester.role != "tool":

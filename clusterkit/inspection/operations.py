@@ -71,6 +71,18 @@ OPERATIONS: Final = {
     "rewrite": Operation("inspection.rows:rewrite", "entity", changes=True),
     "page": Operation("inspection.pages:page", "kind"),
     "outdated": Operation("inspection.pages:outdated", "kind"),
+    # These two have a second name, so that the sender passes over a host without logs.
+    "page_with_logs": Operation("inspection.pages:page", "kind"),
+    "outdated_with_logs": Operation("inspection.pages:outdated", "kind"),
+    "rewrite_entries": Operation(
+        "inspection.log_pages:rewrite_entries", "kind", changes=True, feature="logs"
+    ),
+    "take_entries": Operation(
+        "inspection.log_import:take_entries", "entity", changes=True, feature="logs"
+    ),
+    "write_with_logs": Operation(
+        "inspection.log_import:write_with_logs", "entity", changes=True, feature="logs"
+    ),
     "delete": Operation(
         "inspection.deletion:delete", "entity", is_for_clients=True, changes=True
     ),

@@ -10,12 +10,16 @@ from functools import partial
 from itertools import accumulate
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-import trio
-
 from clusterkit.actors.durable import DurableEntity, state_codec
 from clusterkit.entities.durable.field_history import read_history
 from clusterkit.entities.durable.posts.post import SET_ASIDE
 from clusterkit.errors import BadArguments, ConfigError, DecodeError, NewerState
+from clusterkit.inspection.log_pages import (
+    TimeSlice,
+    entry_page,
+    heads_column,
+    heads_in,
+)
 from clusterkit.inspection.request import admit
 from clusterkit.store.schema import exists
 
@@ -31,9 +35,6 @@ PAGE_BYTES: Final = 512 * 1024
 
 ENVELOPE: Final = 2048
 """Bytes that a message needs in addition to its rows."""
-
-TIME_SLICE: Final = 0.005
-"""Seconds for which a host loads states before it lets its actors run."""
 
 
 class PagedTable(NamedTuple):
@@ -81,22 +82,27 @@ TABLES: Final = {
 
 async def page(
     request: InspectionRequest, table: object, after: object, room: int
-) -> dict[str, Any]:
+) -> Any:
     """Return the next rows of a table, without masks for their secrets.
 
     Args:
         request: Names the kind.
-        table: A key of `TABLES`.
+        table: A key of `TABLES`; or `entries`, for the result of `entry_page`.
         after: The `after` of the last page; None for the first.
         room: The bytes of the largest message that reaches the tool.
 
     Returns:
         `rows`; `failures`, the keys of rows that are left out, each with the reason;
         `after`, which is None on the last page; whether the kind `is_hosted`; whether
-        this node `checks_arguments`; and on the first page the `history` of the fields.
+        this node `checks_arguments`; the `logs` of each key that has some, as
+        `heads_in` returns them; and on the first page the `history` of the fields.
     """
     config = request.runtime.config
     request.require_values()
+    if table == "entries" and type(room) is int:
+        return await entry_page(
+            request, after, min(room, config.max_message) - ENVELOPE
+        )
     if type(table) is not str or table not in TABLES or type(room) is not int:
         raise BadArguments(f"there are no pages of {table!r:.100}")
     history = None
@@ -106,6 +112,7 @@ async def page(
     limit = min(room, config.max_message)
     room = limit - ENVELOPE - len(history or b"")
     rows, failures, after = await _read_admitted(request, TABLES[table], after, room)
+    logs = _take_logs(rows) if table == "states" else {}
     too_large = f"it does not fit into a message of {limit:,} bytes"
     return {
         "rows": [row for row in rows if row[-1] is not None],
@@ -113,6 +120,7 @@ async def page(
         "after": after,
         "is_hosted": request.kind is not None,
         "checks_arguments": config.check_arguments,
+        "logs": {row[0]: logs[row[0]] for row in rows if row[0] in logs and row[-1]},
         "history": history,
     }
 
@@ -121,7 +129,7 @@ async def outdated(request: InspectionRequest, after: object) -> dict[str, Any]:
     """Return the next keys whose rows this host's class would write in another form.
 
     Returns:
-        `keys`; how many others are `current`; `failures` and `after` as for `page`.
+        `keys`; how many others are `current`; `failures`, `after` and `logs` as for `page`.
 
     Raises:
         ConfigError: The kind is not durable.
@@ -135,18 +143,29 @@ async def outdated(request: InspectionRequest, after: object) -> dict[str, Any]:
     room = runtime.config.max_message - ENVELOPE
     rows, failures, after = await _read_admitted(request, TABLES["states"], after, room)
     load = partial(codec.load, retired=request.hosted_kind().retired)
-    keys, pause_at = [], runtime.now() + TIME_SLICE
+    keys, logs, time_slice = [], _take_logs(rows), TimeSlice(request)
     for key, row in rows:
         try:
             if row is None or load(row, runtime.kernel.codec).row != row:
                 keys.append(key)
         except (DecodeError, NewerState):
             keys.append(key)  # its owner reads it, or reports why not
-        if runtime.now() > pause_at:
-            await trio.lowlevel.checkpoint()
-            pause_at = runtime.now() + TIME_SLICE
+        await time_slice.pause_if_over()
     current = len(rows) - len(keys)
-    return {"keys": keys, "current": current, "failures": failures, "after": after}
+    return {
+        "keys": keys,
+        "current": current,
+        "failures": failures,
+        "after": after,
+        "logs": logs,
+    }
+
+
+def _take_logs(states: list[Row]) -> dict[str, list[list[Any]]]:
+    """Remove the column with the logs from rows of states, and return the logs by key."""
+    logs = {key: heads_in(heads) for key, heads, _ in states if heads}
+    states[:] = [(key, row) for key, _, row in states]
+    return logs
 
 
 async def _read_admitted(
@@ -176,6 +195,8 @@ def _read(
     if table.name != "state" and not exists(transaction, table.name):
         return []
     *others, data = *table.start, *table.columns
+    if table.name == "state":  # in one statement, so that both are of the same moment
+        others.append(heads_column(transaction))
     # A letter of a key has up to four bytes, and a row needs about a hundred more.
     size = f"length({data}) + 4 * length(key) + 100"
     for within in table.ranges():

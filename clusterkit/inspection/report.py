@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.actors.display.objects import package_of
-from clusterkit.actors.display.stored import masked
+from clusterkit.actors.display.stored import masked, masked_entry
 from clusterkit.actors.display.values import (
     FORBIDDEN,
     HIDDEN,
@@ -23,6 +23,7 @@ from clusterkit.actors.display.values import (
     shown,
 )
 from clusterkit.actors.durable import DurableEntity
+from clusterkit.actors.log import entry_codec, logs_of
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.actors.server import GenServer
 from clusterkit.cluster.reserved_names import COMMAND
@@ -33,13 +34,17 @@ from clusterkit.errors import NoSuchActor, StoreError
 from clusterkit.inspection.activity import MAX_ROWS, activity_of
 from clusterkit.locks.schedule import as_text
 from clusterkit.runtime.process.loop import BETWEEN
+from clusterkit.store.log_rows import Head, PageRequest, read_heads, read_pages
 from clusterkit.wire.state.json_text import plain_of
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from clusterkit.entities.reminders.schedule import Schedule
     from clusterkit.inspection.activity import Rows
     from clusterkit.inspection.request import InspectionRequest
     from clusterkit.runtime.process.process import Process
+    from clusterkit.store.engine import Row, Transaction
 
 TURN_WAIT: Final = 0.5
 """Seconds for which a report waits for the end of a turn."""
@@ -50,9 +55,14 @@ STORE_WAIT: Final = 1.5
 MESSAGE_SIZE: Final = 200
 """About how many characters the message of a timer may have."""
 
+LAST_ENTRIES: Final = 5
+ENTRY_SIZE: Final = 1500
+"""How many entries of each log a report has, and about how many characters each may have."""
+
 NOT_RUNNING: Final = "not running"
 
-_LISTS: Final = ("handling", "mailbox", "timers", "tasks", "reminders")
+_NEW_LOG: Final[tuple[Head, Sequence[Row]]] = Head(0, 1, 0), ()
+_LISTS: Final = ("handling", "mailbox", "timers", "tasks", "reminders", "logs")
 
 
 async def show(request: InspectionRequest) -> dict[str, Any]:
@@ -161,12 +171,14 @@ class _Report:
             self._note("it does not run")
 
     async def read_store(self) -> None:
-        """Add the reminders, and the row of a durable entity that has not loaded it."""
+        """Add reminders and logs, and the row of a durable entity that has not loaded it."""
         request = self._request
         reminders = request.host and request.host.reminders
         has_reminders = reminders and reminders.are_kept_for(request.kind_name)
         if has_reminders:
             self.data["reminders"] = None
+        if logs_of(self._cls):
+            self.data["logs"] = None
         if self._lacks_row:
             self._note("the store does not answer")
         with trio.move_on_after(STORE_WAIT), suppress(StoreError):  # as noted above
@@ -179,6 +191,33 @@ class _Report:
                 work = partial(sql.of_key, request.kind_name, request.key)
                 found, _ = await request.store.database().read_in_background(work)
                 self._add("reminders", _reminders(found))
+            if issubclass(self._cls, DurableEntity):
+                await self._read_logs()
+
+    async def _read_logs(self) -> None:
+        """Add the logs that the class declares, and those that only the store has."""
+        request = self._request
+        read = partial(_last_entries, request.kind_name, request.key)
+        stored = await request.store.database().read_in_background(read)
+        logs = dict.fromkeys(logs_of(self._cls), _NEW_LOG) | stored
+        self.data["logs"] = [self._log(name, *log) for name, log in logs.items()]
+
+    def _log(self, name: str, head: Head, rows: Sequence[Row]) -> dict[str, Any]:
+        note, entries = self._why_no_values(), []
+        if name not in logs_of(self._cls):  # so its secrets are unknown
+            note = f"{self._cls.__name__} does not declare it"
+        for number, at, row in () if note else rows:
+            try:
+                plain = masked_entry(
+                    entry_codec(self._cls, name), plain_of(row)["state"]
+                )
+            except (ValueError, LookupError, TypeError, RecursionError):
+                note = f"entry {number} is damaged"
+            else:
+                value = self._shown(plain, ENTRY_SIZE)
+                entries.append({"number": number, "at": as_text(at), "value": value})
+        numbers = {"length": head.length, "last_number": head.last}
+        return {"name": name, **numbers, "entries": entries, "note": note}
 
     def _add(self, name: str, rows: Rows) -> None:
         self.data[name], length = rows
@@ -233,6 +272,16 @@ class _Report:
             return
         self.data["state"] = self._shown(masked(self._cls, plain))
         self._note(None if plain is None else note)
+
+
+def _last_entries(
+    kind: str, key: str, transaction: Transaction
+) -> dict[str, tuple[Head, Sequence[Row]]]:
+    logs: dict[str, tuple[Head, Sequence[Row]]] = {}
+    for name, head in read_heads(kind, key, transaction).items():
+        page = PageRequest(kind, key, name, None, head.last + 1, LAST_ENTRIES)
+        logs[name] = head, read_pages([page], transaction)[0]
+    return logs
 
 
 def _reminders(found: dict[str, Schedule]) -> Rows:

@@ -77,13 +77,13 @@ async def write(
     if type(data) is not bytes or not (revision is None or type(revision) is int):
         raise BadArguments("a row as bytes, and a revision or none are needed")
     kind = request.hosted_kind()
-    row = _checked_row(request, data)
+    row = checked_row(request, data)
 
     def change(found: int, old: bytes | None) -> bytes | None:
         if old in (data, row):  # so a repeat succeeds
             return None
         if revision is not None and revision != found:
-            if revision == 0 and _loaded_row(request, old) == row:
+            if revision == 0 and loaded_row(request, old) == row:
                 return None
             raise _outdated(request.name, revision, found)
         if strict is True and kind.is_durable:
@@ -108,7 +108,7 @@ async def rewrite(request: InspectionRequest) -> bool:
     def change(_: int, old: bytes | None) -> bytes | None:
         shows_values = request.runtime.config.show_values
         with nullcontext() if shows_values else errors_without_values():
-            row = None if old is None else _checked_row(request, old)
+            row = None if old is None else checked_row(request, old)
         return None if row == old else row
 
     edit = _Edit(request, change, "entity_rewritten", logging.INFO)
@@ -154,7 +154,7 @@ def _outdated(name: str, expected: int, found: int) -> Stale:
     )
 
 
-def _checked_row(request: InspectionRequest, data: bytes) -> bytes:
+def checked_row(request: InspectionRequest, data: bytes) -> bytes:
     """Return a row as the entity's class writes it.
 
     Raises:
@@ -184,10 +184,10 @@ def _checked_row(request: InspectionRequest, data: bytes) -> bytes:
     return row
 
 
-def _loaded_row(request: InspectionRequest, data: bytes | None) -> bytes | None:
+def loaded_row(request: InspectionRequest, data: bytes | None) -> bytes | None:
     """Return a row as the entity's class writes it, or None if the class cannot load it."""
     try:
-        return None if data is None else _checked_row(request, data)
+        return None if data is None else checked_row(request, data)
     except (DecodeError, NewerState):
         return None
 
@@ -200,7 +200,7 @@ def _refuse_new_fields(
     A load would keep it for a newer release, but in an edit it is a typing mistake.
     """
     new = _unknown_fields(request, row)
-    if new and (old := _loaded_row(request, old)) is not None:
+    if new and (old := loaded_row(request, old)) is not None:
         new -= _unknown_fields(request, old)
     if new:
         cls, field = min(new)

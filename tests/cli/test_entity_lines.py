@@ -5,7 +5,7 @@ import json
 import pytest
 from hypothesis import given, strategies as st
 
-from clusterkit.cli.entity.row_lines import entry_of, line_of
+from clusterkit.cli.entity.row_lines import line_of, parse_line
 from clusterkit.errors import ConfigError
 from clusterkit.text import json_lines
 from clusterkit.text.json_lines import ObjectReader, TooLong
@@ -80,7 +80,7 @@ def row_of(state):
 @given(STATES.map(row_of) | st.binary(min_size=1))
 def test_any_row_comes_back_from_its_line(row):
     (found,) = read(line_of("order", "k", row).encode(), 1000)
-    assert entry_of("order", found.value) == ("k", row)
+    assert parse_line("order", found.value) == ("k", row)
 
 
 @pytest.mark.parametrize(
@@ -101,4 +101,4 @@ def test_any_row_comes_back_from_its_line(row):
 def test_a_line_that_is_no_entry_is_refused(change, cause):
     line = {"key": "k", "version": 1, "state": 1} | change
     with pytest.raises(ConfigError, match=cause):
-        entry_of("order", {name: v for name, v in line.items() if v is not ...})
+        parse_line("order", {name: v for name, v in line.items() if v is not ...})

@@ -18,6 +18,7 @@ from clusterkit.wire.state.secrets import secret_paths
 
 if TYPE_CHECKING:
     from clusterkit.actors.server import GenServer
+    from clusterkit.wire.state.row import StateCodec
     from clusterkit.wire.state.secrets import Path
 
 _MASK: Final = re.compile(rf"{re.escape(HIDDEN)}(#\d+)?")
@@ -34,6 +35,12 @@ def masked(cls: type[GenServer] | None, plain: Any) -> Any:
         plain: The state. It need not fit the class.
     """
     return _with(plain, _masks(cls, plain))
+
+
+def masked_entry(codec: StateCodec, plain: Any) -> Any:
+    """Return a copy of a log's entry with a mask for each secret, like `masked`."""
+    paths = secret_paths(codec._schema, plain)  # noqa: SLF001
+    return _with(plain, dict.fromkeys([*paths][::-1], HIDDEN))
 
 
 def masked_urls(plain: Any) -> Any:

@@ -11,8 +11,8 @@ from clusterkit.actors.durable import DurableEntity
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.runner import class_of
 from clusterkit.cli.entity.next_release import NextRelease
-from clusterkit.cli.entity.pages import Pages
-from clusterkit.cli.entity.progress import Progress
+from clusterkit.cli.entity.pages import EntryPages, Pages
+from clusterkit.cli.entity.progress import Progress, counted
 from clusterkit.cli.run.actors import load_entities, load_entity_classes
 from clusterkit.cli.run.factories import Factories
 from clusterkit.entities.durable.posts.post import event_of
@@ -50,7 +50,7 @@ def _needs_instance(factory: EntityFactory) -> bool:
 
 
 async def check_rows(invocation: Invocation) -> None:
-    """Load each state, and bind each waiting post and task.
+    """Load each state and each entry of a log, and bind each waiting post and task.
 
     Raises:
         Incomplete: The class cannot read some of them.
@@ -86,6 +86,7 @@ async def _check_rows(invocation: Invocation, release: NextRelease) -> None:
                 with redirect_stdout(sys.stderr):
                     for row in page["rows"]:
                         _check(release, progress, table, row, page["checks_arguments"])
+                await _check_logs(invocation, release, progress, page)
     if not (progress.counts.total() or is_hosted or named == kind):
         raise NoSuchActor(
             f"the kind {kind} has neither a host nor a stored key, and is not that of "
@@ -93,6 +94,36 @@ async def _check_rows(invocation: Invocation, release: NextRelease) -> None:
         )
     fits = "cannot read those that failed" if progress.counts["failed"] else "reads all"
     progress.report(f"{place} {fits}")
+
+
+async def _check_logs(
+    invocation: Invocation,
+    release: NextRelease,
+    progress: Progress,
+    page: dict[str, Any],
+) -> None:
+    """Load the entries of a page's keys. A log that the class lacks is one failure."""
+    logs = page.get("logs", {})
+    for key, heads in logs.items():
+        for name, _, first, last in heads:
+            if name not in release.logs and first <= last:
+                progress.fail_key(
+                    key,
+                    f"{release.cls.__name__} has no log {name!r:.100}, which has "
+                    f"{counted(last - first + 1, 'entries')}; keep the log under that "
+                    "name, or trim it first",
+                )
+        logs[key] = [head for head in heads if head[0] in release.logs]
+    async for key, log, _, part in EntryPages(invocation, progress, page):
+        with redirect_stdout(sys.stderr):
+            for number, _, row in part["entries"]:
+                try:
+                    release.load_entry(log, row)
+                except ClusterError as error:
+                    what = f"log {log}: entry {number}"
+                    progress.fail_key(key, f"{what}: {text_of(error)}")
+                else:
+                    progress.add("entries")
 
 
 def _check(

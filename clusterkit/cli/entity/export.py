@@ -7,13 +7,18 @@ import sys
 from contextlib import contextmanager
 from pathlib import Path
 from tempfile import mkstemp
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import trio
 
-from clusterkit.cli.entity.pages import Pages
+from clusterkit.cli.entity.pages import EntryPages, Pages
 from clusterkit.cli.entity.progress import Progress
-from clusterkit.cli.entity.row_lines import line_of
+from clusterkit.cli.entity.row_lines import (
+    EntryLine,
+    entry_line_of,
+    line_of,
+    log_line_of,
+)
 from clusterkit.cli.output.printer import OutputLost
 from clusterkit.errors import ClusterError, NoSuchActor
 from clusterkit.net.disk import sync, sync_folder
@@ -60,15 +65,36 @@ async def _write_pages(
 ) -> None:
     kind = invocation.name
     async for page in Pages(invocation, progress):
-        lines = "".join(f"{line_of(kind, key, row)}\n" for key, row in page["rows"])
-        # In a thread: the connection has to answer the node while a slow reader blocks.
-        await trio.to_thread.run_sync(_write, descriptor, lines, abandon_on_cancel=True)
+        await _write_lines(descriptor, [line_of(kind, *row) for row in page["rows"]])
         progress.add("exported", len(page["rows"]))
+        await _write_logs(invocation, progress, descriptor, page)
         if not (progress.counts.total() or page["is_hosted"]):
             raise NoSuchActor(
                 f"the kind {kind} has neither a host nor a stored key; `entities` lists "
                 "the kinds"
             )
+
+
+async def _write_logs(
+    invocation: Invocation, progress: Progress, descriptor: int, page: dict[str, Any]
+) -> None:
+    """Write the logs of a page's keys, up to the last numbers that their states had."""
+    kind, current, expected = invocation.name, None, 0
+    async for key, log, last, part in EntryPages(invocation, progress, page):
+        lines = [entry_line_of(kind, EntryLine(key, log, *e)) for e in part["entries"]]
+        if (key, log) != current:
+            lines.insert(0, log_line_of(kind, key, log, part["first"], last))
+        elif part["first"] != expected:
+            progress.fail_key(key, f"log {log:.100}: a trim has overtaken the export")
+        current, expected = (key, log), part["next"]
+        await _write_lines(descriptor, lines)
+        progress.add("entries", len(part["entries"]))
+
+
+async def _write_lines(descriptor: int, lines: list[str]) -> None:
+    text = "".join(f"{line}\n" for line in lines)
+    # In a thread: the connection has to answer the node while a slow reader blocks.
+    await trio.to_thread.run_sync(_write, descriptor, text, abandon_on_cancel=True)
 
 
 def _write(descriptor: int, text: str) -> None:

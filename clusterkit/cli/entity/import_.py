@@ -1,7 +1,7 @@
 """`entity import`: read a whole file of JSON Lines, then have the owners store its rows.
 
-In between the rows wait in a temporary SQLite file. So a mistake in the last line changes
-nothing, also if the lines come from a pipe, and memory does not grow with the file.
+In between the rows wait in a temporary file, the `Spool`. So a mistake in the last line
+changes nothing, also if the lines come from a pipe, and memory does not grow with the file.
 """
 
 from __future__ import annotations
@@ -13,8 +13,10 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from clusterkit.cli.entity.log_import import LogImport
 from clusterkit.cli.entity.progress import Progress
-from clusterkit.cli.entity.row_lines import entry_of
+from clusterkit.cli.entity.row_lines import parse_line
+from clusterkit.cli.entity.spool import Spool
 from clusterkit.cli.errors import UsageError
 from clusterkit.cli.prompt.pipe import STDIN, read_some
 from clusterkit.errors import ClusterError, ConfigError, MessageTooLarge
@@ -28,7 +30,7 @@ if TYPE_CHECKING:
     from clusterkit.cli.entity.invocation import Invocation
     from clusterkit.text.json_lines import Found
 
-    Batch = list[tuple[int, str, bytes]]
+    Batch = dict[str, tuple[int, bytes]]  # the line and the row of each key
 
 BATCH_BYTES: Final = 512 * 1024
 """Bytes of the rows of a batch, unless it has only one."""
@@ -48,10 +50,9 @@ async def import_rows(invocation: Invocation) -> None:
         raise UsageError("standard input has the commands here; name a file")
     await invocation.ask("import", rows={})  # a refusal comes before the long part
     try:
-        with closing(sqlite3.connect("")) as spool:
-            spool.execute("create table entry (line, key text unique, row)")
-            total = await _read_file(invocation, spool)
-            if not total:
+        with closing(Spool()) as spool:
+            await _read_file(invocation, spool)
+            if not (total := spool.count_states()):
                 invocation.output.note("the input is empty")
             await _send(invocation, spool, total)
     except sqlite3.Error as error:
@@ -61,8 +62,8 @@ async def import_rows(invocation: Invocation) -> None:
         ) from error
 
 
-async def _read_file(invocation: Invocation, spool: sqlite3.Connection) -> int:
-    """Put the entries into the spool; return how many there are."""
+async def _read_file(invocation: Invocation, spool: Spool) -> None:
+    """Put the lines into the spool, and report their mistakes."""
     file = invocation.values["file"]
     progress = Progress(invocation, _OUTCOMES, "nothing is imported")
     reader, total, descriptor = ObjectReader(), 0, STDIN
@@ -89,56 +90,67 @@ async def _read_file(invocation: Invocation, spool: sqlite3.Connection) -> int:
     finally:
         if descriptor != STDIN:
             os.close(descriptor)
+    _report_mistakes(progress, spool)
+
+
+def _report_mistakes(progress: Progress, spool: Spool) -> None:
+    if not progress.counts["failed"]:  # otherwise each bad line would also leave a gap
+        for line, mistake in spool.mistakes():
+            progress.fail(f"line {line}", mistake, line=line)
     if progress.counts["failed"]:
         progress.report("nothing is imported, so correct the file and repeat")
-    return total
 
 
-def _keep(spool: sqlite3.Connection, kind: str, found: Found) -> str:
-    """Add the entry of a line; return what is wrong with it, or ""."""
+def _keep(spool: Spool, kind: str, found: Found) -> str:
+    """Add a line to the spool; return what is wrong with it, or ""."""
     try:
-        key, row = entry_of(kind, found.value or {})
+        spool.add(found.line, parse_line(kind, found.value or {}))
     except ConfigError as error:
         return str(error)
-    try:
-        spool.execute("insert into entry values (?, ?, ?)", (found.line, key, row))
-    except sqlite3.IntegrityError:
-        (first,) = spool.execute(
-            "select line from entry where key = ?", [key]
-        ).fetchone()
-        return f"the key {key!r:.60} is in line {first}, too; remove one of them"
     return ""
 
 
-async def _send(invocation: Invocation, spool: sqlite3.Connection, total: int) -> None:
+async def _send(invocation: Invocation, spool: Spool, total: int) -> None:
     overwrite = invocation.values.get("overwrite") is True
     room = min(BATCH_BYTES, invocation.client.node.max_message // 2)
     with Progress(invocation, _OUTCOMES, "repeat the command for the rest") as progress:
         progress.total = total
+
+        def fail(line: int, key: str, why: str) -> None:
+            progress.fail(
+                f"line {line}: {invocation.name}/{key}", why, line=line, key=key
+            )
+
         for batch in _batches(spool, room):
-            rows = {key: row for _, key, row in batch}
+            logs = LogImport(invocation, spool, progress, [*batch], room)
+            await logs.stage()
+            for key, (line, why) in logs.failures.items():
+                fail(line, key, why)
+            rows = {k: row for k, (_, row) in batch.items() if k not in logs.failures}
             try:
-                results = await invocation.ask("import", rows=rows, overwrite=overwrite)
+                results = await invocation.ask(
+                    "import", rows=rows, overwrite=overwrite, logs=logs.heads()
+                )
             except MessageTooLarge as error:
-                results = [["", str(error)]] * len(batch)
-            for (line, key, _), (outcome, why) in zip(batch, results, strict=True):
+                results = [["", str(error)]] * len(rows)
+            for key, (outcome, why) in zip(rows, results, strict=True):
                 if outcome in _OUTCOMES:
                     progress.add(outcome)
                 else:
-                    place = f"line {line}: {invocation.name}/{key}"
-                    progress.fail(place, why or _EXISTS, line=line, key=key)
+                    fail(batch[key][0], key, why or _EXISTS)
     progress.report()
 
 
-def _batches(spool: sqlite3.Connection, room: int) -> Iterator[Batch]:
-    batch: Batch = []
+def _batches(spool: Spool, room: int) -> Iterator[Batch]:
+    """Yield the keys in batches. Their entries count, so a key with a long log is alone."""
+    batch: Batch = {}
     size = 0
-    for line, key, row in spool.execute("select * from entry order by rowid"):
-        more = len(key.encode()) + len(row)
+    for line, key, row, entry_bytes in spool.states():
+        more = len(key.encode()) + len(row) + entry_bytes
         if batch and (len(batch) == BATCH or size + more > room):
             yield batch
-            batch, size = [], 0
-        batch.append((line, key, row))
+            batch, size = {}, 0
+        batch[key] = line, row
         size += more
     if batch:
         yield batch

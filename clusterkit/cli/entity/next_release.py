@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, cast as typed
 
 from clusterkit.actors.durable import DurableEntity, state_codec
 from clusterkit.actors.entity import Entity
+from clusterkit.actors.log import entry_codec, logs_of
 from clusterkit.actors.ref import ActorRef
 from clusterkit.actors.runner import class_of
 from clusterkit.actors.server import NoProcess
@@ -36,10 +37,12 @@ class NextRelease:
 
     Attributes:
         cls: The class.
+        logs: Its logs, by name.
     """
 
     def __init__(self, kind: str, factory: EntityFactory) -> None:
         self.cls: type[Entity] = class_of(factory)
+        self.logs = logs_of(self.cls)
         self._kind = kind
         self._factory = factory
         runtime = typed("Runtime", NoProcess(self.cls, is_entity=True))
@@ -66,6 +69,10 @@ class NextRelease:
         entity = self._factory()
         vars(entity)["_clusterkit_process"] = _Named(cls, f"{self._kind}/{key}")
         entity.load(value)
+
+    def load_entry(self, log: str, row: bytes) -> None:
+        """Decode an entry of a log that the class has."""
+        entry_codec(self.cls, log).decode(row)
 
     def bind_post(self, data: bytes, *, checks_types: bool) -> None:
         """Decode a post, and bind its arguments to its handler."""

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from collections import deque
+from itertools import islice
+from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.config import Config
 
 if TYPE_CHECKING:
     from clusterkit.cli.entity.invocation import Invocation
     from clusterkit.cli.entity.progress import Progress
+
+MOST_LOGS: Final = 50
+"""Logs whose entries one request asks for."""
 
 
 class Pages:
@@ -20,7 +25,7 @@ class Pages:
         self._invocation = invocation
         self._progress = progress
         self._request = {"table": table, "room": Config().max_message}
-        self._is_over = False
+        self._is_over = self._has_warned = False
 
     def __aiter__(self) -> Pages:
         return self
@@ -30,7 +35,50 @@ class Pages:
             raise StopAsyncIteration
         invocation, action = self._invocation, self._invocation.values["action"]
         page: dict[str, Any] = await invocation.ask(action, **self._request)
+        if "logs" not in page and not self._has_warned:
+            self._has_warned = True
+            invocation.output.note(
+                "the host's release has no logs, so any are left out"
+            )
         self._request["after"], self._is_over = page["after"], page["after"] is None
         for key, error in page["failures"]:
             self._progress.fail_key(key, error)
         return page
+
+
+class EntryPages:
+    """Iterates over the entries of the logs that a page of states names, in parts.
+
+    Each item is the key, the name of the log, its last number when the state was read, and
+    a part as `inspection.log_pages.entry_page` returns it. Each log has at least one part.
+    """
+
+    def __init__(
+        self, invocation: Invocation, progress: Progress, page: dict[str, Any]
+    ) -> None:
+        self._invocation = invocation
+        self._progress = progress
+        logs = page.get("logs", {})  # 0.2.0 sends none
+        self._wanted = deque([key, *log] for key in logs for log in logs[key])
+        self._parts: deque[dict[str, Any]] = deque()
+
+    def __aiter__(self) -> EntryPages:
+        return self
+
+    async def __anext__(self) -> tuple[str, str, int, dict[str, Any]]:
+        if not self._wanted:
+            raise StopAsyncIteration
+        if not self._parts:
+            self._parts += await self._invocation.ask(
+                self._invocation.values["action"],
+                table="entries",
+                after=[*islice(self._wanted, MOST_LOGS)],
+                room=Config().max_message,
+            )
+        part = self._parts.popleft()
+        key, log, generation, _, last = self._wanted.popleft()
+        if part["next"] <= last:  # only the last part of an answer is incomplete
+            self._wanted.appendleft([key, log, generation, part["next"], last])
+        for error in part["failures"]:
+            self._progress.fail_key(key, f"log {log:.100}: {error}")
+        return key, log, last, part

@@ -49,11 +49,7 @@ class Progress:
         self._due = 0.0
 
     def __str__(self) -> str:
-        counts = [
-            f"{n:,} {name.removesuffix('s') if n == 1 else name}"
-            for name, n in self.counts.items()
-            if n
-        ]
+        counts = [counted(n, name) for name, n in self.counts.items() if n]
         return f"{self._invocation.name}: {', '.join(counts) or 'no keys'}"
 
     def __enter__(self) -> Self:
@@ -124,3 +120,9 @@ class Progress:
             sys.stderr.write(f"\r{text:{self._drawn}}\r")
             sys.stderr.flush()
             self._drawn = len(text)
+
+
+def counted(count: int, name: str) -> str:
+    """Return a number with a plural noun, or with its singular for 1."""
+    singular = "entry" if name == "entries" else name.removesuffix("s")
+    return f"{count:,} {singular if count == 1 else name}"

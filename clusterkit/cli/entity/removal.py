@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, ClassVar, Final
 
+from clusterkit.cli.entity.progress import counted
 from clusterkit.cli.entity.question import agrees, has_terminal
 from clusterkit.cli.errors import UsageError
 from clusterkit.errors import ClusterError
@@ -11,7 +12,7 @@ from clusterkit.errors import ClusterError
 if TYPE_CHECKING:
     from clusterkit.cli.entity.invocation import Invocation
 
-_PARTS: Final = ("reminders", "tasks", "posts", "answers")
+_PARTS: Final = ("reminders", "tasks", "posts", "answers", "entries")
 
 
 class Declined(ClusterError):
@@ -28,13 +29,13 @@ async def delete(invocation: Invocation) -> None:
             raise UsageError(
                 f"there is no terminal to ask whether to delete {name}; add --yes"
             )
-        if not await agrees(f"Delete {name}, with its reminders, tasks and posts?"):
+        if not await agrees(
+            f"Delete {name}, with its logs, reminders, tasks and posts?"
+        ):
             raise Declined(f"{name} is not deleted")
     result = await invocation.ask("delete")
     parts = ", ".join(
-        f"{result[part]} {part if result[part] > 1 else part[:-1]}"
-        for part in _PARTS
-        if result[part]
+        counted(result[part], part) for part in _PARTS if result.get(part)
     )
     if result["existed"]:
         text = f"{name} is deleted" + (parts and f", with {parts}")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from clusterkit.cli.entity.pages import Pages
+from clusterkit.cli.entity.pages import EntryPages, Pages
 from clusterkit.cli.entity.progress import Progress
 from clusterkit.node.commands.entity_row import BATCH
 
@@ -31,4 +31,6 @@ async def rewrite_rows(invocation: Invocation) -> None:
                         progress.add(outcome)
                     else:
                         progress.fail_key(key, error)
-    progress.report()
+            async for *_, part in EntryPages(invocation, progress, page):
+                progress.add("entries", part["rewritten"])
+    progress.report("the entries are stored anew" * bool(progress.counts["entries"]))

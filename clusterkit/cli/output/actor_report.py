@@ -21,7 +21,16 @@ def with_values_as_text(data: Mapping[str, Any]) -> dict[str, Any]:
     state = data["state"]
     lacks_state = state is None and data["state_note"] is not None
     timers = [{**timer, "message": _json(timer["message"])} for timer in data["timers"]]
-    return {**data, "state": None if lacks_state else _texts(state), "timers": timers}
+    logs = [
+        {**log, "entries": [{**e, "value": _json(e["value"])} for e in log["entries"]]}
+        for log in data.get("logs") or ()  # 0.2.0 sends none
+    ]
+    return {
+        **data,
+        "state": None if lacks_state else _texts(state),
+        "timers": timers,
+        "logs": None if data.get("logs", ()) is None else logs,
+    }
 
 
 def actor_report(data: Mapping[str, Any], style: Style) -> str:
@@ -101,6 +110,10 @@ def _lines(label: str, value: Any, width: int) -> list[str]:
 
 
 def _sections(data: Mapping[str, Any], style: Style) -> Iterator[tuple[str, str]]:
+    if data["logs"] is None:
+        yield "logs", "the store does not answer"
+    elif data["logs"]:
+        yield "logs", "\n".join(line for log in data["logs"] for line in _log(log))
     if data["handling"]:
         titles = [
             row["handler"] + (" (concurrent)" if row["concurrent"] else "")
@@ -131,6 +144,15 @@ def _sections(data: Mapping[str, Any], style: Style) -> Iterator[tuple[str, str]
             "watchers",
             table(["FEED", "PROCESSES"], rows, style, numbers=["PROCESSES"]),
         )
+
+
+def _log(log: Mapping[str, Any]) -> Iterator[str]:
+    length, note = log["length"], f" ({log['note']})" if log["note"] else ""
+    yield f"{log['name']}: {length:,} {'entry' if length == 1 else 'entries'}{note}"
+    width = len(str(log["last_number"]))
+    for entry in log["entries"]:
+        number, at = entry["number"], time_cell(entry["at"])
+        yield f"{_MARGIN}{number:{width}}  {at}  {entry['value']}"
 
 
 def _reminder(row: Mapping[str, Any]) -> list[str]:

@@ -48,6 +48,13 @@ class _Asker:
         name = f"{self._kind}/"
         return await ask(self._runtime, operation, name, arguments, **self._terms)
 
+    async def newest(self, operation: str, **arguments: Any) -> Any:
+        """Ask a host that knows logs, if there is one. Others would leave them out."""
+        try:
+            return await self.kind(f"{operation}_with_logs", **arguments)
+        except EarlierRelease:
+            return await self.kind(operation, **arguments)
+
     async def key(self, operation: str, key: str, **arguments: Any) -> Any:
         name = entity_name(self._kind, key)
         return await ask(self._runtime, operation, name, arguments, **self._terms)
@@ -60,26 +67,39 @@ async def read_page(
     room = runtime.config.max_message
     if type(values.get("room")) is int:
         room = min(room, values["room"])
-    return await _Asker(runtime, requester, values).kind(
-        "page", table=values.get("table"), after=values.get("after"), room=room
-    )
+    asker, table = _Asker(runtime, requester, values), values.get("table")
+    return await asker.newest("page", table=table, after=values.get("after"), room=room)
 
 
 async def import_batch(
     runtime: Runtime, requester: Requester, values: Mapping[str, Any]
-) -> list[list[str]]:
+) -> list[list[Any]]:
     """Write `rows`, a map from keys to data; return the outcome and the error of each.
 
-    Without rows it only passes middleware for the kind.
+    `logs` has the staged logs of these keys. With `parts` it compares or stages entries
+    instead; see `inspection.log_import`. With neither it only passes middleware for the kind.
     """
     asker, rows = _Asker(runtime, requester, values), values.get("rows")
-    if not isinstance(rows, dict):
-        raise ConfigError("`rows` must map keys to their data")
+    parts, logs = values.get("parts", {}), values.get("logs", {})
+    if not (isinstance(rows, dict) and type(parts) is type(logs) is dict):
+        raise ConfigError("`rows`, `parts` and `logs` must map keys to their data")
+    overwrite = values.get("overwrite") is True
+    revision = None if overwrite else 0
+
+    async def ask_with_logs(operation: str, key: str, **given: Any) -> Any:
+        heads = logs.get(key)
+        return await asker.key(operation, key, logs=heads, overwrite=overwrite, **given)
+
+    if parts:
+        return await _for_each(
+            [*parts], lambda key: ask_with_logs("take_entries", key, parts=parts[key])
+        )
     if not rows:
         await asker.kind("admit")
-    revision = None if values.get("overwrite") is True else 0
 
     async def write(key: str) -> str:
+        if key in logs:
+            return str(await ask_with_logs("write_with_logs", key, data=rows[key]))
         try:
             written = await asker.key("write", key, data=rows[key], revision=revision)
         except Stale:
@@ -96,8 +116,10 @@ async def rewrite_batch(
 ) -> Any:
     """Rewrite `keys`, with a result as for `import_batch`; without them, find the next."""
     asker, keys = _Asker(runtime, requester, values), values.get("keys")
+    if values.get("table") == "entries":
+        return await asker.kind("rewrite_entries", wanted=values.get("after"))
     if not isinstance(keys, list):
-        return await asker.kind("outdated", after=values.get("after"))
+        return await asker.newest("outdated", after=values.get("after"))
 
     async def rewrite(key: str) -> str:
         return "rewritten" if await asker.key("rewrite", key) else "current"
@@ -106,8 +128,8 @@ async def rewrite_batch(
 
 
 async def _for_each(
-    keys: list[str], change: Callable[[str], Awaitable[str]]
-) -> list[list[str]]:
+    keys: list[str], change: Callable[[str], Awaitable[Any]]
+) -> list[list[Any]]:
     """Change the keys at once, so that their owners commit them together."""
     if len(keys) > BATCH:
         raise ConfigError(f"a batch has up to {BATCH} keys, not {len(keys):,}")
@@ -121,6 +143,6 @@ async def _for_each(
         if isinstance(error, CallError):
             error.to = ""  # the tool names the key itself
     return [
-        [str(answer.value), ""] if answer.error is None else ["", str(answer.error)]
+        [answer.value, ""] if answer.error is None else ["", str(answer.error)]
         for answer in answers
     ]

@@ -48,11 +48,12 @@ ENTITY: Final = Command(
     '"error", "state"}`, where `error` says why it cannot be loaded; for `edit` '
     '`{"entity", "outcome", "revision"}`, where `outcome` is `created`, `replaced` or '
     '`unchanged`; for `delete` `{"entity", "existed", "reminders", "tasks", "posts", '
-    '"answers"}`, the last four as numbers; for `end` `{"entity", "node", "ended", '
+    '"answers"}`, the last four as numbers, and `entries` if its logs had some; for `end` `{"entity", "node", "ended", '
     '"handler"}`. The other actions give `kind`, their counts, `failed`, and `failures`, '
     'a list of the first 100 as `{"key", "line", "error"}` with the members that apply. The '
     "counts are `exported`; `created`, `replaced` and `unchanged`; `states`, `posts` and "
-    "`tasks`; or `rewritten` and `current`. After a failure this stands beside the error "
+    "`tasks`; or `rewritten` and `current`. For a kind with logs, all but `import` also count "
+    "`entries`. After a failure this stands beside the error "
     "`incomplete`. `export` without a file prints only its lines",
     example=("entity delete order/17 --yes", "order/17 is deleted"),
     arguments=(
@@ -103,27 +104,27 @@ ENTITY: Final = Command(
         Option(
             flags=("--overwrite",),
             name="overwrite",
-            help="import: also replace keys that have another state.",
+            help="import: also replace keys that have another state or log.",
         ),
     ),
     details="`show` prints the stored state with masks for its secrets, also one that cannot "
     "be loaded. `edit` saves only a state that fits its class, and only over the revision "
     "that it came from; a mask keeps its secret, and a refused edit stays in a file. "
     "The entity then starts anew, so its timers end, and so do tasks that are not durable. "
-    "`delete` also removes the entity's reminders, tasks, answers and the posts to it. "
+    "`delete` also removes the entity's logs, reminders, tasks, answers and the posts to it. "
     "`end` ends an entity that hangs, without a last save. "
-    "`entity export order orders.jsonl` writes a line of JSON for each key, with its secrets "
+    "`entity export order orders.jsonl` writes a line of JSON for each key, each log and each entry, with secrets "
     "in clear, and `entity import order orders.jsonl` stores such lines. `import` reads "
     "UTF-8 or UTF-16. An object may take several lines or stand in an array, as `jq` writes "
     "it. If an export to standard output fails, its error is the last line there, and "
     "`import` refuses that file. "
-    "`entity check order shop:Order` reads all states, posts and tasks with that class, and "
+    "`entity check order shop:Order` reads all states, entries of logs, posts and tasks with that class, and "
     "writes nothing. A durable class is not created, so it needs no arguments and its factory "
     "does not run. A plain class is created for its `load`: name its factory if it has "
     "dependencies. The check skips posts that are set aside, checks the types of arguments only "
     "if the host has `check_arguments` on, and does not know handlers that `init` adds. "
     "A host with `show_values` off refuses `show`, `edit`, `export` and `check`. "
-    "`entity rewrite order` stores each outdated row in today's form. "
+    "`entity rewrite order` stores each outdated state and entry in today's form. "
     "`export`, `import`, `check` and `rewrite` go on after a key has failed, and then exit "
     "with 1. It is safe to interrupt and repeat them, and `delete` too. Each action "
     "passes incoming middleware at the owner, which logs each change.",
@@ -138,12 +139,14 @@ SHOW: Final = Command(
     name="show",
     help="Show the state of an actor or entity, and what it is doing.",
     data='`{"name", "node", "type", "status", "state", "state_note", "handling", '
-    '"mailbox", "timers", "tasks", "reminders", "watchers", "more"}`; `state_note` says '
+    '"mailbox", "timers", "tasks", "reminders", "logs", "watchers", "more"}`; `state_note` says '
     "why `state` is `null`, or what to know about it; `handling` is a list of "
     '`{"handler", "concurrent", "stack", "branches"}`, `mailbox` of `{"handler", "kind", '
     '"count"}`, `timers` of `{"seconds", "message"}`, `tasks` of `{"name", "key", '
     '"attempt", "age", "stack", "branches"}`, and `reminders` of `{"name", "due", '
-    '"every", "cron", "failures"}`, or `null` if the store does not answer; a stack is a '
+    '"every", "cron", "failures"}`, or `null` if the store does not answer; `logs` is '
+    'likewise `null` or a list of `{"name", "length", "last_number", "entries", "note"}`, '
+    'where each entry is `{"number", "at", "value"}`; a stack is a '
     'list of `{"file", "line", "function", "code"}`, the innermost last, and `branches` '
     "has the stacks of the tasks that it waits for; `watchers` counts the processes that "
     "watch each feed, and `more` the rows that each list leaves out",
@@ -156,7 +159,8 @@ SHOW: Final = Command(
         ),
     ),
     details="It lists the mailbox by handler, timers, reminders, tasks and watchers, and "
-    "the stack of a handler that hangs. It starts no entity, and keeps none from ending. "
+    "the stack of a handler that hangs. For each log it prints the length and the last five "
+    "committed entries. It starts no entity, and keeps none from ending. "
     "Secrets are hidden, and a stack has no variables. A list has up to 20 rows. A state "
     "has about 16,000 characters at most: text is cut after 1,000 characters, and a "
     "container after 100 items or 16 levels, or sooner if that is still too long. It opens "

@@ -8,7 +8,7 @@ from typing import Any, Literal
 import pytest
 from pydantic import BaseModel, RootModel, Secret
 
-from clusterkit.cli.entity.row_lines import entry_of, line_of
+from clusterkit.cli.entity.row_lines import line_of, parse_line
 from clusterkit.errors import ConfigError
 from clusterkit.inspection.stored_state import _kept_flags
 from clusterkit.wire.state.flags import UNSET, flagged_plain_of
@@ -81,7 +81,7 @@ def test_the_set_fields_survive_a_load_and_an_export(annotation, value):
     row = saved(annotation, value)
     line = json.loads(line_of("kind", "key", row))
     assert line["state"] == plain(row)
-    assert entry_of("kind", line).row == row
+    assert parse_line("kind", line).row == row
 
 
 def test_a_change_of_the_set_alone_counts_and_is_undone():
@@ -113,12 +113,12 @@ def test_stored_rows_load_and_are_written_back(row):
     state = loaded(Patch, row)
     assert state.value.model_dump(exclude_unset=True) == {"name": "Anna"}
     assert (state.row, state.is_unsaved) == (row, False)
-    assert entry_of("kind", json.loads(line_of("kind", "key", row))).row == row
+    assert parse_line("kind", json.loads(line_of("kind", "key", row))).row == row
 
 
 def test_an_import_refuses_a_list_that_has_no_paths():
     with pytest.raises(ConfigError, match='"unset" is not a list of paths'):
-        entry_of("kind", {"key": "a", "version": 1, "state": {}, "unset": "/name"})
+        parse_line("kind", {"key": "a", "version": 1, "state": {}, "unset": "/name"})
 
 
 def test_an_edit_sets_only_the_fields_that_it_changes():
