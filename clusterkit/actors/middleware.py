@@ -99,6 +99,9 @@ class Middleware:
       for each key of a page. If no living member hosts the kind, the connected node takes
       the request, with `Entity` as its `type`.
 
+    `ActorRef.read` is such a request for an entity, with the event `inspect:read_log`. Any
+    host of the kind may take it.
+
     Refusing any of them refuses the request. Only `entity export`, `import`, `check` and
     `rewrite` report a refused key and go on. The `yield` for the name in the request
     lasts until the answer. The others end at once, and sampled middleware and tracing do

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar
 
 from clusterkit.actors.call_options import (
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
 
     from clusterkit.actors.durable import DurableEntity
     from clusterkit.actors.feeds import Feed
+    from clusterkit.actors.log import Log, LogEntry
     from clusterkit.actors.server import GenServer
     from clusterkit.actors.stream import OpenStream
     from clusterkit.actors.subscription import Subscription
@@ -49,8 +51,8 @@ class ActorRef(Generic[S_co]):
     message works on the node that receives it.
 
     It works in the node's thread, and on asyncio if `clusterkit.aio` has created the
-    node. Elsewhere `call`, `cast`, `stream` and `subscribe` raise `ClusterError` at once.
-    Plain threads use a `BlockingRef`.
+    node. Elsewhere `call`, `cast`, `stream`, `subscribe` and `read` raise `ClusterError` at
+    once. Plain threads use a `BlockingRef`.
 
     Attributes:
         name: The actor's name; `kind/key` for an entity.
@@ -95,7 +97,7 @@ class ActorRef(Generic[S_co]):
                 scope raises `trio.Cancelled`, this timeout raises `CallTimeout`. For a
                 stream it is the idle timeout: how long either end waits while nothing
                 moves. For a durable entity it covers all tries, up to an hour. For a
-                subscription it covers only the opening.
+                subscription it covers only the opening. It also limits `read`.
         """
         seconds = to_seconds(timeout)
         return ActorRef(self._runtime, self.name, self.node, seconds)
@@ -359,6 +361,59 @@ class ActorRef(Generic[S_co]):
         options = subscribe_options(target, feed, since, who, self._timeout)
         runtime = self._runtime
         return (runtime if runtime.thread.ours else runtime.foreign).subscribe(options)
+
+    def read(
+        self: ActorRef[DurableEntity[Any]],
+        log: Log[R],
+        /,
+        *,
+        after: int | None = None,
+        before: int | None = None,
+        limit: int = 100,
+    ) -> Coroutine[Any, Any, list[LogEntry[R]]]:
+        """Return entries of a durable entity's log, in the order of their numbers.
+
+            latest = await chat.read(Chat.history, limit=50)
+            older = await chat.read(Chat.history, before=latest[0].number, limit=50)
+
+        Any host of the kind reads them from the store. That starts no entity, and does not
+        wait for a busy one. The caller needs the class, but no store and no `register`.
+
+        The entries have their secrets, also if `Config.show_values` is off. Middleware at
+        the host sees the event `inspect:read_log`, for the kind and for the entity.
+
+        Args:
+            log: The log, as an attribute of its class.
+            after: Return the first entries after this number. Without it the result has
+                the last ones.
+            before: Return only entries before this number.
+            limit: Most entries, up to 1,000. A page also ends at 4 MiB, or at
+                `Config.max_message`. So only an empty page says that there are no more.
+
+        Raises:
+            TypeError: `log` is not a `Log`.
+            ConfigError: An argument is invalid.
+            Rejected: Middleware refuses the kind or the entity.
+            NewerState: An entry has a higher version than `log`.
+            DecodeError: `log` cannot read an entry, or seems to have been renamed.
+            NoSuchHandler: No host has a release with this log.
+            MessageTooLarge: Not even one entry fits into a message.
+            NodeDown, StoreDown, CallTimeout: There was no answer, after all tries within
+                the timeout of `within` or `Config.durable_timeout`.
+
+        Guarantees:
+            The page shows every turn that was answered before the read began, and no
+            uncommitted one. Its numbers have no gap. An entity that does not exist has an
+            empty log. In a turn, `self.history.read` also sees that turn's own entries.
+
+        Cancellation:
+            Ends the wait.
+        """
+        runtime = self._runtime
+        node: Any = runtime.node
+        page = {"after": after, "before": before, "limit": limit}
+        read = partial(node._read_log, self.name, log, page, self._timeout)  # noqa: SLF001
+        return read() if runtime.thread.ours else runtime.foreign.run(read)
 
     def cast(
         self, handler: CastHandler[S_co, P], /, *args: P.args, **kwargs: P.kwargs

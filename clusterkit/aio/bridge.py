@@ -184,3 +184,8 @@ class AsyncioReferences(ForeignThread):
         """Return a subscription; see `ActorRef.subscribe`."""
         self._bridge.callbacks()
         return AioSubscription(self._bridge, options)
+
+    def run(self, function: Callable[[], Awaitable[Any]]) -> Any:
+        """Return a coroutine that runs an async function in the node's thread."""
+        self._bridge.callbacks()
+        return self._bridge.run(function)

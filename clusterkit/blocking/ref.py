@@ -38,6 +38,7 @@ if TYPE_CHECKING:
 
     from clusterkit.actors.durable import DurableEntity
     from clusterkit.actors.feeds import Feed
+    from clusterkit.actors.log import Log, LogEntry
     from clusterkit.actors.ref import ActorRef
     from clusterkit.actors.server import GenServer
     from clusterkit.blocking.bridge import Bridge
@@ -203,6 +204,22 @@ class BlockingRef(Generic[S_co]):
         bridge, left = self._bridge.within_call(self.name, self._timeout)
         options = subscribe_options(self._target(bridge), feed, since, who, left)
         return BlockingSubscription(bridge, options)
+
+    def read(
+        self: BlockingRef[DurableEntity[Any]],
+        log: Log[R],
+        /,
+        *,
+        after: int | None = None,
+        before: int | None = None,
+        limit: int = 100,
+    ) -> list[LogEntry[R]]:
+        """Return entries of a durable entity's log; see `ActorRef.read`."""
+        bridge, left = self._bridge.within(self._timeout, "durable_timeout")
+        page = {"after": after, "before": before, "limit": limit}
+        read = partial(bridge.node._read_log, self.name, log, page, left)  # noqa: SLF001
+        entries: list[LogEntry[R]] = bridge.run(read)
+        return entries
 
 
 class BlockingIdempotentRef(Keyed, Generic[S_co]):

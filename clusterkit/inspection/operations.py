@@ -66,6 +66,13 @@ OPERATIONS: Final = {
         feature="`find` with bounds",
     ),
     "keys": Operation("inspection.search_operations:keys", "kind", is_for_clients=True),
+    "read_log": Operation(
+        "inspection.log_read:read_log",
+        "entity",
+        is_for_clients=True,
+        needs_owner=False,
+        feature="logs",
+    ),
     "read": Operation("inspection.rows:read", "entity"),
     "write": Operation("inspection.rows:write", "entity", changes=True),
     "rewrite": Operation("inspection.rows:rewrite", "entity", changes=True),

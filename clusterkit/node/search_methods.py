@@ -283,3 +283,11 @@ class Search(FindAll):
         from clusterkit.inspection import deletion  # noqa: PLC0415
 
         return await deletion.erase(self._runtime, kind, key, timeout)
+
+    async def _read_log(
+        self, name: str, log: object, page: dict[str, Any], timeout: Duration | None
+    ) -> list[Any]:
+        """Carry out `ActorRef.read`, whose own module cannot import the code for it."""
+        from clusterkit.inspection import log_read  # noqa: PLC0415
+
+        return await log_read.read(self._runtime, name, log, page, timeout)

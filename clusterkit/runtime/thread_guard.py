@@ -124,6 +124,9 @@ class ForeignThread:
     stream: Callable[..., Any] = _refuse
     subscribe: Callable[..., Any] = _refuse
 
+    run: Callable[..., Coroutine[Any, Any, Any]] = _refuse
+    """Runs an async function in the node's thread."""
+
 
 _guards: WeakSet[ThreadGuard] = WeakSet()
 

@@ -15,6 +15,8 @@ from tests.docs.checkouts import ROOT, run_python
 FILES = [
     "tests/typing/durable.py",
     "tests/typing/read_only.py",
+    "tests/typing/find.py",
+    "tests/typing/log_read.py",
     "tests/typing/tasks.py",
     "docs/examples/bank.py",
     "docs/examples/bank_day.py",
