@@ -165,8 +165,8 @@ class _Route:
                 value, failure = await runtime.call(node, NODE, EVENT, values, {}, left)
             except NoSuchHandler as error:
                 lack = f"clusterkit 0.1.0, which has no `{self._action}`"
-                if feature := OPERATIONS[self._operation].feature:
-                    lack = f"an earlier release of clusterkit, which has no {feature}"
+                if (known := OPERATIONS.get(self._operation)) and known.feature:
+                    lack = f"an earlier release of clusterkit, which has no {known.feature}"
                 raise EarlierRelease(
                     f"{named} runs {lack} for {self._name.removesuffix('/')}; upgrade it"
                 ) from error
