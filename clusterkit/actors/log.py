@@ -133,7 +133,8 @@ class Log(Generic[T]):
         version: int = 1,
         migrate: Callable[[Any, int], Any] | None = None,
     ) -> None:
-        if migrate is not None and (not callable(migrate) or is_async(migrate)):
+        given: object = migrate
+        if given is not None and (not callable(given) or is_async(given)):
             raise ConfigError(
                 f"migrate must be a plain function of (old, version), not {migrate!r:.100}"
             )
@@ -258,8 +259,9 @@ class BoundLog(Generic[T]):
 
     def _backend(self) -> DurableBackend:
         cls = type(self._entity)
-        backend: DurableBackend
-        backend = object.__getattribute__(self._entity, "_clusterkit_process")
+        backend: DurableBackend = object.__getattribute__(
+            self._entity, "_clusterkit_process"
+        )
         if isinstance(backend, NoProcess):
             raise NoProcess(cls, is_entity=True).error(
                 f"{cls.__name__}.{self._name} exists only in a turn on a node, not in "

@@ -132,7 +132,7 @@ def _leave_no_copy(transaction: Transaction) -> None:
 
 
 def _remove_some(transaction: Transaction) -> int | None:
-    """Remove the oldest hidden entries; return for how long they were due, or None."""
+    """Remove the oldest hidden entries; return how late that is, or None if none is left."""
     execute, is_sqlite = (
         transaction.execute_by_index,
         transaction.dialect.engine == "sqlite",
@@ -145,11 +145,12 @@ def _remove_some(transaction: Transaction) -> int | None:
         if count:
             execute(f"delete {_ENTRIES}", **hidden | {"last": last})
             entries, room = entries - count, room - int(size)
-        if count and last < hidden["last"]:
+        if count and last < hidden["last"] and (entries <= 0 or room <= 0):
             update = "update ck_log_removal set first = :first where id = :id"
             execute(update, id=hidden["id"], first=last + 1)
         else:
             execute("delete from ck_log_removal where id = :id", id=hidden["id"])
         if entries <= 0 or room <= 0:
             break
-    return int(ranges[0][0]) if ranges else None
+    is_full = entries <= 0 or room <= 0 or len(ranges) == MAX_RANGES
+    return int(ranges[0][0]) if is_full else None

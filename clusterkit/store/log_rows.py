@@ -174,6 +174,7 @@ def read_pages(
         reach = request.limit - 1, _NO_BOUND
         ahead, behind = reach[::-1] if request.after is None else reach
         wanted.append((*request[:3], *request.bounds(), ahead, behind, n))
+    rows: list[Row]
     query = _PAGES[transaction.dialect.engine]
     if transaction.dialect.engine == "sqlite":
         [(text,)] = transaction.execute(query, wanted=to_json(wanted))

@@ -14,6 +14,8 @@ _COLUMNS = {
     "post": "kind, key, due, sender, posted, tries, data",
     "reminder": "kind, key, name, due, every, stamp, retry",
     "task": "kind, key, id, name, task_key, state, attempt, unfinished, crashes, data",
+    "log": "kind, key, name, generation, first, last, declared",
+    "log_entry": "kind, key, name, generation, number, at, data",
     "lock": "name, size, last",
     "claim": "name, ticket, owner, weight, ttl, expires",
 }
@@ -23,6 +25,8 @@ def _groups(now):
     """Return the table, the number and the values of each group of rows; `i` counts."""
     state = """cast('{{"version":1,"state":{{"user":"bob","cents":1}}}}' as {b})"""
     data, later = f"cast('{'x' * 48}' as {{b}})", now + HOUR
+    entry = """cast('{{"version":1,"state":1}}' as {b})"""
+    anchor = "|| {newline} || {newline}, '1', 0, -1, 0, 0"
     next_try = now + LONGEST_PAUSE * 1_000_000
     return {
         "states": ("state", 20_000, f"'order', 'o' || i, {now}, i, {state}"),
@@ -60,6 +64,13 @@ def _groups(now):
         "tasks of another kind": (
             "task", 200_000, f"'gone', 'o' || i, 1, 't', '', 'running', 1, 1, 0, {data}",
         ),
+        "a long log": ("log", 1, "'order', 'busy', 'history', 1, 1, 200000, 'history'"),
+        "its anchor": ("reminder", 1, f"'order/next', 'busy' {anchor}"),
+        "its entries": (
+            "log_entry", 200_000, f"'order', 'busy', 'history', 1, i, {now}, {entry}",
+        ),
+        "logs of another kind": ("log", 50_000, "'gone', 'o' || i, 'h', 1, 1, 0, 'h'"),
+        "their anchors": ("reminder", 50_000, f"'gone/next', 'o' || i {anchor}"),
         "locks": ("lock", 200_000, f"'lock/o' || i, 1, {now}"),
         "claims": (
             "claim", 200_000, f"'lock/o' || i, 1, 'b', 1, {2 * HOUR}, {{now}} + {HOUR}",

@@ -6,7 +6,7 @@ from functools import partial
 
 import trio
 
-from clusterkit import DurableEntity, Entity, call, feed, task
+from clusterkit import DurableEntity, Entity, Log, call, feed, task
 from clusterkit.entities.durable.answers.expiry import prune
 from clusterkit.entities.durable.posts import scan
 from clusterkit.entities.durable.posts.post import SET_ASIDE
@@ -18,6 +18,7 @@ from clusterkit.locks.owner import Owner
 from clusterkit.locks.terms import LockOptions
 from clusterkit.metrics import Metrics
 from clusterkit.store.compare_and_set import Save, find_saved
+from clusterkit.store.log_rows import Head, add_head, read_heads
 from clusterkit.store.pages import read_kinds
 from clusterkit.store.sweep import sweep
 from clusterkit.web.dashboard.choices import Choices
@@ -33,6 +34,18 @@ class State:
 
 
 class Order(DurableEntity[State], kind="order", index=["user"]):
+    history = Log(int)
+
+    @call
+    def note(self, count, trim_before=0):
+        for n in range(count):
+            self.history.append(n)
+        self.history.trim(before=trim_before)
+
+    @call
+    async def count_notes(self, page):
+        return len(await self.history.read(**page))
+
     @feed
     def total(self):
         return self.state.cents
@@ -149,6 +162,7 @@ async def play(start_node, cli, url, folder):
         await _posts(node, command)
         await _reminders(node, command)
         await _tasks(node)
+        await _logs(node)
         await _values(node)
         await _locks(node, command)
         await _operators(node, command, folder)
@@ -186,6 +200,21 @@ async def _calls(node):
     assert (await node.find(Order, {"user": "bob"}, limit=10)).items
     await node.find(Order, {"user": "x" * 200_000}, limit=10)
     await node.find(Order, limit=10, order="-user")
+
+
+async def _logs(node):
+    busy = node.entity(Order, "busy")
+    await busy.call(Order.note, 2, 300)
+    for page in ({}, {"after": 0}, {"before": 100_000}):
+        assert await busy.call(Order.count_notes, page) == 100
+    for key in ("removed", "erased"):
+        await node.entity(Order, key).call(Order.note, 3)
+    await node.entity(Order, "removed").call(Order.remove)
+    await node.erase(Order, "erased")
+    database = node.store.database()
+    await database.transact(partial(add_head, "gone", "a", "h", Head(2, 1, 0)))
+    assert await database.transact(partial(read_heads, "gone", "a"))
+    await node.store.log_cleaner().clean(sweeps=True)
 
 
 async def _posts(node, command):

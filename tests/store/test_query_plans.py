@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from clusterkit.store.schema import DURABLE, TASKS, prepare_addition
+from clusterkit.store.schema import DURABLE, LOGS, TASKS, prepare_addition
 from tests.cli.conftest import cli, home, start_node  # noqa: F401
 from tests.store import plans
 from tests.store.nodes import node_with, together
@@ -45,7 +45,7 @@ NOT_RUN = {
 
 async def filled(url):
     def work(transaction):
-        for addition in (DURABLE, TASKS):
+        for addition in (DURABLE, TASKS, LOGS):
             prepare_addition(addition, transaction, url)
         fill(transaction)
 

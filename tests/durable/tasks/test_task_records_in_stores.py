@@ -212,7 +212,7 @@ async def test_a_newer_or_missing_table_stops_only_hosts_of_tasks(
     [("postgresql", "c7760d7fdba0aecf"), ("sqlite", "f3f871c9863616aa")],
 )
 def test_the_printed_sql_begins_as_it_did_before_tasks(engine, digest):
-    first, second, added, _ = script(Dialect(engine, "ck_")).split("\n\n")
+    first, second, added, *_ = script(Dialect(engine, "ck_")).split("\n\n")
     before = f"{first}\n\n{second}"
     assert sha256(before.encode()).hexdigest()[:16] == digest
     assert "create table if not exists ck_task" in added

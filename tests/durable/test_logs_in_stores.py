@@ -1,0 +1,107 @@
+"""Logs on both engines: their SQL, the view, and users with few rights."""
+
+import json
+from functools import partial
+
+import pytest
+
+from clusterkit import aio
+from clusterkit.entities.reminders import repairs
+from clusterkit.errors import StoreReadOnly
+from clusterkit.store.dialect import Dialect
+from clusterkit.store.indexes import index_script
+from clusterkit.store.log_rows import PageRequest, read_heads, read_pages
+from clusterkit.store.schema import script
+from tests.aio.running import HERE, on_asyncio
+from tests.durable.diaries import Pages
+from tests.durable.test_logs import Journal, Plain, Steps
+from tests.store.nodes import node_with
+
+KEY = 'ключ "\\'
+
+
+class AioJournal(Steps, aio.DurableEntity[Pages], kind="diary"):
+    pass
+
+
+async def test_entries_are_read_hidden_and_removed(store_url):
+    async with node_with(store_url, entities=[Journal]) as node:
+        ref, database = node.entity(Journal, KEY), node.store.database()
+        await ref.call(Journal.do, "a")
+        assert await ref.call(Journal.do, "b", "delete", *"cd\0", 2) == [
+            (2, "d"),
+            (3, "\0"),
+        ]
+        assert await ref.call(Journal.numbers, {"after": 0, "limit": 1}) == [2]
+        assert await ref.call(Journal.numbers, {"limit": 1}) == [3]
+        query = (
+            "select key, log, number, version, cast(value as text) from ck_entity_log"
+        )
+        assert min(await database.read(query)) == (KEY, "history", 2, 1, '"d"')
+
+        last = repairs.FullName("diary/next", "\U0010ffff", "")
+        await database.transact(partial(repairs.drop, ("", ""), last))
+        await node.store.log_cleaner().clean(sweeps=True)
+        rows = await database.read("select data from ck_log_entry order by number")
+        assert [json.loads(data)["state"][0] for (data,) in rows] == ["d", "\ufffd"]
+
+        assert await node.erase(Journal, KEY)
+        assert await database.transact(partial(read_heads, "diary", KEY)) == {}
+        await node.store.log_cleaner().clean(sweeps=False)
+        assert await database.read("select 1 from ck_log_entry") == []
+
+
+@pytest.mark.long
+async def test_a_page_is_bounded_in_bytes(store_url):
+    async with node_with(store_url, entities=[Journal]) as node:
+        ref = node.entity(Journal, "k")
+        await ref.call(Journal.add, *["x" * 1_000_000] * 7)
+        assert await ref.call(Journal.numbers, {}) == [3, 4, 5, 6, 7]
+        assert await ref.call(Journal.numbers, {"after": 0}) == [1, 2, 3, 4, 5]
+        requests = [
+            PageRequest("diary", key, "history", None, None, 3) for key in "kxkk"
+        ]
+        pages = await node.store.database().transact(partial(read_pages, requests))
+        assert [[row[0] for row in page] for page in pages] == [[5, 6, 7], []]
+
+
+@on_asyncio
+async def test_an_entity_on_asyncio_has_a_log(store_url):
+    options = {"entities": [AioJournal], "store": store_url}
+    async with aio.create_cluster("a", **HERE, **options) as node:
+        ref = node.entity(AioJournal, "k")
+        await ref.call(AioJournal.add, "a", "b")
+        assert await ref.call(AioJournal.do, "c", 2) == [(2, "b"), (3, "c")]
+
+
+@pytest.mark.long
+async def test_a_user_who_may_create_nothing_needs_an_administrator(postgres):
+    name = postgres.fresh_name()
+    grant = f"grant select, insert, update, delete on all tables in schema {name} to "
+    url, other = (f"{postgres.url(user=u)}&schema={name}" for u in (name, f"{name}_2"))
+    async with node_with(f"{postgres.url()}&schema={name}", entities=[Plain]):
+        for role in name, f"{name}_2":
+            postgres.execute(
+                f"create role {role} login; grant usage on schema {name} to {role}; "
+                f"{grant} {role}"
+            )
+    with pytest.raises(StoreReadOnly, match=r"ck_log_entry.*fourth part of.*store sql"):
+        async with node_with(url, entities=[Journal]):
+            pass
+    async with node_with(other, "b", entities=[Plain]) as plain:
+        await plain.entity(Plain, "k").call(Plain.do, "delete")
+        dialect = Dialect("postgresql", "ck_", name)
+        postgres.execute(script(dialect).split("\n\n")[3])
+        postgres.execute(index_script(dialect, [], with_logs=True))
+        postgres.execute(grant + name)
+        async with node_with(url, entities=[Journal]) as node:
+            for key in "kl":
+                await node.entity(Journal, key).call(Journal.add, "a")
+            read = node.store.database().read
+            assert len(await read("select 1 from ck_entity_log")) == 2
+            # That host has no rights on the logs.
+            await plain.entity(Plain, "k").call(Plain.do, "delete")
+            await plain.erase(Plain, "l")
+            assert await read("select 1 from ck_entity_log") == []
+            await node.store.log_cleaner().clean(sweeps=True)
+            assert await read("select 1 from ck_log_entry") == []
