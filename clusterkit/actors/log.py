@@ -203,7 +203,7 @@ class BoundLog(Generic[T]):
         return self._backend().logs_for(self._entity).last_number(self._name)
 
     def append(self, value: T, /) -> int:
-        """Add a copy of a value, with the commit of this turn; return the entry's number.
+        """Add a copy of `value`, with the commit of this turn; return the entry's number.
 
         If the turn is undone, so is the append. The first append also stores the state.
 

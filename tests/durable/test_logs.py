@@ -1,5 +1,6 @@
 """The log of a durable entity in the simulator: turns, undo, deletion and bad input."""
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC
 
@@ -327,7 +328,7 @@ def test_an_entry_migrates_when_it_is_read():
 @pytest.mark.parametrize(
     ("members", "text"),
     [
-        (lambda: {"a": Log(object)}, "entries of Bad.a cannot be stored"),
+        (lambda: {"a": Log(Callable[[], int])}, "entries of Bad.a cannot be stored"),
         (lambda: {"a": Log(str, version=0)}, "version of a log"),
         (lambda: {"a": Log(str, migrate=1)}, "plain function"),
         (lambda: dict.fromkeys("ab", Log(str)), "a Log of its own"),

@@ -9,7 +9,13 @@ import pytest
 from clusterkit.entities.durable.answers.statements import ANSWERED
 from clusterkit.errors import StoreError, StoreReadOnly
 from clusterkit.store.check import check
-from clusterkit.store.dialect import DURABLE_TABLES, TABLES, TASK_TABLES, Dialect
+from clusterkit.store.dialect import (
+    DURABLE_TABLES,
+    LOG_TABLES,
+    TABLES,
+    TASK_TABLES,
+    Dialect,
+)
 from clusterkit.store.location import parse_location
 from clusterkit.store.schema import script
 from tests.durable.test_tables import LATER, LOGGED, commit, opened
@@ -89,6 +95,7 @@ async def test_the_documented_backup_has_all_tables(postgres):
         *TABLES,
         *DURABLE_TABLES,
         *TASK_TABLES,
+        *LOG_TABLES,
     ]
 
     def run(program, *arguments, **options):
