@@ -51,7 +51,7 @@ class GenServer(server.GenServer):
         return node
 
 
-server.reserve(GenServer, "node")
+server.reserve(GenServer, "node")  # an assignment to it raises a helpful error
 
 
 class Entity(GenServer, entity.Entity):

@@ -70,11 +70,11 @@ def _with_signature_of(
         host = _NodeMiddleware(application, partial(create, *args, **options))
 
         # A function, since servers guess the ASGI version from the type of the callable.
-        async def served(scope: Any, receive: Any, send: Any) -> None:
+        async def wrapper(scope: Any, receive: Any, send: Any) -> None:
             serve = host.lifespan if scope["type"] == "lifespan" else host.request
             await serve(scope, receive, send)
 
-        return served
+        return wrapper
 
     return with_node
 
@@ -155,6 +155,7 @@ class _Lifespan:
                 await self._receive()
 
     async def _pass_in(self) -> Any:
+        """Give the application the server's next message; this is its `receive`."""
         if self._unread:
             return self._unread.pop()
         message = await self._receive()
@@ -162,6 +163,7 @@ class _Lifespan:
         return message
 
     async def _pass_out(self, message: Any) -> None:
+        """Take a message from the application; this is its `send`."""
         if message["type"] == "lifespan.startup.complete":
             self._stage = "shutdown"
             await self._send(message)

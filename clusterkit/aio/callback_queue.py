@@ -27,7 +27,7 @@ class CallbackQueue:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.loop = loop
         self._queue: deque[Callable[[], object]] = deque()
-        self._is_awake = False
+        self._is_awake = False  # whether `_run_all` is scheduled
         self.deadlines: dict[Waiter, float] = {}
         self._timer: asyncio.TimerHandle | None = None
         self._timer_due = inf

@@ -141,17 +141,19 @@ async def _running(
     """
     thread: NodeThread
     if _runs_in_loop(run_in, options):
-        await prepare_thread()
-        thread = Guest(create, options)
+        await prepare_thread()  # waits until trio can run in this loop
+        thread = Guest(create, options)  # a node that runs in this loop
     else:
         thread = make_thread(create, **options)
     block = _Block(thread)
     await block.start()
     try:
+        # A node has a binding if it shares its thread with an asyncio loop.
         if (binding := binding_of(thread.runtime)) is not None:
             yield binding.facade
         else:
             bridge = Bridge(thread)
+            # References use this when they are called from outside the node's thread.
             thread.runtime.foreign = AsyncioReferences(bridge)
             yield facade(bridge)
     finally:
@@ -241,10 +243,10 @@ def _runs_in_loop(run_in: object, options: Mapping[str, Any]) -> bool:
     return run_in == "loop"
 
 
-def _items(given: object) -> Iterable[tuple[object, object]]:
-    if isinstance(given, Mapping):
-        return given.items()
-    return enumerate(given) if isinstance(given, Collection) else ()
+def _items(option_value: object) -> Iterable[tuple[object, object]]:
+    if isinstance(option_value, Mapping):
+        return option_value.items()
+    return enumerate(option_value) if isinstance(option_value, Collection) else ()
 
 
 def _needs_loop(factory: object) -> bool:

@@ -162,11 +162,11 @@ class Driver:
         next_pass = self._next_pass
         if next_pass is not None and not self._is_over:
             self._next_pass = None
-            self._keep_hooks()
+            self._restore_hooks()
             self._clock.pass_thread = get_ident()
             next_pass()
 
-    def _keep_hooks(self) -> None:
+    def _restore_hooks(self) -> None:
         """Restore trio's hooks for async generators, which each run of the loop replaces."""
         if sys.get_asyncgen_hooks() != self._hooks:
             sys.set_asyncgen_hooks(*self._hooks)
@@ -221,11 +221,14 @@ class EpollDriver(Driver):
         """Keep trio's default clock, since this driver polls at the start of a pass."""
 
     def _watch(self) -> None:
+        """Reset the state of the ticks, and let the loop watch trio's epoll descriptor."""
         self._timer: asyncio.TimerHandle | None = None
         self._timer_due = inf
         self._polled = -inf
+        # Whether a tick is running, whether one is scheduled, and whether one is
+        # needed.
         self._is_awake = self._is_queued = self._has_work = False
-        self._eager_until: float | None = None
+        self._eager_until: float | None = None  # when `run_trio_now` has to yield
         self._context.copy().run(self.loop.add_reader, self._descriptor, self._on_ready)
         self._wake()
 
@@ -287,7 +290,7 @@ class EpollDriver(Driver):
         """Run trio until it has to wait, or has used up its time slice."""
         if self._is_over:
             return
-        self._keep_hooks()
+        self._restore_hooks()
         library = self._library
         before, library.name = library.name, "trio"
         self._is_awake = True
@@ -352,11 +355,11 @@ async def _probe() -> None:
     loop = asyncio.get_running_loop()
     stages: asyncio.Queue[object] = asyncio.Queue()
     ended: asyncio.Future[BaseException | None] = loop.create_future()
-    woken, scope, whole = trio.Event(), trio.CancelScope(), trio.CancelScope()
+    woken, scope, main_scope = trio.Event(), trio.CancelScope(), trio.CancelScope()
     reader, writer = socket.socketpair()
 
     async def main() -> None:
-        with whole:
+        with main_scope:
             stages.put_nowait(sniffio.current_async_library())
             await woken.wait()
             with scope:
@@ -383,7 +386,7 @@ async def _probe() -> None:
             writer.send(b".")
             await reach("socket")
         finally:  # a run that is left behind would end within another one
-            whole.cancel()
+            main_scope.cancel()
             await asyncio.wait([ended], timeout=PROBE_SECONDS / 4)
     expect("the run ends without an error", holds=ended.result() is None)
 
@@ -395,6 +398,7 @@ def _run_probe() -> None:
 
 @cache
 def _failure() -> str | None:
+    """Return why `EpollDriver` does not work with this trio; None if it does."""
     return failure_of(_run_probe)
 
 

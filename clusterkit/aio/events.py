@@ -26,7 +26,7 @@ class AioEvents(Generic[E_co]):
 
     Args:
         bridge: The bridge to the node's thread.
-        kinds: The classes of events.
+        kinds: The classes of the events to receive.
     """
 
     def __init__(self, bridge: Bridge, kinds: tuple[type[E_co], ...]) -> None:
@@ -42,6 +42,7 @@ class AioEvents(Generic[E_co]):
         size = bridge.thread.runtime.config.event_buffer
         self._buffer = EventQueue(size, partial(callbacks.put, self._changed.set))
         fill = partial(bridge.thread.spawn, self._buffer.fill, bridge.node, self._kinds)
+        # `undo` ends the subscription if this task is cancelled while it begins.
         self._scope = await bridge.execute(RunAsync(fill), undo=cancel)
         return self
 

@@ -2,6 +2,9 @@
 
 Every method is awaited, including those that are plain functions on trio. A handler may
 block the node's thread, and the asyncio loop must not block with it.
+
+A *facade* has the methods of its component, and runs each in the node's thread through
+a `Bridge`. `on_loop` wraps a hook so that it runs in the program's asyncio loop.
 """
 
 from __future__ import annotations
@@ -79,6 +82,7 @@ class AioJoinMixin(Facade[Bridge, C]):
     async def join(self, pattern: str, handler: Handler, *, kept: bool = False) -> None:
         """Handle the messages of a channel one after another, in this asyncio loop.
 
+        With `kept`, the handler first gets the messages that their publishers have kept.
         See `Channels.join`.
         """
         wrapped = on_loop(self._bridge.callbacks().loop, handler)

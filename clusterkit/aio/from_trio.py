@@ -73,7 +73,7 @@ async def _loop() -> asyncio.AbstractEventLoop:
     """Return the loop for the handlers of this node."""
     if (simulated := simulated_loop.get()) is not None:
         return simulated()
-    thread = current.get(None)
+    thread = current.get(None)  # the `NodeThread` of this node, if it has one
     if thread is not None and isinstance(thread.loop, asyncio.AbstractEventLoop):
         return thread.loop
     background = _background.get(None)

@@ -67,6 +67,7 @@ class Guest(NodeThread):
         options: dict[str, Any],
     ) -> None:
         refuse_gevent()
+        # The platform that the program has passed, before this class adjusts it.
         self._given: Platform = options["platform"] or Platform()
         # Polling would keep the program's loop from ever sleeping.
         platform = replace(self._given, may_poll=False, observe=self._bind, pause=PAUSE)
@@ -82,15 +83,18 @@ class Guest(NodeThread):
         return self.runtime.node
 
     def _bind(self, runtime: Runtime) -> None:
+        """Tie the node to this loop, as soon as its runtime exists."""
         binding = bind_loop(runtime, self._loop, self)
         binding.bridge.run_trio_now = self._shared.driver.run_trio_now
         if self._given.observe is not None:
             self._given.observe(runtime)
 
     def _adopt(self, node: Messaging) -> None:
+        """Keep the node, now that it has started."""
         self.node = node
 
     def _launch(self) -> None:
+        """Start the node as a task of this thread's trio run."""
         self._shared = _thread_state.run or _SharedRun(self._loop)
         self._shared.guests.append(self)
         trio.lowlevel.spawn_system_task(self._run_as_guest, context=copy_context())
@@ -212,6 +216,7 @@ def refuse_guests() -> None:
 
 
 def _disown() -> None:
+    """Abandon the parent's trio run in a forked child."""
     if _thread_state.run is not None:
         _thread_state.run.driver.disown()
         _thread_state.run = None

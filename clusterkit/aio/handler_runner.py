@@ -16,6 +16,9 @@ unwrapped, so `self.other()`, `super()` and unit tests call them directly.
 
 A base class that reaches user code only through its `Runner` needs no extra code for
 asyncio. `aio.Entity` just inherits from `aio.GenServer` and `Entity`.
+
+A *plain* method is a `def`, and not an `async def`. A node's `LoopBinding` ties it to
+the asyncio loop of its thread.
 """
 
 from __future__ import annotations
@@ -61,7 +64,7 @@ CAN_HIDE_TRIO: Final = can_hide_task()
 CANCEL_AGAIN: Final = 0.25
 """Seconds after which a node that has ended cancels a method once more."""
 
-LAST_CANCELS: Final = 4
+MAX_CANCELS: Final = 4
 """How often the node repeats that cancellation before it abandons the method's task."""
 
 _UNSET: Final = object()
@@ -145,8 +148,8 @@ class AioHandler(Handler):
             handler = _made_async(handler)
         for name in Handler.__slots__:
             setattr(self, name, getattr(handler, name))
-        self.checked = None
-        self._direct = copy(handler)
+        self.checked = None  # its variant that checks types is made later
+        self._direct = copy(handler)  # the original, which runs in the asyncio task
         self._direct.time_limit = None  # `run` enforces it, in the trio task
         if not (self.bound or self.is_stream):
             self.function = self._for_shortcuts()
@@ -156,8 +159,8 @@ class AioHandler(Handler):
     ) -> Any:
         """Run the function for an actor."""
         if self.is_plain:
-            given = args if self.bound else (server, *args)
-            method = partial(self._direct.function, *given, **kwargs)
+            all_args = args if self.bound else (server, *args)
+            method = partial(self._direct.function, *all_args, **kwargs)
             return as_callback(binding_for(server).loop, method)
         if self.is_stream:
             args = [HandlerStream(args[0], binding_for(server)), *args[1:]]
@@ -310,14 +313,14 @@ class MethodTask(AsyncioWait):
         Normally the task is cancelled only once, since a second cancellation would
         interrupt its clean-up. But a task may swallow cancellations. So if the node has
         ended, or an operator interrupts the handler (`force`), this cancels it up to
-        `LAST_CANCELS` more times, and then abandons it.
+        `MAX_CANCELS` more times, and then abandons it.
         """
         self._is_cancelled = True
         if self._has_begun and not self._is_over:
             self._task.cancel()
         cancels = 0
         while not self._is_over:
-            if cancels == LAST_CANCELS:
+            if cancels == MAX_CANCELS:
                 self._error = asyncio.CancelledError()
                 return
             with trio.move_on_after(CANCEL_AGAIN, shield=True):

@@ -1,4 +1,9 @@
-"""`HandlerStream`: the `Stream` that a handler on asyncio gets."""
+"""`HandlerStream`: the `Stream` that a handler on asyncio gets.
+
+A stream's `end` holds this side's state. A message travels as one or more *chunks*. The
+sender needs *credit*, which the receiver grants as it reads. The transport is *crowded*
+while too much is unsent.
+"""
 
 from __future__ import annotations
 

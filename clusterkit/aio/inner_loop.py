@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 MAX_ITERATIONS: Final = 4
 """The most iterations of the asyncio loop in one time slice."""
 
-CLEAN_UP: Final = 1.0
+CLEAN_UP_SECONDS: Final = 1.0
 """Seconds in which the tasks that actors have left behind may end."""
 
 _open: Final[set[InnerLoop]] = set()
@@ -47,6 +47,7 @@ def start_loop(runtime: Runtime) -> bool:
     """Bind a running node to an asyncio loop; return False if it may not have one."""
     if runtime.nursery is None or not may_start_loop(runtime):
         return False
+    # The node uses a loop that it was given, if there is one.
     bind_loop(runtime, given_loop(runtime) or InnerLoop(), runtime.nursery)
     return True
 
@@ -85,9 +86,10 @@ class InnerLoop(asyncio.SelectorEventLoop, trio.abc.Instrument):
         self._idle = trio.lowlevel.ParkingLot()
         self._timer = trio.CancelScope()
         self._due = inf
+        # The thread that is starting or closing the loop; `is_running` is False for it.
         self._entering: int | None = get_ident()
-        self._watched = _Selector(self._on_iteration)
-        super().__init__(self._watched)
+        self._poller = _Selector(self._on_iteration)
+        super().__init__(self._poller)
         self._entering = None
         _open.add(self)
         trio.lowlevel.add_instrument(self)
@@ -121,7 +123,7 @@ class InnerLoop(asyncio.SelectorEventLoop, trio.abc.Instrument):
     def _wake(self) -> None:
         if not self._has_work:
             self._has_work = True
-            if not self._watched.iterations:  # else the end of the slice does this
+            if not self._poller.iterations:  # else the end of the slice does this
                 self._idle.unpark()
 
     # On trio:
@@ -138,12 +140,12 @@ class InnerLoop(asyncio.SelectorEventLoop, trio.abc.Instrument):
             message = "a task or callback that belongs to no actor cannot end the node"
             self.call_exception_handler({"message": message, "exception": error})
             self._has_work = True
-        self._watched.iterations = 0
-        if self._has_work or not self._watched.wait:
+        self._poller.iterations = 0
+        if self._has_work or not self._poller.wait:
             self._has_work = True
             self._idle.unpark()
         else:
-            self._due = self._timer.deadline = trio.current_time() + self._watched.wait
+            self._due = self._timer.deadline = trio.current_time() + self._poller.wait
 
     async def _watch(self) -> None:
         """Request a time slice whenever a socket is ready, a timer is due or work is left."""
@@ -156,8 +158,8 @@ class InnerLoop(asyncio.SelectorEventLoop, trio.abc.Instrument):
 
     async def _watch_sockets(self) -> None:
         while True:
-            await trio.lowlevel.wait_readable(self._watched)
-            self._watched.is_readable = self._has_work = True
+            await trio.lowlevel.wait_readable(self._poller)
+            self._poller.is_readable = self._has_work = True
             await trio.lowlevel.checkpoint()  # the time slice runs before this returns
 
     async def _keep_awake(self) -> None:
@@ -172,7 +174,7 @@ class InnerLoop(asyncio.SelectorEventLoop, trio.abc.Instrument):
         try:
             await self._watch()
         finally:
-            with trio.move_on_after(CLEAN_UP, shield=True) as scope:
+            with trio.move_on_after(CLEAN_UP_SECONDS, shield=True) as scope:
                 self.create_task(_clean_up(self, scope))
                 await self._watch()
             trio.lowlevel.remove_instrument(self)

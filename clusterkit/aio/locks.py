@@ -1,4 +1,8 @@
-"""Locks, semaphores and jobs for asyncio tasks."""
+"""Locks, semaphores and jobs for asyncio tasks.
+
+A `Claim` is one request for a lock, from the wait until the release. Its `Grant` is
+what the block gets. A claim has *settled* when its release has reached the store.
+"""
 
 from __future__ import annotations
 
@@ -63,20 +67,21 @@ class AioLock:
 
     @asynccontextmanager
     async def _block(self, callbacks: CallbackQueue) -> AsyncIterator[Grant]:
-        bridge, waits = self._bridge, False
+        bridge, must_wait = self._bridge, False
         handle = ClaimHandle(bridge.node, self._options, asyncio.current_task())
         try:
             claim: Claim = await bridge.execute(RunAsync(handle.acquire))
-            waits = True
+            must_wait = True
             async with _guard(claim.lease, callbacks):
                 yield Grant(claim.lease)
             claim.lease.check()  # a block without an await is not cancelled
         except BaseException as error:
-            waits = waits and claim.is_worth_settling(error)
+            # Not after a cancellation or an expired lease.
+            must_wait = must_wait and claim.is_worth_settling(error)
             raise
         finally:
             bridge.submit(RunSync(handle.release))
-            if waits:
+            if must_wait:
                 with suppress(NodeDown):  # the block has ended within its lease
                     await bridge.run(claim.settle)
 
@@ -110,6 +115,7 @@ class AioCoordination(LocksFacade[AioLock]):
             async with _guard(lease_of(run), callbacks):
                 if isawaitable(result := task(run)):
                     call_soon = asyncio.get_running_loop().call_soon_threadsafe
+                    # Lets the job's watchdog report where a stuck task waits.
                     locate(run, coroutine_probe(result, call_soon))
                     await result
 

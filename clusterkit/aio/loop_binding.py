@@ -45,10 +45,10 @@ class LoopBinding:
             task.
     """
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, host: NodeThread) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, thread: NodeThread) -> None:
         self.loop = loop
         self.handler_tasks: dict[asyncio.Task[Any], trio.lowlevel.Task] = {}
-        self.bridge = SameThreadBridge(host, self.handler_tasks)
+        self.bridge = SameThreadBridge(thread, self.handler_tasks)
 
     def __repr__(self) -> str:
         return f"<LoopBinding {self.loop!r}>"
@@ -91,7 +91,7 @@ class LoopBinding:
             return from_other_thread(target, event, *args, **kwargs)
         check_event(event)
         self.bridge.cast_nowait(target, event, args, kwargs)
-        return DONE
+        return DONE  # an awaitable that need not be awaited
 
 
 async def _ignore(_: object) -> None:
@@ -99,22 +99,24 @@ async def _ignore(_: object) -> None:
 
 
 def bind_loop(
-    runtime: Runtime, loop: asyncio.AbstractEventLoop, host: NodeThread | trio.Nursery
+    runtime: Runtime, loop: asyncio.AbstractEventLoop, thread: NodeThread | trio.Nursery
 ) -> LoopBinding:
     """Bind a node or client to a loop of this thread, whose tasks can then use it.
 
     Call this in a trio task, at any time after the node object exists. While callbacks
     of the loop run, trio must have no current task.
 
-    `host` is the `NodeThread` that executes the requests. A node without one passes a
+    `thread` is the `NodeThread` that executes the requests. A node without one passes a
     nursery for the tasks of the requests, and cancels it after the node has ended.
     """
-    if isinstance(host, trio.Nursery):
-        host = _NurseryHost(runtime, host)
-    host.runtime, host.copier, host.loop = runtime, Copier(runtime), loop
+    if isinstance(thread, trio.Nursery):
+        thread = _NurseryThread(runtime, thread)
+    thread.runtime, thread.copier, thread.loop = runtime, Copier(runtime), loop
     if hasattr(runtime, "node"):
-        host.node = runtime.node
-    binding = runtime.binding = LoopBinding(loop, host)
+        thread.node = runtime.node
+    binding = runtime.binding = LoopBinding(loop, thread)
+    # The guard tells the runtime which code runs in its thread, and `foreign` serves
+    # the references of code that is no trio task.
     runtime.thread = binding.bridge.guard
     runtime.foreign = SameThreadReferences(binding.bridge)
     return binding
@@ -128,7 +130,7 @@ def binding_of(runtime: Runtime) -> LoopBinding | None:
     return binding
 
 
-class _NurseryHost(NodeThread):
+class _NurseryThread(NodeThread):
     """Executes requests in a given nursery, for a node that other code has started."""
 
     def __init__(self, runtime: Runtime, nursery: trio.Nursery) -> None:
@@ -141,4 +143,4 @@ class _NurseryHost(NodeThread):
         try:
             await trio.sleep_forever()
         finally:
-            self._stop_taking()
+            self._stop_taking()  # refuses further requests

@@ -113,6 +113,7 @@ class AioNode(AioMessaging[ClusterNode], NodeFacade[Bridge], AioCoordination):
             Removes the signal handlers. The node runs on.
         """
         loop = self._bridge.callbacks().loop
+        # It turns a signal into a shutdown, and its request `over` ends with that.
         foreground = Foreground(self._bridge.thread)
         try:
             for number in SIGNALS:

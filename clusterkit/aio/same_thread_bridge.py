@@ -7,6 +7,10 @@ that need not wait for room in a mailbox or outbox takes the same fast path as o
 Any other call, such as a durable one, becomes a `bridge.requests.Call`, as it does from
 another thread. That class sends a call and retries it from callbacks, so that no trio
 task has to wait for the reply.
+
+A `Copier` copies arguments and results, so that the program and an actor share no
+objects. A `Pending` is the entry of a call that waits for its reply. An `Envelope` is a
+message on its way out. The node `OWNER` stands for whichever node owns an entity's key.
 """
 
 from __future__ import annotations
@@ -64,8 +68,10 @@ class SameThreadBridge(Bridge):
         self._handler_tasks = handler_tasks
         self._senders: dict[trio.lowlevel.Task, trio.lowlevel.Task] = {}
         self._root_task = cast("trio.lowlevel.Task", trio.lowlevel.current_root_task())
+        # `shared` makes a guard for a thread that trio shares with an asyncio loop.
         self.guard = runtime.thread.shared(self._sender)
         self._no_copies = _NoCopies(runtime)
+        # Whether the node still runs, and whether the last local call was the only one.
         self._is_open = self._is_alone = True
         self.run_trio_now: Callable[[], None] = lambda: None
         self._fast_call = runtime.call_for(self)
@@ -79,6 +85,7 @@ class SameThreadBridge(Bridge):
             self._is_open = False
             calls = self._runtime.calls
             for pending in list(calls.pending.values()):
+                # Only the calls of asyncio tasks have an `owner`.
                 if hasattr(pending, "owner"):
                     calls.fail(pending.id, pending.peer, NodeDown(ENDED))
 
@@ -117,11 +124,11 @@ class SameThreadBridge(Bridge):
         """Return the trio task that counts as the current sender; see `ThreadGuard`."""
         if not trio.lowlevel.in_trio_task():
             return self._owner()
-        task = above = trio.lowlevel.current_task()
-        while self._senders and (nursery := above.parent_nursery) is not None:
-            if above in self._senders:
-                return self._senders[above]
-            above = nursery.parent_task
+        task = ancestor = trio.lowlevel.current_task()
+        while self._senders and (nursery := ancestor.parent_nursery) is not None:
+            if ancestor in self._senders:
+                return self._senders[ancestor]
+            ancestor = nursery.parent_task
         return task
 
     def _nursery(self) -> trio.Nursery:
@@ -138,7 +145,7 @@ class SameThreadBridge(Bridge):
 
         The node's trio tasks also see that loop as running, so this refuses them first.
         """
-        if self.guard.ours:
+        if self.guard.ours:  # the caller is a trio task of the node's thread
             raise ClusterError(IN_HANDLER)
         return super().callbacks()
 
@@ -247,6 +254,7 @@ class SameThreadBridge(Bridge):
         if pending.peer is pending.runtime.here and task is self._root_task:
             # Run trio at once only for a lone caller. Concurrent calls are cheaper when
             # trio handles them in one batch.
+            # `dependents` counts the calls that wait for a reply from that peer.
             was_alone, self._is_alone = self._is_alone, pending.peer.dependents == 1
             if was_alone and self._is_alone:
                 self.run_trio_now()
@@ -273,8 +281,8 @@ class SameThreadBridge(Bridge):
             return await super().call((node, actor), event, args, kwargs, timeout)
         runtime, copier = self._runtime, self.copier
         seconds = None if timeout is None else checked_timeout(timeout)
-        copied = sent is None and self._is_local(node, actor)
-        values = (args, kwargs) if copied else copier.message(event, args, kwargs)
+        is_copied = sent is None and self._is_local(node, actor)
+        values = (args, kwargs) if is_copied else copier.message(event, args, kwargs)
         call = _Call(runtime, (node, actor), event, *values, seconds, copier)
         call.owner, call.sent = self._owner(), sent
         return await self.execute(call)
@@ -287,6 +295,7 @@ class SameThreadBridge(Bridge):
         outbound, envelope = self._runtime.outbound, self._envelope(*message)
         if outbound.try_send(envelope) is not None:
             await self.execute(RunAsync(partial(outbound.send, envelope)))
+        # Yield now and then, and after a message that is too large for one piece.
         elif not next(outbound.may_go_on) or len(envelope.data) > MAX_WHOLE:
             await asyncio.sleep(0)
         return None
@@ -335,7 +344,7 @@ class _AwaitedCall(Pending):
     runtime: Runtime
 
     def over(self) -> None:
-        """Wake the task."""
+        """Wake the task, since the call has ended."""
         if self.copier is not None and self.peer is self.runtime.here:
             try:  # now, before the actor's next message can change it
                 self.value = self.copier.value(self.value)

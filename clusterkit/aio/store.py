@@ -63,5 +63,6 @@ class _Scan(Generic[T]):
 
     async def __anext__(self) -> T:
         handle = self._handle
+        # After a cancellation, `keep` saves the item for the next call.
         item: T = await self._bridge.execute(RunAsync(handle.next), undo=handle.keep)
         return item

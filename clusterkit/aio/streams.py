@@ -1,4 +1,10 @@
-"""`AioStream`: a stream to an actor, for asyncio tasks."""
+"""`AioStream`: a stream to an actor, for asyncio tasks.
+
+A `StreamHandle` operates the stream in the node's thread, and the `Bridge` passes
+requests to it. If a task is cancelled after its request has succeeded, the request's
+`undo` takes the result back: it closes the stream, or saves the message for the next
+read.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""`AioSubscription`: the updates of a feed, for an asyncio task."""
+"""`AioSubscription`: the updates of a feed, for an asyncio task.
+
+The subscription's *cursor* is its position in the feed. The `Bridge` passes requests to
+the node's thread.
+"""
 
 from __future__ import annotations
 
@@ -45,6 +49,7 @@ class AioSubscription(Subscription[E_co]):
             if cursor.has_ended:
                 raise StopAsyncIteration
             waiter = Waiter(self._bridge.callbacks())
+            # This registers the wake-up, unless an update has arrived meanwhile.
             if cursor.may_sleep(waiter.notify):
                 try:
                     await waiter.wait()

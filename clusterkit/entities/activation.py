@@ -14,6 +14,9 @@ every state. The states outside of a run are:
 - `resting`: it keeps a value for the next message, after a failed start or in a shutdown.
 - `moving`: it hands the key over. A message at the wrong host leads here at once.
 
+A *value* is what the entity's `dump` returns. The *last save* writes it to the store after
+the entity has stopped. A *record* is a message in the form of a list; see `wire.messages`.
+
 While a running entity is idle, it may have no trio task; see `hibernation`.
 """
 
@@ -77,15 +80,16 @@ class Activation(EntityProcess):
         has_key: Whether this node holds the key, because no other had it or it was handed over.
         next_owner: The next owner, if a host has asked for the key or keeps it for its tasks.
             That host gets the key and the messages, whichever host the ring names.
+        hibernates: Whether its trio task has ended while it is idle, or is about to.
         is_in_init: Whether the entity is being started, even if it is closing already.
-        counted: The value of `handled` that means "unused". It is that of the last sweep for
-            idle entities, plus the internal messages since.
+        counted: The handled messages that passivation has seen at its last sweep, plus
+            the internal messages since. The entity was used if `handled` is greater.
         used_at: The time of the first sweep after its last call or cast.
     """
 
     __slots__ = (
         "_context",
-        "_resumes",
+        "_must_start",
         "_stalled",
         "_ties",
         "counted",
@@ -96,19 +100,21 @@ class Activation(EntityProcess):
         "used_at",
     )
 
+    # The calls that every entity answers: where it runs, and that a reminder is due.
     own_calls: ClassVar[tuple[str, ...]] = (LOCATE, REMIND)
 
     def __init__(self, host: EntityHost, kind: Kind, name: str) -> None:
         super().__init__(host, kind, name)
         self.state = "asking"
         self.has_key = self.is_in_init = self.hibernates = False
-        # What referred to its task when that began. The task may end only if it is the same.
+        # What depended on its trio task when that began, such as cancel scopes and locks.
+        # The task may end for hibernation only if nothing was added.
         self._ties: object = None
         self._context: Context | None = None  # the context variables for its next task
         self.next_owner: str | None = None
         self.counted = 0
         self.used_at = host.runtime.now()
-        self._resumes = False  # whether it starts even without a message
+        self._must_start = False  # whether it starts even without a message
         self._stalled = 0, 0  # the messages left queued, and the number of stalled runs
 
     @property
@@ -144,7 +150,7 @@ class Activation(EntityProcess):
         """Return whether the entity neither runs nor has a last save to make."""
         return not self.is_running and self.last_save is None
 
-    # Feeds, holds and inspection reach the stored state only through the next five
+    # Feeds, handovers and inspection reach the stored state only through the next five
     # methods and the turn methods of `Loop`. A durable activation overrides them all.
 
     def stored_row(self) -> StoredValue | None:
@@ -155,8 +161,8 @@ class Activation(EntityProcess):
         return self.stored
 
     def has_failed_to_save(self) -> bool:
-        """Return whether a write of this run has failed, so that its state is void."""
-        return self.stored is not None and self.stored.is_fenced
+        """Return whether a write of this run has failed, so its state is invalid."""
+        return self.stored is not None and self.stored.is_fenced  # may save no more
 
     async def wait_until_settled(self) -> None:
         """Wait until no finished turn waits for the store. Here none ever does."""
@@ -201,7 +207,7 @@ class Activation(EntityProcess):
         if self.is_running:
             self.tell(_MERGE)
         else:
-            self._resumes = True
+            self._must_start = True
             self.mailbox.wake()
 
     def receive_last_save(self, save: LastSave) -> None:
@@ -248,6 +254,7 @@ class Activation(EntityProcess):
         self.hibernates = False
 
     def _enter_task(self) -> None:
+        """Give a new trio task the context variables of the one before it."""
         variables, self._context = self._context, None
         if variables is not None:
             for variable, value in variables.items():
@@ -255,11 +262,12 @@ class Activation(EntityProcess):
         self._ties = self.task and ties_of(self.task)
 
     def _leave_task(self) -> bool:
+        """Prepare the end of the trio task for hibernation; return whether it may end."""
         mailbox = self.mailbox
         if mailbox.queue or self.exit_reason is not None:
             return False
         # First, or `ties_of` would count the mailbox's reference to the task.
-        mailbox.leave_to(self)
+        mailbox.leave_to(self)  # the next message calls `wake`
         if self.task and self._ties is not None and self._ties == ties_of(self.task):
             self._context = self.host.hibernation.admit(self)
         if self._context is None:
@@ -269,11 +277,13 @@ class Activation(EntityProcess):
         return True
 
     def _keep_task(self) -> None:
+        """Cancel a hibernation that has not begun."""
         self.hibernates = False
 
     async def _begin(self) -> str | None:
+        """Start a run here if the key belongs here; return the reason if none starts."""
         if await self._acquire_or_hand_over():
-            self._resumes, self.exit_reason = False, None
+            self._must_start, self.exit_reason = False, None
             self.open_nurseries = 0
             self.is_in_init = True
             failure = await super()._begin()
@@ -291,8 +301,8 @@ class Activation(EntityProcess):
                 self.state = "moving"
                 if await hand_over(self, node):
                     return False
-            elif self.has_key and (mailbox.queue or (self.values and self._resumes)):
-                if self.name not in self.host.repairs:
+            elif self.has_key and (mailbox.queue or (self.values and self._must_start)):
+                if self.name not in self.host.repairs:  # no operator edits its row
                     return True
                 self.state = "resting"
                 await self.wait(inf)
@@ -323,11 +333,12 @@ class Activation(EntityProcess):
         self.refuse_calls(self.host.no_room(self.name))
 
     async def _renew(self, reason: str) -> bool:
+        """Prepare the next run after one has ended; return False if the key is gone."""
         self.host.holds.forget(self)
         if self.state == "gone":
             self.host.remove(self)
             return False
-        self._resumes = reason == "moved"  # for the case that the key stays after all
+        self._must_start = reason == "moved"  # in case the key stays after all
         left = len(self.mailbox.queue)
         runs = self._stalled[1] + 1 if left == self._stalled[0] else 0
         self._stalled = left, runs
@@ -342,7 +353,7 @@ class Activation(EntityProcess):
         if record[m.KIND] == INFO:
             self.counted += 1  # or a periodic timer would prevent passivation
             if self.is_merge(record):
-                self.mailbox.mark -= 1  # see `put_internal`
+                self.mailbox.mark -= 1  # the limit, which `put_internal` has raised
                 self.merge_values()
                 return
         await super()._handle_internal(record)

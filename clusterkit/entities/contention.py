@@ -37,12 +37,12 @@ class Contention:
     def __repr__(self) -> str:
         return f"<Contention of {len(self._pauses)} entities>"
 
-    def lose(self, name: str, rival_seconds: float = 0.0) -> None:
+    def lose(self, name: str, other_seconds: float = 0.0) -> None:
         """Pause an entity, since its turn has failed. Each further failure pauses longer.
 
         Args:
             name: The entity, as `kind/key`.
-            rival_seconds: How long the other host needs for its turn. It is added.
+            other_seconds: How long the other host needs for its turn. It is added.
         """
         if self.seconds_left(name):  # the turns of one commit count as one failure
             return
@@ -50,8 +50,8 @@ class Contention:
         failures = 1 if last is None else last.failures + 1
         pause = retry_pause(failures, self._runtime.kernel.rng)
         # The jitter has to be as long as a turn, or both hosts keep colliding.
-        pause = min(pause * max(rival_seconds, 1.0), LONGEST_PAUSE)
-        self._begin(name, failures, pause + rival_seconds)
+        pause = min(pause * max(other_seconds, 1.0), LONGEST_PAUSE)
+        self._begin(name, failures, pause + other_seconds)
 
     def extend(self, name: str) -> None:
         """Restart the current pause of an entity, since the other host makes progress."""

@@ -5,6 +5,11 @@ named actor in two ways. Messages that are queued when it ends are kept for the 
 here or on another host. And it keeps a list of its own open calls, so an entity that ends
 need not search all calls of the node. That matters when thousands end at once.
 
+An entity's *value* is what its `dump` returns. The *last save* writes it to the store after
+the entity has stopped. A run is *fenced* once a handler's save has failed: it saves nothing
+more, and ends. A *record* is a message in the form of a list, and its *origin* is the node
+or client that has sent it. A call is *open* until it is answered or its caller gives up.
+
 Its subclass `Activation` decides where and when the entity runs.
 """
 
@@ -57,7 +62,7 @@ streams and deferred answers. Its key answers no calls meanwhile."""
 KEEPS_VALUE: Final = ("moved", "shutdown")
 """Reasons after which an entity without a store keeps its value."""
 
-MIN_PRUNED: Final = 8
+MIN_PRUNE_LENGTH: Final = 8
 """Length of the list of open calls at which answered ones are removed."""
 
 
@@ -74,7 +79,7 @@ class EntityProcess(Process):
     __slots__ = (
         "_inherited",
         "_open",
-        "_prunes_at",
+        "_prune_length",
         "host",
         "kind",
         "last_save",
@@ -92,7 +97,7 @@ class EntityProcess(Process):
         self.last_save: LastSave | None = None
         self._inherited: LastSave | None = None  # the unsaved value that it has loaded
         self._open: list[tuple[list[Any], Any]] | None = None
-        self._prunes_at = MIN_PRUNED
+        self._prune_length = MIN_PRUNE_LENGTH
 
     @property
     def ref(self) -> ActorRef[Any]:
@@ -115,6 +120,7 @@ class EntityProcess(Process):
         self._outdate_feeds()
 
     def _outdate_feeds(self) -> None:
+        """Send new snapshots to the watchers, since the state has changed without an event."""
         if self.runtime.feeds is not None:
             self.runtime.feeds.outdated(self.name)
 
@@ -131,6 +137,10 @@ class EntityProcess(Process):
         return factory_for(self.kind.factory, self.runtime)()
 
     def _prepared(self, server: GenServer, runtime: Runtime) -> GenServer:
+        """Ready a new instance.
+
+        The placeholder, which stands in between runs, needs nothing.
+        """
         if server is self.kind.placeholder:
             return server
         if runtime.config.check_arguments:
@@ -143,7 +153,7 @@ class EntityProcess(Process):
         try:
             self.server = self._prepared(self.create(), self.runtime)
             await self._start()
-        except BaseException as error:  # the crash barrier
+        except BaseException as error:  # user code may raise anything
             if not is_crash(error):
                 log_node_ended(self, "init", error)
                 raise
@@ -157,7 +167,8 @@ class EntityProcess(Process):
         self.state = "running" if self.exit_reason is None else "closing"
         self.merge_values()
         if self.kind.has_value and not self.kind.dumper.is_checked:
-            # Report a bad `dump` now, and not only at the first move.
+            # The class has a `dump` that is untested. Report a bad one now, between two
+            # handlers, and not only at the first move.
             check = partial(self.kind.dumper.try_dump, self)
             self.mailbox.put_internal([BETWEEN, check])
         return None
@@ -183,6 +194,7 @@ class EntityProcess(Process):
         """Load the value in the store; return whether there is one."""
         version, data = await self.host.store.load_encoded(self.kind.name, self.key)
         if (save := self.last_save) is not None:
+            # The unsaved value still applies if no other node has saved since.
             if (row := save.row.continued(version, data)) is not None:
                 row.remember(data)
                 return self._inherit(LastSave(row, save.data))
@@ -206,7 +218,7 @@ class EntityProcess(Process):
 
     def _load(self, data: bytes) -> None:
         call_method(self.entity, self.entity.load, self.decode(data))
-        # `load` may have replaced `__dict__`, and a runner finds the node through this.
+        # `load` may have replaced `__dict__`, and the actor finds its node through this.
         object.__setattr__(self.entity, "_clusterkit_process", self)
 
     def _refuse_all(self, error: CallError) -> None:
@@ -262,6 +274,7 @@ class EntityProcess(Process):
             await self.save(self.entity)
 
     def _row_of(self, entity: Entity) -> StoredValue:
+        """Return the row that an entity saves to, or raise if it may not save now."""
         self.runtime.thread.require()
         if is_beside_turns():  # a cancellation in the save would end the entity
             raise RuntimeError(
@@ -296,9 +309,9 @@ class EntityProcess(Process):
 
     def promise(self, record: list[Any], origin: Any) -> None:
         """Note a call or stream that is answered after its turn."""
-        if self._open is None or len(self._open) >= self._prunes_at:
+        if self._open is None or len(self._open) >= self._prune_length:
             self._open = self.open_calls()
-            self._prunes_at = max(MIN_PRUNED, 2 * len(self._open))
+            self._prune_length = max(MIN_PRUNE_LENGTH, 2 * len(self._open))
         self._open.append((record, origin))
 
     def open_calls(self) -> list[tuple[list[Any], Any]]:
@@ -342,9 +355,11 @@ class EntityProcess(Process):
         return Moved()
 
     def _grace(self) -> float:
+        """Return the seconds for which an entity that ends waits for its open calls."""
         return self.runtime.config.drain_timeout * GRACE_SHARE
 
     def _must_drain(self) -> bool:
+        """Return whether the end of this run has to wait for open calls."""
         return self.crash is None and not self.drain_aborted and self.has_open_calls()
 
     async def _terminate(self, reason: str) -> None:
@@ -364,7 +379,7 @@ class EntityProcess(Process):
                 data, self._inherited = self._dumped(), None
                 if stored.differs_from(data):
                     self._keep(LastSave(stored, data))
-        except BaseException as error:  # the crash barrier
+        except BaseException as error:  # user code may raise anything
             if not is_crash(error):
                 raise
             what = (
@@ -382,15 +397,16 @@ class EntityProcess(Process):
         self.last_save = save
 
     def _lose(self, lost: tuple[int, int], reason: str) -> None:
+        """Clean up after a run: fail its open calls, and drop the instance."""
         if self._open:
             error = ActorDown(f"the entity stopped ({reason}) before it answered")
             self._fail_open_calls(error)
-        self.release_senders()
+        self.release_senders()  # lets senders go on that a full mailbox has paused
         inherited, self._inherited = self._inherited, None
         if inherited is not None and not inherited.row.saves:  # this run has failed
             self._keep(inherited)
         self.server, self.stored = self.kind.placeholder, None
-        self.crash = self.window = None
+        self.crash = self.window = None  # `window` counts recent crashes
 
 
 def _is_outage(error: BaseException) -> bool:

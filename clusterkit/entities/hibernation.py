@@ -4,8 +4,8 @@ A task is most of an idle entity's memory, and of the objects that the garbage c
 visits. A new task costs as much as a message, so entities that are in use keep theirs.
 
 The entity's instance stays, and its code notices nothing. The new task gets the context
-variables of the old one. An entity keeps its task if anything else depends on that task;
-see `ties_of`.
+variables of the old one. An entity keeps its task if anything else depends on that task,
+such as a lock or a cancel scope; see `trio_internals.ties_of`.
 """
 
 from __future__ import annotations
@@ -36,6 +36,7 @@ its first messages. Many keys are used only once, and Python seldom returns memo
 system after a peak."""
 
 _UNSEEN: Final = -1
+"""Stands for the count of handled messages of an entity that no sweep has seen yet."""
 
 
 class Hibernation:
@@ -45,8 +46,8 @@ class Hibernation:
         self._host = host
         # Entities get these context variables, not those of their first caller.
         self._context = copy_context()
-        self._awake: dict[Activation, int] = {}  # with `handled` at the last sweep
-        self._sweeps_at = EARLY_SWEEP
+        self._awake: dict[Activation, int] = {}  # with their message counts
+        self._sweeps_at = EARLY_SWEEP  # the number of tasks that starts a sweep
         self._pause = trio.CancelScope()
         self._last_variables: dict[Kind, Context] = {}
         self._has_ended = False
@@ -109,7 +110,7 @@ class Hibernation:
             self._has_ended = True
             for activation in list(self._host.activations()):
                 if activation.task is None and activation not in self._awake:
-                    activation.cut()
+                    activation.cut()  # wakes the tasks that wait for it
 
     async def _sweep(self) -> None:
         for index, activation in enumerate(list(self._awake), 1):

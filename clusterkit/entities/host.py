@@ -1,4 +1,9 @@
-"""The host of a node's entities: creates their activations, and bounds their number."""
+"""The host of a node's entities: creates their activations, and bounds their number.
+
+A kind *has a value* if its class has `dump`, and is *stored* if the node also has a
+store. The *last save* writes the value after the entity has stopped. A *handover* moves
+a key to another host.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +19,7 @@ from clusterkit.entities.activation import Activation
 from clusterkit.entities.handover.actor import HandoverActor
 from clusterkit.entities.handover.batches import BatchSender
 from clusterkit.entities.handover.drain import Drain
-from clusterkit.entities.handover.forwarding import KEPT_FOR, Forwarding
+from clusterkit.entities.handover.forwarding import ADDRESS_LIFETIME, Forwarding
 from clusterkit.entities.handover.holds import Holds
 from clusterkit.entities.handover.rebalancer import rebalance
 from clusterkit.entities.hibernation import Hibernation
@@ -61,10 +66,11 @@ class EntityHost:
         batches: Sends the messages of handovers to other hosts.
         forwarding: The forwarding addresses of keys that have moved recently.
         hibernation: Starts the tasks of the entities, and ends those of idle ones.
-        holds: The moves that wait for background tasks.
+        holds: Delays the move of an entity while its background tasks run.
         waiting: The entities that have no room to start.
         reminders: The reminders of its entities.
-        durables: What its durable entities share; None without a durable kind.
+        durables: The `DurableHost`, which has the tables, posts and tasks of its durable
+            entities; None without a durable kind.
         store_watch: Stops hosting kinds while only this host cannot reach the store.
         postponed: The entities that wait to repeat their last save.
         repairs: The entities that may not start, since an operator changes their rows.
@@ -122,7 +128,7 @@ class EntityHost:
 
     @cached_property
     def poll(self) -> PollBatcher:
-        """Batches the periodic reads of all kinds; only a host with a store has one."""
+        """The batcher for the periodic reads of all kinds. It needs a store."""
         return PollBatcher(self.store.database())
 
     async def start(self) -> None:
@@ -130,7 +136,7 @@ class EntityHost:
         runtime = self.runtime
         for kind in self.kinds.values():
             kind.cls._clusterkit_runner.check(kind.cls, runtime)  # noqa: SLF001
-            runtime.registry.expect_grace(kind.grace)
+            runtime.registry.expect_grace(kind.grace)  # a shutdown may take this long
         if self.durables is not None:
             await self.durables.start()
         self.reminders.start()
@@ -164,7 +170,7 @@ class EntityHost:
 
     async def _expire_forwarding(self) -> None:
         while True:
-            await trio.sleep(KEPT_FOR)
+            await trio.sleep(ADDRESS_LIFETIME)
             self.forwarding.expire()
 
     def statistics(self) -> tuple[EntityStatistics, ...]:
@@ -227,10 +233,10 @@ class EntityHost:
 
     def make_room(self) -> bool:
         """End an idle entity if this node is full; return whether another one fits."""
-        most = self.runtime.config.max_entities
-        if self._count - len(self.waiting) < most:
+        limit = self.runtime.config.max_entities
+        if self._count - len(self.waiting) < limit:
             return True
-        may_end = len(self.postponed) < min(most, MAX_POSTPONED)
+        may_end = len(self.postponed) < min(limit, MAX_POSTPONED)
         return may_end and self._passivation.evict()
 
     def add(self, kind: Kind, name: str) -> Activation:

@@ -12,8 +12,9 @@ A host that is *cut off* from the store stops announcing the kinds that need the
 Nodes of release 0.1.0 understand that, too. Meanwhile the host counts as a holder of every
 kind, because it may still have keys of the kinds that it has given up.
 
-Announcements lie in `node.state`, whose size is limited. With `use_reserve`, one still
-fits when the program has filled it.
+An *announcement* is a key that a node publishes in `node.state`, whose size is limited. With
+`use_reserve`, one still fits when the program has filled it. Callbacks get the `suffix` of
+the key after the name that they follow, and `GONE` as the value of a key that is removed.
 """
 
 from __future__ import annotations
@@ -67,8 +68,9 @@ VERSIONS: Final = "_versions"
 earlier clusterkit lacks it, so it may have any version."""
 
 RESTART: Final = 20.0
-"""Seconds for which a host that has gone may be restarting. It is less than the default
-`durable_timeout`, so that calls do not wait for it until their deadline."""
+"""Seconds for which a host that has gone is assumed to be restarting, so that the class
+versions it could read still count. It is less than the default `durable_timeout`, so
+that calls do not wait for it until their deadline."""
 
 UNSETTLED: Final = bytes(DIGEST_BYTES)
 """Announced by a host that is not settled. It is as long as a digest, so that the digest
@@ -109,12 +111,12 @@ class HostDirectory:
         self._announced: dict[str, dict[str, Any]] = {
             key: {} for key in (STATUS, LEAVING, SETTLED, HAS_STORE, CUT_OFF)
         }
-        self._former: dict[str, None] = {}
+        self._former: dict[str, None] = {}  # nodes that were holders
         self._versions: dict[str, list[int]] = {}
         self._gone_at: dict[str, dict[float, float]] = {}  # by kind and version
-        self._sole_kinds: set[str] | None = None  # hosted nowhere else at shutdown
+        self._last_host_kinds: set[str] | None = None  # hosted nowhere else at shutdown
         self._digest = UNSETTLED
-        self._recent_until = -inf
+        self._settle_after = -inf
         self._unsettled: dict[tuple[str, bool], tuple[str, ...]] = {}
         announcements.follow(HOSTS, self._on_hosts)
         announcements.follow(DURABLE, self._on_durable)
@@ -172,7 +174,7 @@ class HostDirectory:
 
     def unsettled(self, kind: str) -> tuple[str, ...]:
         """Return the other holders that may have keys which belong to this node."""
-        is_recent = self._runtime.now() < self._recent_until
+        is_recent = self._runtime.now() < self._settle_after
         found = self._unsettled.get((kind, is_recent))
         if found is None:
             found = self._unsettled[kind, is_recent] = tuple(
@@ -206,6 +208,7 @@ class HostDirectory:
         return max(self._gone_at.get(kind, {}).values(), default=-inf)
 
     def _versions_at(self, node: str) -> Mapping[str, float]:
+        """Return a host's class version for each durable kind; `inf` if it is unknown."""
         host = (self._runtime.durable.hosts or {}).get(node)
         kinds = sorted(host.kinds) if host else []
         versions = self._versions.get(node, ())
@@ -221,7 +224,7 @@ class HostDirectory:
 
     def is_last_host(self, kind: str) -> bool:
         """Return whether this node shuts down, and no other holds keys of a kind."""
-        return kind in (self._sole_kinds or ())
+        return kind in (self._last_host_kinds or ())
 
     async def changed(self) -> None:
         """Wait until `changes` grows."""
@@ -243,10 +246,10 @@ class HostDirectory:
             self._changed.unpark_all()
         if is_new:
             self._digest = placement.digest()
-            self._recent_until = self._runtime.now() + SETTLE_DELAY
+            self._settle_after = self._runtime.now() + SETTLE_DELAY
             names = tuple(host.node.id for host in placement.hosts)
             # The last host stays until it ends.
-            if names != before or not self._sole_kinds:
+            if names != before or not self._last_host_kinds:
                 log(logger, logging.INFO, "hosts_changed", hosts=",".join(names))
             self._runtime.notify(HostsChanged(names))
 
@@ -265,17 +268,17 @@ class HostDirectory:
         Its own actors can then use these entities until they have stopped.
         """
         name = self._runtime.name
-        if self._sole_kinds is None:
+        if self._last_host_kinds is None:
             if self._announced[STATUS].get(name) != ENDING:
                 return
             own = self.holders.get(name, ()) if self._gossip.name else ()
-            self._sole_kinds = set(own)
+            self._last_host_kinds = set(own)
         for other, kinds in self.holders.items():
             if other != name:
-                self._sole_kinds.difference_update(kinds)
-        if self._sole_kinds:
+                self._last_host_kinds.difference_update(kinds)
+        if self._last_host_kinds:
             me = NodeInfo(name, *self._runtime.kernel.address)
-            yield Host(me, 1, 0, tuple(sorted(self._sole_kinds)))
+            yield Host(me, 1, 0, tuple(sorted(self._last_host_kinds)))
 
     def _on_hosts(self, node: str, suffix: str, kinds: Any) -> None:
         if suffix:
@@ -292,7 +295,7 @@ class HostDirectory:
     def _on_durable(self, node: str, suffix: str, value: Any) -> None:
         if suffix:
             return
-        self._note_gone(node)
+        self._remember_versions(node)
         hosts = dict(self._runtime.durable.hosts or {})
         if type(value) is list and {*map(type, value)} == {str}:
             hosts[node] = DurableKinds(frozenset(value[1 : MAX_KINDS + 1]), value[0])
@@ -304,12 +307,12 @@ class HostDirectory:
         if suffix:
             return
         if node in self._versions:
-            self._note_gone(node)
+            self._remember_versions(node)
             del self._versions[node]
         if type(value) is list and {*map(type, value)} == {int}:
             self._versions[node] = value
 
-    def _note_gone(self, node: str) -> None:
+    def _remember_versions(self, node: str) -> None:
         """Remember the versions of a host, whose announcement is about to change."""
         for kind, version in self._versions_at(node).items():
             self._gone_at.setdefault(kind, {})[version] = self._runtime.now()

@@ -3,6 +3,9 @@
 A node that has just started, or has just met its first member, would otherwise own all
 keys, and start entities that already run elsewhere. A member without an announcement may
 host nothing, or its announcement may not have arrived yet. So each member is asked once.
+
+Such a *round* of questions is complete when every member has named the *holders* that it
+knows, which are the live members that host entities, and this node knows them, too.
 """
 
 from __future__ import annotations
@@ -67,7 +70,7 @@ class HostDiscovery:
         """Wait as for `complete`, but longer while the node still looks for members."""
         await self.complete.wait()
         with trio.move_on_after(JOIN_TIMEOUT):
-            while self._seeks(discovers=self._discovers):  # noqa: ASYNC110 - no event
+            while self._is_searching(discovers=self._discovers):  # noqa: ASYNC110 - no event
                 await trio.sleep(RETRY)
         self.refresh()
         await self.complete.wait()
@@ -83,7 +86,8 @@ class HostDiscovery:
     def _is_alone(self) -> bool:
         return self._gossip.ring.number_nodes() <= 1
 
-    def _seeks(self, *, discovers: bool) -> bool:
+    def _is_searching(self, *, discovers: bool) -> bool:
+        """Return whether this node is alone, and still tries discovery or its seeds."""
         # One seed is enough: the others may be dead.
         return self._is_alone() and (discovers or bool(self._gossip.seeking))
 
@@ -98,7 +102,7 @@ class HostDiscovery:
                         ):
                             answers[node.id] = None
                             nursery.start_soon(self._ask, node.id, answers)
-                    if not self._seeks(discovers=discovers) and self._knows_all(
+                    if not self._is_searching(discovers=discovers) and self._knows_all(
                         answers
                     ):
                         break

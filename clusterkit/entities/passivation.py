@@ -25,8 +25,10 @@ SWEEPS: Final = 8
 """Sweeps within the idle time of a kind. An entity ends up to two sweeps late."""
 
 MIN_INTERVAL: Final = 0.01
+"""The least seconds between two sweeps."""
 
-CANDIDATES: Final = 0.1
+
+EVICTION_SHARE: Final = 0.1
 """Share of the entities that one search on a full host selects for eviction."""
 
 SEARCH_PAUSE: Final = 1e-5
@@ -43,8 +45,9 @@ class Passivation:
 
     def __init__(self, kinds: Iterable[Kind]) -> None:
         self.kinds = [kind for kind in kinds if kind.idle < inf]
+        # The next entities to evict: kind, name and count of handled messages.
         self._candidates: list[tuple[Kind, str, int]] = []
-        self._searches_at = -inf
+        self._next_search = -inf
 
     def __repr__(self) -> str:
         return f"<Passivation of {[kind.name for kind in self.kinds]}>"
@@ -67,13 +70,13 @@ class Passivation:
 
     def _find_candidates(self) -> bool:
         now = trio.current_time()
-        if now < self._searches_at:
+        if now < self._next_search:
             return False
         active = [a for kind in self.kinds for a in kind.activations.values()]
         idle = [activation for activation in active if _update_usage(activation, now)]
-        wanted = int(len(active) * CANDIDATES) + 1
+        wanted = int(len(active) * EVICTION_SHARE) + 1
         if len(idle) < wanted:
-            self._searches_at = now + len(active) * SEARCH_PAUSE
+            self._next_search = now + len(active) * SEARCH_PAUSE
         oldest = nsmallest(wanted, idle, key=attrgetter("used_at"))
         self._candidates = [(a.kind, a.name, a.handled) for a in reversed(oldest)]
         return bool(oldest)
@@ -92,6 +95,8 @@ async def _sweep_once(kind: Kind) -> None:
 def _update_usage(activation: Activation, now: float) -> bool:
     """Note if an entity was used since the last check; return whether it is idle."""
     is_idle = activation.is_idle()
+    # `counted` is the count at the last check, plus the internal messages since.
+    # `is_called` says whether a handler or a task is running.
     if activation.handled > activation.counted or activation.is_called():
         activation.counted = max(activation.counted, activation.handled)
         activation.used_at = now

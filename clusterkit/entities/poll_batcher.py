@@ -45,6 +45,7 @@ class PollBatcher:
 
     async def read(self, work: Callable[[Transaction], R], rows: int) -> R:
         """Run a read of about `rows` rows in the next batch; it may raise `StoreError`."""
+        # The queue limits a batch by bytes, so `ROWS` rows count as a full batch.
         result: R = await self._reads.submit(work, rows * BATCH_BYTES // ROWS)
         return result
 

@@ -34,21 +34,23 @@ POLL_INTERVAL: Final = 0.5
 IDLE: Final = 10.0
 """A host that has peers probes the store when that has been silent for this many seconds."""
 
-CONFIRM: Final = 4.0
+WITNESS_INTERVAL: Final = 4.0
 """Least seconds between the two answers of a witness, however short `store_timeout` is."""
 
-ASKED: Final = 3
+MAX_ASKED: Final = 3
 """Hosts of a kind that are asked at a time. If all asked all, an outage would make every
 pair of hosts connect."""
 
-ANSWER_WITHIN: Final = 2.0
+PROBE_TIMEOUT: Final = 2.0
 """Seconds that another host has for its probe."""
 
 MIN_TRIAL: Final = 10.0
 MAX_TRIAL: Final = 160.0
+"""The bounds of the *trial period*: the seconds for which all probes must succeed before the
+host takes its kinds back."""
+
 FLAP_WINDOW: Final = 300.0
-"""Seconds for which all probes must succeed before the host takes its kinds back. The
-time doubles whenever it gives them up again within `FLAP_WINDOW` seconds."""
+"""The trial period doubles if the host gives its kinds up again within this many seconds."""
 
 
 class StoreWatch:
@@ -101,12 +103,13 @@ class StoreWatch:
             before, witnesses = witnesses, await self._ask_others(witnesses)
             if database.answered_at == answered_at:
                 self._give_up(before & witnesses)
-            until = now() + CONFIRM
+            until = now() + WITNESS_INTERVAL
             while database.answered_at == answered_at and now() < until:
                 if not await database.probe():
                     await trio.sleep(POLL_INTERVAL)
 
     async def _stays_up(self) -> bool:
+        """Return whether the store answers every probe during the trial period."""
         until = self._runtime.now() + self._trial
         while self._runtime.now() < until:
             await trio.sleep(POLL_INTERVAL)
@@ -117,20 +120,20 @@ class StoreWatch:
     async def _ask_others(self, first: set[str]) -> set[str]:
         """Return some hosts that reach the store now; ask those in `first` in any case."""
         database, found = self._host.store.database(), set[str]()
-        nodes = list(self._host.directory.holders)
+        nodes = list(self._host.directory.holders)  # the live hosts
         database.rng.shuffle(nodes)
         rank = {node: (node not in first, n) for n, node in enumerate(nodes)}
         asked = {
             node: None
             for kind in self.kinds
             if kind not in self.given_up
-            for node in sorted(self._successors(kind), key=rank.__getitem__)[:ASKED]
+            for node in sorted(self._successors(kind), key=rank.__getitem__)[:MAX_ASKED]
         }
 
         async def ask(node: str) -> None:
             with suppress(ClusterError):  # then it is no witness
                 if await self._runtime.call(
-                    node, ENTITIES, "reaches", (database.id,), {}, ANSWER_WITHIN
+                    node, ENTITIES, "reaches", (database.id,), {}, PROBE_TIMEOUT
                 ):
                     found.add(node)
 

@@ -3,7 +3,8 @@
 Their casts wait in their mailboxes. The list has a limit, as a mailbox does. A peer that
 adds an entity beyond the limit receives a Choke, the message that pauses a sender. The
 Choke applies to the whole kind, because the peer may send to any number of further keys.
-An `Excess` counts the casts that such a peer has still sent after its Choke.
+An `Excess` counts the casts that such a peer has still sent after its Choke. An Unchoke
+lets the peer go on, once the list is half empty.
 """
 
 from __future__ import annotations
@@ -62,6 +63,7 @@ class WaitingList:
         if max(beyond) >= 0:
             whole_kind, pressure = f"{kind.name}/", runtime.backpressure
             choked = self._choked.setdefault(whole_kind, {})
+            # The placeholder is an empty actor with the mailbox settings of the kind.
             policy = pressure.policy(kind.placeholder)
             excess = pressure.choke(choked, peer, whole_kind, policy)
             if not pressure.allows(excess, size, beyond):
@@ -94,6 +96,7 @@ class WaitingList:
                     runtime.post_control(peer, [m.UNCHOKE, whole_kind])
 
     async def _admit_all(self) -> None:
+        """Let the waiting entities start as room appears, until the list is empty."""
         pause = FIRST_PAUSE
         while self._sizes:
             await trio.sleep(pause)

@@ -4,6 +4,10 @@ A snapshot and a `WatchersChanged` need the actor itself. For these the source p
 into the actor's mailbox. The callback wakes a passivated entity, but it does not count as a
 message, so it does not keep the entity from being passivated. An actor that cannot run
 refuses the callback as it refuses calls, and the watches end with that error.
+
+A *watch* is one process's subscription to one feed, and a `Topic` is one watched feed.
+A *run* of the actor lasts from one start to the next stop. An *epoch* is a snapshot and
+the numbered events that follow it; each run begins a new one.
 """
 
 from __future__ import annotations
@@ -61,9 +65,10 @@ class FeedSource:
         self.held = HeldEvents()
         self.row: StoredValue | None = None
         self._callback: list[Any] | None = None  # while it is in the mailbox
+        # Whether callbacks are put off, as during the `RESTART_PAUSE`.
         self._is_pausing = False
         self._shows_initial_state = False  # whether that is all the watchers have
-        self._woke_at = -inf
+        self._woke_at = -inf  # when a callback last had to start the actor
 
     def __repr__(self) -> str:
         return f"<FeedSource {self.name} {list(self.topics)}>"
@@ -110,6 +115,7 @@ class FeedSource:
             return
         if self.process is None:
             self._woke_at = self.host.runtime.now()
+        # The actor runs the function of a `BETWEEN` item between two handlers.
         self._callback = [BETWEEN, partial(self._serve, process)]
         process.mailbox.put_internal(self._callback)
 
@@ -126,7 +132,7 @@ class FeedSource:
                 self._shows_initial_state &= is_start
                 take_snapshot(process, topic)
             if (changes := topic.take_changes()) is not None:
-                process.mailbox.put_first([INFO, changes])
+                process.mailbox.put_first([INFO, changes])  # for `handle_info`
 
     def refuse(self, error: BaseException, process: Process | None = None) -> None:
         """End the watches that wait for the actor, or all of them if it has moved."""
@@ -157,6 +163,9 @@ class FeedSource:
 
         The watchers of a passivated entity keep their position if it has a row. Without a row
         its state has ended with it, so it starts once more for a snapshot of its initial state.
+
+        The `reason` "idle" means passivated, "moved" that the key has a new owner, "stale"
+        that the state is outdated, and "gone" that no further run follows.
         """
         is_clean = self.process is process and _has_ended_cleanly(process, reason)
         self.process = self._callback = None

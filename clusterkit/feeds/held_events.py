@@ -28,7 +28,7 @@ class TurnOutcome:
     """The outcome of a turn that events or a snapshot wait for.
 
     Attributes:
-        turn: What `Loop.calling_turn` has returned, until the outcome is known.
+        turn: An object that identifies the turn, until the outcome is known.
         succeeded: Whether the turn has succeeded, or None while that is unknown.
     """
 
@@ -40,10 +40,10 @@ class TurnOutcome:
 
 
 class HeldEvents:
-    """What one run of an actor has published, and may not send yet.
+    """What an actor has published since its latest start, and may not send yet.
 
     Attributes:
-        size: The bytes of these events.
+        size: The bytes of these events, with `OVERHEAD` for the memory that holds each.
     """
 
     __slots__ = ("_latest", "_queue", "size")
@@ -88,7 +88,8 @@ class HeldEvents:
     def release_last_turn(self, process: Process) -> None:
         """Send the events of a handler after which its actor has stopped in good order.
 
-        `after_turn` does not report such a turn, unless the turn is a transaction.
+        `after_turn` does not report such a turn, unless the turn is a transaction. A turn
+        that is no transaction is identified by its process.
         """
         if self._latest is not None and self._latest.turn is process:
             self._settle(self._latest)

@@ -4,6 +4,9 @@
     one for each process     each watch      each feed   each actor
 
 An actor that nobody watches has no `FeedSource`, and its events are dropped.
+
+A *watch* is one process's subscription to one feed. A *run* of an actor lasts from one
+start to the next stop. An *epoch* is a snapshot and the numbered events that follow it.
 """
 
 from __future__ import annotations
@@ -48,7 +51,7 @@ class FeedHost:
     """Serves the feeds of a node. It implements `actors.feeds.FeedBackend`.
 
     Attributes:
-        budget: Limits the events that it keeps.
+        budget: Limits the number and the bytes of the events in all buffers.
         sources: The actors that are watched, or were until lately, by name.
     """
 
@@ -60,7 +63,7 @@ class FeedHost:
         )
         self.sources: dict[str, FeedSource] = {}
         self._entities = entities
-        self._revalidated: set[Kind] = set()
+        self._revalidated: set[Kind] = set()  # the kinds for which `renew_stale` runs
         self._throttle = LogThrottle(runtime.now, silence=10.0)
         runtime.spawn(self._sweep)
         if entities is not None:
@@ -189,7 +192,7 @@ class FeedHost:
     # In the background.
 
     def _revalidate(self, name: str) -> None:
-        """Start `renew_stale` for a stored kind when it gets its first watch."""
+        """Start to compare a kind's rows with the store when it gets its first watch."""
         kind = self._kind_of(name)
         if (
             kind
@@ -204,7 +207,7 @@ class FeedHost:
         """Redirect the watchers of passivated keys that change owner, until cancelled."""
         router = self.runtime.router
         while True:
-            placement = router.placement
+            placement = router.placement  # the hosts, which determine the owners
             for index, source in enumerate(list(self.sources.values()), 1):
                 self._redirect_if_moved(source)
                 if index % YIELD_EVERY == 0:
@@ -222,7 +225,7 @@ class FeedHost:
                 source.refuse(moved.with_traceback(None))
 
     async def _sweep(self) -> None:
-        """Drop old events, and the feeds that nobody has come back to; until cancelled."""
+        """Drop old events, and feeds without a recent watch; until cancelled."""
         age = self.runtime.config.feed_age
         while True:
             await trio.sleep(max(age / SWEEPS, MIN_INTERVAL))
@@ -263,10 +266,11 @@ async def renew_stale(
 
 
 def _shown_version(source: FeedSource, kind: Kind) -> int | None:
-    """Return the version that the watchers have, or None if it is not checked here."""
+    """Return the row version that the watchers have; None if it is not checked here."""
     if source.process is not None and kind.is_durable:
         return None
     activation = kind.activations.get(source.name)
+    # An entity with a `last_save` has stopped, and is still to write its row.
     if source.row is None or (activation is not None and activation.last_save):
         return None
     return source.row.version

@@ -18,14 +18,14 @@ if TYPE_CHECKING:
 class FeedServer(GenServer):
     """Takes the streams of watching processes."""
 
-    _lingers = False  # else a watcher would delay the node's shutdown
+    _lingers = False  # the node's shutdown does not wait for its open streams
 
     def __init__(self, entities: EntityHost | None) -> None:
         self._entities = entities
 
     @stream
-    async def follow(self, both: Stream) -> None:
-        """Exchange the items of `wire.feeds`, until the other end leaves."""
+    async def follow(self, connection: Stream) -> None:
+        """Read requests and send updates (`wire.feeds`), until the other end leaves."""
         from clusterkit.feeds.host import FeedHost  # noqa: PLC0415
         from clusterkit.feeds.subscriber_connection import SubscriberConnection  # noqa: PLC0415
 
@@ -33,4 +33,4 @@ class FeedServer(GenServer):
         host = runtime.feeds
         if not isinstance(host, FeedHost):
             host = runtime.feeds = FeedHost(runtime, self._entities)
-        await SubscriberConnection(host, self.caller.origin, both).run()
+        await SubscriberConnection(host, self.caller.origin, connection).run()

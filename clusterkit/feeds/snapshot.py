@@ -3,6 +3,10 @@
 The snapshot queues behind the events that were published so far. So it gets the number of
 the last event that it includes. The snapshot of a durable entity leaves only when the store
 has confirmed the state that it shows.
+
+A *watch* is one process's subscription to a feed, and a `WatchCursor` has its position.
+A `Topic` is one watched feed. An *epoch* is a snapshot and the numbered events that
+follow it.
 """
 
 from __future__ import annotations
@@ -40,14 +44,14 @@ def feed_of(cls: type, name: str) -> Feed[Any, Any]:
 def take_snapshot(process: Process, topic: Topic) -> None:
     """Send a snapshot to the waiting watches of a feed. Call this in the actor's task."""
     cursors, topic.waiting = list(topic.waiting), {}
-    held = topic.source.held
-    outcome, found = held.read(process, partial(_encoded, process, topic))
-    if isinstance(found, bytes):
+    held = topic.source.held  # the events that wait for their turn to succeed
+    outcome, result = held.read(process, partial(_encoded, process, topic))
+    if isinstance(result, bytes):
         if topic.buffer is None:
             topic.buffer = topic.source.host.new_epoch()
-        held.add(outcome, partial(_catch_up, cursors, topic.buffer, found))
+        held.add(outcome, partial(_catch_up, cursors, topic.buffer, result))
     else:
-        held.add(outcome, partial(_refuse, cursors, found))
+        held.add(outcome, partial(_refuse, cursors, result))
 
 
 def _encoded(process: Process, topic: Topic) -> bytes | BaseException:
@@ -61,12 +65,13 @@ def _encoded(process: Process, topic: Topic) -> bytes | BaseException:
     except BaseException as error:  # a read must not end the actor and its tasks
         if not is_crash(error):
             raise
-        if not is_an_answer(error):
+        if not is_an_answer(error):  # an error such as `Rejected` is not logged
             topic.source.host.report_failure(process, topic.name, error)
         return error.with_traceback(None)
 
 
 def _catch_up(cursors: list[WatchCursor], buffer: EpochBuffer, data: bytes) -> None:
+    """Schedule a snapshot for these watches, as of the buffer's last event."""
     catch_up = CatchUp(buffer, buffer.last, data)
     for cursor in cursors:
         cursor.catch_up(catch_up)

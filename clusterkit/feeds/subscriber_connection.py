@@ -3,6 +3,10 @@
 Publishing an event only schedules the watches of its feed. The connection's own task then
 sends what they lack, as fast as the stream takes it. So a slow process delays neither an
 actor nor another process.
+
+A *watch* is the subscription of that process to one feed, and a `WatchCursor` has its
+position. A message on the stream is a list of *items*, which `wire.feeds` defines. A
+subscriber may give a *name* (`who`), by which the actor sees who is watching.
 """
 
 from __future__ import annotations
@@ -44,6 +48,7 @@ YIELD_EVERY: Final = 200
 """Other tasks get to run after this many requests."""
 
 _LIST_BYTES: Final = 5
+"""The bytes that the list around the items of a message takes."""
 
 
 class SubscriberConnection:
@@ -56,15 +61,16 @@ class SubscriberConnection:
 
     def __init__(self, host: FeedHost, origin: Origin, stream: Stream) -> None:
         self.origin = origin
-        most = host.runtime.config.max_message
+        limit = host.runtime.config.max_message
         if not isinstance(origin, LocalPeer):
-            most = min(most, origin.max_message)
-        self.item_limit = most - CHUNK_ROOM - _LIST_BYTES
+            limit = min(limit, origin.max_message)
+        # `CHUNK_ROOM` is what the stream adds to each message.
+        self.item_limit = limit - CHUNK_ROOM - _LIST_BYTES
         self._host = host
         self._stream = stream
         self._cursors: dict[int, WatchCursor] = {}
-        self._ready: dict[WatchCursor, None] = {}
-        self._names = 0
+        self._ready: dict[WatchCursor, None] = {}  # those with something to send
+        self._names = 0  # how many names all watches have
         self._idle = trio.lowlevel.ParkingLot()
 
     def __repr__(self) -> str:
@@ -130,6 +136,7 @@ class SubscriberConnection:
             self._host.watch(cursor, watch)
 
     def _update_names(self, cursor: WatchCursor, who: items.Who) -> None:
+        """Record the names of the subscribers that have joined and left a watch."""
         if self._names + len(who.came) > MAX_NAMES:
             text = f"a process can give {MAX_NAMES:,} names to the feeds of one node"
             cursor.end(MailboxFull(f"{text}; close some subscriptions, or add hosts"))
@@ -141,6 +148,7 @@ class SubscriberConnection:
             self._names += len(cursor.names)
 
     async def _send(self) -> None:
+        """Send the items of the scheduled watches, in messages of up to `room` bytes."""
         room = min(MESSAGE_BYTES, self.item_limit)
         while True:
             while not self._ready:
@@ -192,6 +200,7 @@ class SubscriberConnection:
             room = self.item_limit - ITEM_BYTES
             return ITEM_BYTES + len(self._host.runtime.encode(record, room))
 
+        # The encodings of the error, from the most detailed to the shortest.
         *forms, shortest = fault_forms(error, size)
         for fields in forms:
             with suppress(EncodeError, MessageTooLarge):

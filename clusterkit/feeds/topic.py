@@ -1,4 +1,9 @@
-"""`Topic`: one feed of one actor, with its latest events and those who watch it."""
+"""`Topic`: one feed of one actor, with its latest events and those who watch it.
+
+A *watch* is one process's subscription to the feed, and a `WatchCursor` has its
+position. An *epoch* is a snapshot and the numbered events that follow it. A new one
+begins whenever the actor starts, or its state changes without an event.
+"""
 
 from __future__ import annotations
 
@@ -75,10 +80,11 @@ class Topic:
     def add(self, cursor: WatchCursor, epoch: str, number: int) -> None:
         """Add a watch. Replay the events after its position, or else send a snapshot."""
         cursor.topic, self.cursors[cursor], buffer = self, None, self.buffer
-        is_kept = (
+        # `reaches` says whether the buffer still has all events after that number.
+        has_all = (
             buffer is not None and buffer.epoch == epoch and buffer.reaches(number)
         )
-        if buffer is not None and is_kept and not cursor.has_catch_up:
+        if buffer is not None and has_all and not cursor.has_catch_up:
             cursor.catch_up(CatchUp(buffer, buffer.last, number))
         else:
             self.ask_for_snapshot(cursor)
@@ -88,7 +94,7 @@ class Topic:
         del self.cursors[cursor]
         self.waiting.pop(cursor, None)
         self.left_at = self.source.host.runtime.now()
-        if cursor.is_counted:
+        if cursor.is_counted:  # its names are listed as present
             self.count((), cursor.names)
 
     def ask_for_snapshot(self, cursor: WatchCursor) -> None:

@@ -1,4 +1,10 @@
-"""`WatchCursor`: how far one watching process has got in the events of one feed."""
+"""`WatchCursor`: how far one watching process has got in the events of one feed.
+
+A *watch* is that process's subscription to the feed. An *epoch* is a snapshot and the
+numbered events that follow it. A watch is sent *items*: a `Snapshot`, new `Events`, or
+`Past`, a replay of events that it has missed. `buffer.reaches(n)` says whether the
+buffer still has all events after number `n`.
+"""
 
 from __future__ import annotations
 
@@ -72,7 +78,7 @@ class WatchCursor:
         self.is_counted = False
         self.error: BaseException | None = None
         self._buffer: EpochBuffer | None = None
-        self._sent = _NOTHING
+        self._sent = _NOTHING  # the number of the last event that was sent
         self._catch_up: CatchUp | None = None
 
     def __repr__(self) -> str:
@@ -149,8 +155,8 @@ class WatchCursor:
         if isinstance(start, bytes):
             return Snapshot(self.id, buffer.epoch, number, start)
         position = self._buffer, self._sent
-        follows = self._sent == _NOTHING or position == (buffer, number)
-        if not (follows and buffer.reaches(start)):
+        is_contiguous = self._sent == _NOTHING or position == (buffer, number)
+        if not (is_contiguous and buffer.reaches(start)):
             return None
         past = Past(self.id, buffer.epoch, start + 1, buffer.between(start, number))
         return past if size_of(past) <= self.connection.item_limit else None

@@ -57,7 +57,7 @@ class Proxy:
 
 @pytest.mark.long
 async def test_its_keys_move_with_their_changes_and_come_back(postgres, monkeypatch):
-    monkeypatch.setattr(store_watch, "CONFIRM", 0.5)
+    monkeypatch.setattr(store_watch, "WITNESS_INTERVAL", 0.5)
     monkeypatch.setattr(store_watch, "MIN_TRIAL", 1.0)
     name = postgres.fresh_name()
     await trio.to_thread.run_sync(postgres.execute, f"create database {name}")

@@ -2,6 +2,11 @@
 
 `take` and `seek` ask this host for keys, and `give` brings keys to it; see `protocol`.
 None of these handlers blocks. If one cannot do its work at once, it answers `wait`.
+
+A host *holds* a key that belongs to another while the entity's tasks still run; see
+`holds`. A *forwarding address* names a host that recently got a key or asked for it. An
+entity's *value* is what its `dump` returns. A *last save* is a value that the store has
+not taken yet, although its entity has stopped.
 """
 
 from __future__ import annotations
@@ -43,6 +48,7 @@ class HandoverActor(GenServer):
 
     def __init__(self, host: EntityHost) -> None:
         self._host = host
+        # By host: the number of its last `give`, and the answers to that.
         self._receipts: dict[str, tuple[object, list[str]]] = {}
 
     @call
@@ -95,6 +101,7 @@ class HandoverActor(GenServer):
         if self.caller.node != self.node.name:
             self._check_sender(names)
         for name in names:
+            # `durables` runs the durable entities; it is None if the host has none.
             if type(name) is str and self._host.durables is not None:
                 self._host.durables.posts.wake_here(name)
 
@@ -102,7 +109,8 @@ class HandoverActor(GenServer):
         """Return the node that has sent a batch. It need not be known as a member yet.
 
         Raises:
-            NotHeard: It is a client or a tool, or the batch is not valid.
+            NotHeard: The rejection of a message between members. The caller is a client
+                or a tool such as `cluster-cli`, or the batch is not valid.
         """
         if self.caller.origin.role != "member" or self.caller.node == self.node.name:
             raise NotHeard("only other hosts may call this actor")
@@ -111,6 +119,7 @@ class HandoverActor(GenServer):
         return self.caller.node
 
     def _take(self, name: Any, asker: str, *, may_hold: bool) -> Any:
+        """Answer for one key: `held`, `wait`, or the forwarding addresses if it is not here."""
         host = self._host
         kind = host.kind_of(name) if type(name) is str else None
         if kind is None:
@@ -120,13 +129,14 @@ class HandoverActor(GenServer):
             if may_hold and host.holds.is_held(activation):
                 return HELD
             if activation.has_key:
-                # The asker gets it even if this node is the owner in its own view.
+                # The caller gets it even if this node is the owner in its own view.
                 activation.next_owner = activation.next_owner or asker
                 if may_hold:
                     host.holds.begin_move(activation)
                 else:
                     activation.close("moved")
                 return WAIT
+            # In the state "asking", this host is itself looking for the key.
             if activation.state == "asking" and host.runtime.name < asker:
                 return WAIT  # if two ask each other, the lower name gets the key
         known = host.forwarding.addresses(name).items()
@@ -134,6 +144,7 @@ class HandoverActor(GenServer):
         return {n: i for n, i in known if n != asker and not host.directory.is_gone(n)}
 
     def _accept(self, transfer: Transfer) -> bool:
+        """Take over one key with its values and casts; return False to answer `wait`."""
         host, name = self._host, transfer.name
         kind = host.kind_of(name)
         if kind is None or host.has_ended or not self._owns_or_holds(kind, name):
@@ -177,6 +188,7 @@ class HandoverActor(GenServer):
         return any(host.node.id == self.caller.node for host in hosts)
 
     def _deliver(self, activation: Activation, data: bytes) -> None:
+        """Put a forwarded cast into the mailbox of its entity."""
         runtime, origin = self._host.runtime, self.caller.origin
         fields = decode_value(runtime.kernel.codec, data)
         record = [m.CAST, activation.name, *(fields if type(fields) is list else ())]

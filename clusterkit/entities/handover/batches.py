@@ -2,6 +2,9 @@
 
 Items that are queued while a batch is under way go into the next batch. One call for each
 key would exceed the receiver's `inbound_calls` when thousands of keys move.
+
+`take` and `seek` ask a host for keys, and `give` brings keys to it with their values. A
+*receipt* is the receiver's copy of its answers to the last `give`.
 """
 
 from __future__ import annotations
@@ -47,10 +50,10 @@ _TEMPORARY: Final = (LinkError, CallTimeout, MailboxFull, OutboxFull)
 class NoAnswer(Enum):
     """Why an item has no answer from the host."""
 
-    PENDING = auto()
-    NOT_SENT = auto()
-    UNKNOWN = auto()
-    TOO_LARGE = auto()
+    PENDING = auto()  # it is queued, or its batch is under way
+    NOT_SENT = auto()  # the host has certainly not handled it
+    UNKNOWN = auto()  # the host may have handled it
+    TOO_LARGE = auto()  # it exceeds `max_message` even when it is sent alone
 
 
 class BatchItem:
@@ -145,6 +148,7 @@ class BatchSender:
             except ClusterError as error:
                 if (
                     not isinstance(error, _TEMPORARY)
+                    # The holders are the live members that host entities.
                     or node not in self._directory.holders
                 ):
                     break

@@ -2,6 +2,14 @@
 
 The rebalancer moves the keys that other hosts take. The drain waits for that, because a
 node outside of the ring reaches nobody. It stops the entities that no host takes.
+
+An activation is *foreign* if its key belongs to another host. It is *held* while it
+stays here until its tasks end; see `holds`. Its *value* is what the entity's `dump`
+returns, and its *last save* writes that to the store after the entity has stopped.
+
+A durable task, a post or a reminder may be counted as failed in the store before it
+runs, in case it kills the process. To *release* such an attempt or try is to take that
+count back. `host.durables` runs the durable entities; it is None if the host has none.
 """
 
 from __future__ import annotations
@@ -136,7 +144,7 @@ class Drain:
             with trio.move_on_after(seconds * RELEASE_SHARE):
                 await self.release_attempts()
         with trio.move_on_at(deadline):
-            await self._stop_the_rest(deadline)
+            await self._stop_remaining(deadline)
             await self._until_handed_over()
 
     async def finish(self, deadline: float) -> None:
@@ -146,7 +154,7 @@ class Drain:
         """
         host = self._host
         with trio.move_on_at(deadline):
-            await self._stop_the_rest(deadline)
+            await self._stop_remaining(deadline)
         host.has_ended = True
         for kind in host.kinds.values():
             self._log_lost(kind)
@@ -156,6 +164,7 @@ class Drain:
             await self._close([a for a in host.activations() if a.is_waiting()])
 
     async def _until_handed_over(self) -> None:
+        """Wait until no foreign key is left, and none has had a message for `LINGER`."""
         host, quiet_since = self._host, -inf
         if len(self._members.alive()) > 1:
             host.last_misrouted_at = self._runtime.now()
@@ -165,7 +174,7 @@ class Drain:
                 while leaving := await self._select(lambda a: a.is_foreign()):
                     await _wait_while(leaving, lambda a: a.is_foreign())
 
-    async def _stop_the_rest(self, deadline: float) -> None:
+    async def _stop_remaining(self, deadline: float) -> None:
         """Stop the entities that no other host takes, after their queued messages."""
         with trio.move_on_after(
             max(0.0, deadline - self._runtime.now()) * MAILBOX_SHARE
@@ -196,16 +205,15 @@ class Drain:
         return found
 
     def _log_lost(self, kind: Kind) -> None:
+        """Log how many entities of a kind lose their values with this node."""
         left = kind.activations.values()
         n = sum(
             bool(a.values or a.last_save) or (a.is_running and kind.has_value)
             for a in left
         )
         if kind.is_stored:
-            level, why = (
-                logging.ERROR,
-                "drain_timeout was too short to save their changes",
-            )
+            level = logging.ERROR
+            why = "drain_timeout was too short to save their changes"
         elif self._host.directory.is_last_host(kind.name):
             level, why = logging.WARNING, "there is no other host, and no store"
         else:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from itertools import count
 from typing import Final
 
-KEPT_FOR: Final = 15.0
+ADDRESS_LIFETIME: Final = 15.0
 """Seconds for which a forwarding address is kept at least; at most twice as long."""
 
 
@@ -34,5 +34,5 @@ class Forwarding:
         return self._old.get(name, {}) | self._new.get(name, {})
 
     def expire(self) -> None:
-        """Forget the addresses from before the last call. Call it every `KEPT_FOR`."""
+        """Forget the addresses from before the last call, once in `ADDRESS_LIFETIME`."""
         self._old, self._new = self._new, {}

@@ -1,9 +1,9 @@
 """`Holds`: delays the move of an entity until its tasks end, or their grace period does.
 
-During such a *hold* the old host goes on answering. The new owner learns of the hold in each
-lookup, and does not remember it. It forwards casts and redirects calls, as any host without
-the key does, so a call takes two more round trips. After a partition, the entity on the wrong
-side also gets its grace period before its value is merged.
+During such a *hold* the old host goes on answering. The new owner learns of the hold whenever
+it asks for the key, and does not remember it. It forwards casts and redirects calls, as
+any host without the key does, so a call takes two more round trips. After a partition, the
+entity on the wrong side also gets its grace period before its value is merged.
 
 A handler may be about to start a task. So the decision whether the entity stays is made in
 the entity's own task, between two messages.
@@ -74,6 +74,10 @@ class Holds:
         self._holds.pop(activation, None)
 
     def _queue_decision(self, activation: Activation, hold: _Hold) -> None:
+        """Let `_decide` run before the entity's next message.
+
+        If an operator has paused the entity, stop it at once.
+        """
         if activation.paused:
             activation.close("moved")
         else:
@@ -82,6 +86,7 @@ class Holds:
             )
 
     async def _decide(self, activation: Activation, hold: _Hold) -> None:
+        """Keep the entity if a task is within its grace; else stop it if it has to move."""
         await activation.wait_until_settled()  # a task begins only after its commit
         if not self._is_current(activation, hold):
             return
@@ -90,7 +95,7 @@ class Holds:
             # The host that has asked for the key may be gone when the hold ends.
             hold.is_granted, activation.next_owner = True, None
             activation.runtime.spawn(self._wait, activation, hold, tasks, since)
-        elif activation.is_foreign():
+        elif activation.is_foreign():  # the key still belongs to another host
             activation.close("moved")
         else:
             self.forget(activation)

@@ -35,9 +35,10 @@ class Lookup:
         self._activation = activation
         self._host = activation.host
         self._asked: dict[str, BatchItem] = {}
-        self._again_at: dict[str, float] = {}
-        self._cleared = {activation.runtime.name}  # known not to have the key
-        self._forwarded_to: dict[str, None] = {}
+        self._again_at: dict[str, float] = {}  # when to ask each host again
+        self._lacking = {activation.runtime.name}  # known not to have the key
+        self._forwarded_to: dict[str, None] = {}  # further hosts to ask
+        # The forwarding addresses already used: who gave it, its host and its number.
         self._followed: set[tuple[str, str, int]] = set()
         self._pause = FIRST_PAUSE
         self._gives_up_at = activation.runtime.now() + UNREACHABLE_AFTER
@@ -68,8 +69,9 @@ class Lookup:
         """Return the hosts that may still have the key."""
         activation, directory = self._activation, self._host.directory
         self._follow("", self._host.forwarding.addresses(activation.name))
+        # A host is unsettled until it has handed over all keys of other owners.
         nodes = (*directory.unsettled(activation.kind.name), *self._forwarded_to)
-        return [n for n in nodes if n not in self._cleared and not directory.is_gone(n)]
+        return [n for n in nodes if n not in self._lacking and not directory.is_gone(n)]
 
     def _ask(self, node: str, now: float) -> float:
         """Ask a host if that is due; return when to check on it again."""
@@ -77,6 +79,7 @@ class Lookup:
             if self._again_at.get(node, now) > now:
                 return self._again_at[node]
             request = BatchItem(self._activation.name, self._activation.mailbox.wake)
+            # Both ask for the key. Only a `seek` may be answered with `held`.
             event = "seek" if self._activation.kind.has_tasks else "take"
             self._asked[node] = self._host.batches.send(node, event, request)
         return now + POLL_INTERVAL
@@ -94,7 +97,7 @@ class Lookup:
                 self._forwarded_to[node] = None
                 self._gives_up_at = now + UNREACHABLE_AFTER
             if addresses is not None or now >= self._gives_up_at:
-                self._cleared.add(node)
+                self._lacking.add(node)
                 found[node] = addresses or {}
             else:
                 self._again_at[node] = now + self._pause
@@ -109,5 +112,5 @@ class Lookup:
             if node != self._activation.runtime.name and address not in self._followed:
                 self._followed.add(address)
                 self._forwarded_to[node] = None
-                self._cleared.discard(node)
+                self._lacking.discard(node)
                 self._asked.pop(node, None)

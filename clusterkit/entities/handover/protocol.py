@@ -5,6 +5,9 @@ its sender keeps it until that is acknowledged. So a lost answer loses no value.
 
 `seek` is like `take`, but its sender also understands the answer `held`. A host of release
 0.1.0 would ignore that answer, and start a second entity.
+
+An entity's *value* is what its `dump` returns. A *forwarding address* names a host that
+recently got a key or asked for it.
 """
 
 from __future__ import annotations
@@ -46,8 +49,8 @@ class Transfer(NamedTuple):
 def read_transfer(item: Any) -> Transfer | None:
     """Return an item of a `give`; None if it is not valid."""
     match item:
-        case [str(name), list(values), list(casts), *rest]:
-            save = rest[0] if rest else None
+        case [str(name), list(values), list(casts), *optional]:
+            save = optional[0] if optional else None
             if _are_bytes([*values, *casts]) and _is_last_save(save):
                 return Transfer(name, values, casts, save)
     return None

@@ -2,6 +2,10 @@
 
 It stops few entities at a time. The others go on answering where they are, and a key that
 is called at its new owner is fetched at once; see `lookup`.
+
+A `Placement` is the list of hosts from which the owners are computed. A key is
+*foreign* if another host owns it. A host is *settled* when it has handed over all
+foreign keys. An entity with running tasks moves only after their grace; see `holds`.
 """
 
 from __future__ import annotations
@@ -35,7 +39,7 @@ async def rebalance(host: EntityHost) -> None:
         placement = router.placement
         host.directory.announce_settled(settled=False)
         leaving = await _stop_foreign(host, placement)
-        while router.placement is placement and _still_here(leaving):  # noqa: ASYNC110
+        while router.placement is placement and _any_remaining(leaving):  # noqa: ASYNC110
             await trio.sleep(BATCH_SECONDS)
         if router.placement is placement:
             host.directory.announce_settled(settled=True)
@@ -56,7 +60,7 @@ async def _stop_foreign(host: EntityHost, placement: Placement) -> list[Activati
             if len(leaving) % BATCH == 0:
                 batch = leaving[-BATCH:]
                 with trio.move_on_after(BATCH_SECONDS):
-                    while _still_here(batch):  # noqa: ASYNC110
+                    while _any_remaining(batch):  # noqa: ASYNC110
                         await trio.sleep(POLL_INTERVAL)
         elif activation.is_running:
             host.holds.forget(activation)
@@ -65,7 +69,7 @@ async def _stop_foreign(host: EntityHost, placement: Placement) -> list[Activati
     return leaving
 
 
-def _still_here(leaving: list[Activation]) -> bool:
+def _any_remaining(leaving: list[Activation]) -> bool:
     """Return whether a key has not left yet; shorten the list for the next check."""
     while leaving and not (leaving[-1].has_key and leaving[-1].is_foreign()):
         leaving.pop()

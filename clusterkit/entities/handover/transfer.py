@@ -4,6 +4,9 @@ Calls are not forwarded. Their callers get `Moved` and send them to the next hos
 earlier casts have arrived there. Casts are forwarded, because no sender waits for them.
 They stay in the mailbox until a host that owns the key accepts them. So they do not travel
 in circles, and they do not overload that host.
+
+An entity's *value* is what its `dump` returns. Its *last save* is a value that the
+store has not taken yet. Both travel in a `give`, the call that brings keys to a host.
 """
 
 from __future__ import annotations
@@ -51,13 +54,13 @@ async def hand_over(activation: Activation, node: str) -> bool:
         _report_undelivered(activation, node, items)
         raise
     if request.answer == OK:
-        if activation.mailbox.choked:  # paused senders send more casts after Unchoke
+        if activation.mailbox.choked:  # senders were paused, and will send more casts
             activation.host.last_misrouted_at = activation.runtime.now()
         activation.host.forwarding.add(activation.name, node)
         activation.values, activation.last_save = (), None
         _release_key(activation)
         _redirect_first_calls(activation, node)
-        activation.release_senders()
+        activation.release_senders()  # lets paused senders go on
     else:
         _recover(activation, node, request.answer, items)
         await trio.sleep(RETRY)
@@ -80,6 +83,7 @@ def _has_value(activation: Activation) -> bool:
 
 
 def _release_key(activation: Activation) -> None:
+    """Note that this host no longer has the key, and count the move."""
     activation.kind.moved += activation.has_key
     activation.has_key = False
 
@@ -107,12 +111,12 @@ def _take_casts(activation: Activation, room: int) -> tuple[list[Item], list[byt
 
 
 def _recover(activation: Activation, node: str, answer: Any, casts: list[Item]) -> None:
-    """Keep what can be tried again after a `give` has failed; report the rest."""
+    """Keep what can be tried again after a `give` has failed; report what is lost."""
     activation.next_owner = None
     if isinstance(answer, NoAnswer):
         activation.refuse_calls(Moved())
     if answer is NoAnswer.TOO_LARGE and activation.last_save is not None:
-        activation.last_save.fits = False
+        activation.last_save.fits = False  # into a message, so it stays here
     elif answer is NoAnswer.TOO_LARGE and activation.values:
         activation.values = activation.values[:-1]
         activation.report_lost(f"its value exceeds the max_message of {node}")

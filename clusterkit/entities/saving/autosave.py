@@ -4,6 +4,10 @@ Autosave adds no work to a message. A periodic sweep compares each entity's coun
 handled messages with the count at the previous sweep. If it has grown, the sweep dumps the
 entity's value. The entity keeps running while another task writes that value. The next
 sweep repeats a save that has failed.
+
+An entity's *value* is what its `dump` returns, and `StoredValue` tracks its row. A row is
+*fenced* after a handler's save has failed; the entity then saves nothing more. The *last
+save* writes the value after the entity has stopped.
 """
 
 from __future__ import annotations
@@ -53,7 +57,7 @@ class Autosave:
 
     async def _sweep(self) -> None:
         now = self._host.runtime.now
-        until = now() + SLICE_SECONDS
+        until = now() + SLICE_SECONDS  # then other tasks get to run
         for index, activation in enumerate(list(self._host.activations()), 1):
             has_dumped = self._visit(activation)
             if index % YIELD_EVERY == 0 or (has_dumped and now() >= until):

@@ -23,8 +23,8 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("clusterkit.entities")
 
-_CORRECT: Final = "correct dump or load; until then the entity's changes get lost"
-_CONVERT: Final = "let load convert it, as in self.counts = Counter(value)"
+_FIX_DUMP: Final = "correct dump or load; until then the entity's changes get lost"
+_FIX_LOAD: Final = "let load convert it, as in self.counts = Counter(value)"
 
 
 class Dumper:
@@ -63,13 +63,13 @@ class Dumper:
         """Return whether `dump` succeeds, and its result; log a failure."""
         try:
             data = self.dump(process)
-        except BaseException as error:  # the crash barrier
+        except BaseException as error:  # `dump` may raise anything
             if not is_crash(error):
                 raise
             self.is_checked = True
             if (due := self._throttle.due("failed")) is not None:
                 fields = {"entity": process.name, "error": describe(error)}
-                fields["remedy"] = _CORRECT
+                fields["remedy"] = _FIX_DUMP
                 log(logger, logging.ERROR, "dump_failed", error, **fields, **due)
             return False, None
         self.is_checked |= data is not None
@@ -86,7 +86,7 @@ class Dumper:
         except Exception as error:
             raise EncodeError(
                 f"dump returns a {' and a '.join(classes)}, and load cannot take the "
-                f"plain value ({describe(error)}); {_CONVERT}"
+                f"plain value ({describe(error)}); {_FIX_LOAD}"
             ) from error
         restored = classes
         with suppress(Exception):  # `dump` may need `init`, which must not run here
@@ -95,9 +95,9 @@ class Dumper:
             )
         if plain := [name for name in classes if name not in restored]:
             # The value is saved anyway, so a corrected `load` finds all of it.
-            error_text = (
+            text = (
                 f"dump returns a {' and a '.join(plain)}, and after load the entity has "
                 "the plain value instead"
             )
-            fields = {"entity": process.name, "error": error_text, "remedy": _CONVERT}
+            fields = {"entity": process.name, "error": text, "remedy": _FIX_LOAD}
             log(logger, logging.ERROR, "load_changes_type", **fields)

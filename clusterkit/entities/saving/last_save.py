@@ -3,6 +3,9 @@
 The host keeps the key until then. If the key moves, the unsaved value moves with it. If the
 store answers but refuses writes, the entity restarts with this value, and not with the
 older one in its row.
+
+The *value* is what the entity's `dump` has returned. A *run* is the life of one instance of
+the entity. `Stale` means that another node has saved the key since.
 """
 
 from __future__ import annotations
@@ -42,7 +45,7 @@ class LastSave:
         return f"<LastSave on version {self.row.version}>"
 
     def for_transfer(self) -> list[Any]:
-        """Return it as `Transfer.last_save`."""
+        """Return it in the form in which a handover sends it to the next host."""
         return [self.row.version, self.data, self.row.unconfirmed_with(self.data)]
 
     def why_lost(self) -> str:
@@ -67,13 +70,14 @@ async def repeat_last_save(activation: Activation) -> None:
             elif _can_pass_on(activation, save):
                 return
             else:
-                host.postponed.add(activation.name)
+                host.postponed.add(activation.name)  # the entities that wait to retry
                 await activation.wait(host.runtime.now() + RETRY)
     finally:
         host.postponed.discard(activation.name)
 
 
 async def _try_once(activation: Activation, save: LastSave) -> bool:
+    """Try to write the value; return whether that has succeeded."""
     host, name = activation.host, activation.name
     save.error = host.outage()  # a try would block the key for `store_timeout`
     if save.error is None:
@@ -89,6 +93,7 @@ async def _try_once(activation: Activation, save: LastSave) -> bool:
 
 
 def _can_pass_on(activation: Activation, save: LastSave) -> bool:
+    """Return whether the next run here, or the key's next host, can take the value."""
     node = activation.destination()
     if node == activation.runtime.name:
         return bool(activation.mailbox.queue) and not isinstance(save.error, StoreDown)

@@ -4,6 +4,10 @@ That happens in a partition. The store refuses the next save of such an entity, 
 that is only read would give stale answers for as long as it is read. So a host compares
 versions when the hosts change, when it learns that others took it for dead, and at
 intervals.
+
+`host.poll` is the `PollBatcher`, which runs the periodic reads of all kinds in one
+request. A host is *unsettled* until it has handed over all keys of other owners.
+`Activation.stored` tracks the row of a running entity.
 """
 
 from __future__ import annotations
@@ -65,21 +69,21 @@ async def revalidate(
             if directory.changes == seen:
                 await directory.changed()
         before, seen = seen, directory.changes
-        await _after_outage(work)
+        await _retry_until_done(work)
         if seen == before:
             continue
         await trio.sleep(AFTER_CHANGE)
         # A slow handler on the other side may save until its host has handed over the key.
         has_unsettled = bool(directory.unsettled(kind.name))
-        await _after_outage(work)
+        await _retry_until_done(work)
         if has_unsettled:
             with trio.move_on_after(INTERVAL):
                 while directory.changes == seen and directory.unsettled(kind.name):  # noqa: ASYNC110
                     await trio.sleep(POLL_INTERVAL)
-            await _after_outage(work)
+            await _retry_until_done(work)
 
 
-async def _after_outage(work: Callable[[], Awaitable[None]]) -> None:
+async def _retry_until_done(work: Callable[[], Awaitable[None]]) -> None:
     while True:
         with suppress(StoreError):  # the store logs its outage
             return await work()
@@ -115,6 +119,7 @@ async def are_current(
         keys = [(kind.name, key) for key in versions]
         rows = await host.poll.read(partial(snapshots.read_versions, keys), len(keys))
         pairs = zip(versions.values(), rows, strict=True)
+        # `holds` also accepts the versions that stand for a missing row.
         return [holds(version, stored, now) for version, (now, stored) in pairs]
     work = partial(read_versions, kind.name, list(versions))
     found = await host.poll.read(work, len(versions))

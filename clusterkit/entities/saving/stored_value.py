@@ -1,4 +1,9 @@
-"""The row of one running entity in the store. It tracks the version and orders the saves."""
+"""The row of one running entity in the store. It tracks the version and orders the saves.
+
+The entity's *value* is what its `dump` returns. A save is *unconfirmed* if the store
+has not answered it, so that it may or may not have taken effect. `Stale` means that the
+row no longer has the expected version.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +32,7 @@ class StoredValue:
         version: The version that it has loaded or saved last.
         saves: Number of its saves that have succeeded.
         is_fenced: Whether a save of a handler has failed. Its caller has got an error, so
-            this run saves nothing more.
+            the entity saves nothing more until it restarts.
         seen: The entity's count of messages when `Autosave` last dumped its value.
             It is below 0 if the value has to be dumped again in any case.
     """
@@ -39,8 +44,8 @@ class StoredValue:
         self.saves = 0
         self.is_fenced = False
         self.seen = -1
-        self._digest = b""
-        self._unsure = unconfirmed
+        self._digest = b""  # of the value that needs no save
+        self._unsure = unconfirmed  # the digests of the unconfirmed saves
         # It exists only during a save, to save memory. Unlike a `Lock`, any task may
         # release it.
         self._lock: trio.Semaphore | None = None

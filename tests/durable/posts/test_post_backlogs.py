@@ -159,7 +159,7 @@ async def test_a_scan_counts_all_posts_or_skips_long_backlogs(url, skips):
 
     async with opened(url) as (_, database):
         await database.transact(fill)
-        steps, found = scan.Scan(skips=skips), []
+        steps, found = scan.Scan(newest_only=skips), []
         while not steps.is_done:
             found += steps.advance(await database.read_in_background(steps.read))
         due, is_all = await database.read_in_background(scan.due)

@@ -2,6 +2,10 @@
 
 Such a call travels as the event `_turn`, with a header after its arguments (`wire.turn`).
 `unwrap` takes the header off, so that middleware and the handler see an ordinary call.
+
+A caller repeats a call whose answer it has not received. All *attempts* of a call have
+the same caller id and call number in their header. A *record* is a message in the form
+of a list.
 """
 
 from __future__ import annotations
@@ -20,7 +24,7 @@ class CallAttempt:
     """The header of an attempt, and what the `DeduplicationCache` has found for it.
 
     Attributes:
-        digest: Of the handler and the arguments, if the call has an idempotency key.
+        digest: A hash of the handler and the arguments, if the call has an idempotency key.
         found: The stored answer that it gets in place of a run of its handler.
         is_duplicate: Whether that is the answer of an earlier attempt of this call.
         takes_key: Whether it is the first call with its idempotency key.

@@ -1,5 +1,7 @@
 """`CallerRow`: the low-water mark of one caller, and its answers from that number on.
 
+A caller numbers its calls. Its *low-water mark* is the lowest number that it still awaits.
+
 The row is written anew by each commit that adds an answer, so it has to stay small.
 Answers that would make it large move to a *page*, a row that is written once and read
 only for a duplicate. That bounds the cost of a commit and of a load, and the memory of an
@@ -126,7 +128,7 @@ class CallerRow:
         if self.pages is None:
             self.pages = AnswerPages()
         self.pages.add(page, numbers)
-        # An erasure may leave only pages.
+        # After an entity is erased, a caller may have pages and no row of its own.
         self.expires = max(self.expires, page.expires)
 
     def rows(self, caller: bytes) -> tuple[list[Row], list[Row]]:
@@ -143,7 +145,7 @@ class CallerRow:
         self.answers = answers
         data = pack((self.low_water_mark, answers))
         expires = self.expires + -self.expires % EXPIRY_GRAIN
-        written.append((f"c{caller.hex()}", expires, data))
+        written.append((f"c{caller.hex()}", expires, data))  # "c" stands for caller
         removed = self.pages.remove_below(self.low_water_mark) if self.pages else []
         return written, removed
 

@@ -5,6 +5,13 @@
 So middleware sees each attempt, also one that gets a stored answer. An attempt that
 middleware or `recall` refuses is recorded nowhere. Its error does not tell the caller
 whether an earlier attempt has taken effect.
+
+A caller numbers its calls, and repeats one whose answer it has not received; each
+sending is an *attempt*. Its *low-water mark* is the lowest number that it still awaits.
+A call's *end* is the time after which the entity refuses it. Each caller has a row with
+its answers; large answers move to *pages*, which are rows that are read only when
+needed. `recall` looks up the stored answer. A `Refusal` answers with an error, and does
+not crash the entity.
 """
 
 from __future__ import annotations
@@ -54,8 +61,9 @@ if TYPE_CHECKING:
 _SECOND: Final = 1_000_000
 
 FURTHEST_END: Final = int(LONGEST_CALL + 2 * LINGER) * _SECOND
-"""How far ahead the end of a call may be. A later one comes from a clock that is ahead,
-and would keep its row for too long."""
+"""How far ahead the end of a call may be, in microseconds. `LINGER` is the time for
+which an answer is kept after its call's deadline. A later end comes from a clock that
+is ahead, and would keep its row for too long."""
 
 PRUNE_INTERVAL: Final = 300 * _SECOND
 """Microseconds between two searches of an entity's memory for expired callers."""
@@ -126,7 +134,7 @@ class DeduplicationCache:
         Raises:
             Refusal: The attempt may not run, or the stored answer is an error.
         """
-        if self._is_recalling:  # a post is stored beside a turn
+        if self._is_recalling:  # a post may be stored while another turn runs
             self._next_recall = self._next_recall or trio.lowlevel.ParkingLot()
             await self._next_recall.park()
         self._is_recalling = True
@@ -157,6 +165,7 @@ class DeduplicationCache:
                     attempt.found = await self._answer_of_key(turn, attempt, handler)
         except (StoreError, NotSaved) as error:  # the caller tries again
             raise Refusal(error) from None
+        # From here on, the turn's answer may be stored for later attempts.
         turn.is_repeatable = True
         if attempt.found is None:
             return False
@@ -175,6 +184,7 @@ class DeduplicationCache:
             raise Refusal(WrongTime(now // 1000))
 
     def _refuse_far_end(self, end: int, now: int) -> None:
+        """Refuse a call whose end shows that its caller's clock is ahead."""
         if end > now + FURTHEST_END:
             raise Refusal(WrongTime(now // 1000))
 
@@ -242,6 +252,7 @@ class DeduplicationCache:
         # Another release may read the same arguments differently.
         if (caller, number) != (header.caller, header.number):
             self._refuse_other_call(attempt, digest, digest_as)
+        # The stored answer, or an error if a renamed field would lose its value.
         return unless_renamed(
             activation.runtime,
             turn.origin,
@@ -273,6 +284,7 @@ class DeduplicationCache:
     def record(self, turn: Turn, attempt: CallAttempt) -> None:
         """Let the answer of a turn join its commit, if a later attempt needs it."""
         header, keys, mailbox = attempt.header, self._keys, self._activation.mailbox
+        # Whether a further attempt of this call has arrived meanwhile.
         is_repeated = mailbox.forget_repeat(header)
         if attempt.found is not None:
             turn.answer, turn.needs_commit = attempt.found, self._may_be_unreplicated()
@@ -295,7 +307,7 @@ class DeduplicationCache:
             row.low_water_mark = max(row.low_water_mark, header.low_water_mark)
             row.expires = max(row.expires, _end_of(header) + MARGIN)
             row.answers[header.number] = turn.answer
-            turn.add_source(self)
+            turn.add_source(self)  # the commit then calls `take_rows`
 
     def _may_be_unreplicated(self) -> bool:
         """Return whether a failover could take back an answer that the store has shown.
@@ -314,7 +326,7 @@ class DeduplicationCache:
         return turn.error is None or isinstance(turn.error, Rejected)
 
     def _may_have_rival(self, header: CallHeader) -> bool:
-        """Return whether another attempt, or its commit, may still be on its way.
+        """Return whether a rival, which is another attempt or its commit, may be under way.
 
         Even an error is stored then. This commit raises the revision, so the other commit
         fails, and the other attempt gets the stored answer.

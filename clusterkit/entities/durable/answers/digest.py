@@ -5,6 +5,9 @@ a default, in any order of a set or a dict. A value that equals its default is l
 the digest also outlasts a release that adds a parameter or a field with a default.
 
 Digests are stored. Any change of this form makes repeated calls raise `KeyReused`.
+
+The *canonical form* of a value is the bytes that are hashed. A letter tags each part:
+`v` a plain value, `l` a list, `s` a set, `d` a dict, and `i` an instance.
 """
 
 from __future__ import annotations
@@ -36,11 +39,16 @@ if TYPE_CHECKING:
     from clusterkit.wire.turn import CallHeader
 
 _LEVELS: Final = 2 * MAX_DEPTH + 4
-"""An instance and its content take a level each."""
+"""The deepest nesting. An instance and its content take a level each."""
 
-_UNFIT: Final = (EncodeError, MessageTooLarge, ValueError, OverflowError, BufferError)
+_ERRORS: Final = (EncodeError, MessageTooLarge, ValueError, OverflowError, BufferError)
+"""What is raised for a value that cannot be encoded."""
+
 _EXACT: Final = Context(MAX_PREC, Emin=MIN_EMIN, Emax=MAX_EMAX)
-_EMPTY: Final = (list, tuple, dict, set, frozenset)
+"""A decimal context that never rounds."""
+
+_CONTAINERS: Final = (list, tuple, dict, set, frozenset)
+"""Default factories that always return the same value, an empty container."""
 
 
 def digest_of(
@@ -57,10 +65,10 @@ def digest_of(
     """
     form = _Canonical(codec)
     try:
-        given = _bound(handler, args, kwargs)
+        passed = _bound(handler, args, kwargs)
         defaults = {} if handler is None else _parameters(handler)[1]
-        whole = form.fields(given, defaults, 0)
-    except _UNFIT as error:
+        whole = form.fields(passed, defaults, 0)
+    except _ERRORS as error:
         raise BadArguments(
             f"a call with an idempotency key needs arguments that can be sent: {error}"
         ) from None
@@ -73,11 +81,11 @@ def _bound(
 ) -> dict[int | str, Any]:
     """Return the arguments by position, or by name if their parameter has none."""
     positions = {} if handler is None else _parameters(handler)[0]
-    given: dict[int | str, Any] = dict(enumerate(args))
+    passed: dict[int | str, Any] = dict(enumerate(args))
     for name, value in kwargs.items():
         position = positions.get(name, name)
-        given[name if position in given else position] = value
-    return given
+        passed[name if position in passed else position] = value
+    return passed
 
 
 @lru_cache(maxsize=1024)
@@ -99,7 +107,7 @@ def _field_defaults(cls: Any) -> dict[str, Any]:
     # Other fields get `MISSING`, which has no canonical form.
     return {
         name: field.factory()
-        if field.factory and field.factory in _EMPTY
+        if field.factory and field.factory in _CONTAINERS
         else field.default
         for name, field in (fields_of(cls) or {}).items()
     }
@@ -113,6 +121,7 @@ class _Canonical:
         self._in_default = False
 
     def of(self, value: Any, level: int) -> bytes:
+        """Return the canonical form of a value at a level of nesting."""
         if level > _LEVELS:
             raise ValueError(f"a value is nested deeper than {MAX_DEPTH}")
         cls, level = type(value), level + 1
@@ -133,10 +142,11 @@ class _Canonical:
         return b"v" + encode_value(self._codec, _normal(arrays.canonical(plain)))
 
     def fields(
-        self, given: Mapping[Any, Any], defaults: Mapping[Any, Any], level: int
+        self, passed: Mapping[Any, Any], defaults: Mapping[Any, Any], level: int
     ) -> bytes:
+        """Return the form of a mapping, without the entries that equal their defaults."""
         entries = []
-        for name, value in given.items():
+        for name, value in passed.items():
             form = self.of(value, level)
             if name not in defaults or not self._is_form_of(defaults[name], form):
                 entries.append(self.of(name, level) + form)
@@ -146,7 +156,7 @@ class _Canonical:
         outer, self._in_default = self._in_default, True
         try:
             return self.of(default, 0) == form
-        except _UNFIT:  # a default may be any object
+        except _ERRORS:  # a default may be any object
             return False
         finally:
             self._in_default = outer

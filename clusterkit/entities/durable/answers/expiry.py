@@ -37,6 +37,8 @@ _INDEX: Final = TableIndex(
 _EXPIRED: Final = Garbage(
     "answer", {"kind": "", "key": "", "id": ""}, "expires <= (select {wall})"
 )
+"""Describes the expired rows for the store's sweep. `{wall}` is the store's time."""
+
 _OLDEST: Final = (
     f"from ck_answer where {EXPIRING} and {_EXPIRED.unused} order by expires"
 )
@@ -60,6 +62,7 @@ async def prune(database: Database) -> bool:
     if not await database.read_in_background(_INDEX.is_valid):
         await sweep_table(_EXPIRED, database)
         return False
+    # One transaction removes up to `STEP` rows.
     work, removed = partial(_EXPIRED.remove, _OLDEST), STEP
     while removed > STEP // 100:  # answers expire all the time
         removed = await database.transact(work, timeout=TIMEOUT)
@@ -85,6 +88,7 @@ async def add_index(database: Database) -> None:
 
 
 def _would_block(transaction: Transaction) -> bool:
+    """Return whether building the index would hold up commits for too long."""
     beyond = "select 1 from ck_answer limit 1 offset :n"
     return transaction.dialect.engine == "sqlite" and bool(
         transaction.execute(beyond, n=SQLITE_BUILD_ROWS)

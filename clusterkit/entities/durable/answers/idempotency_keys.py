@@ -41,10 +41,10 @@ class IdempotencyKeys:
         self._activation = activation
         self._count = len(loaded)
         self._known: int | None = None  # the filter, if it has all ids
-        if self._count < KNOWN_KEYS:
+        if self._count < KNOWN_KEYS:  # the load has returned all ids
             self._known = reduce(or_, map(_bits, loaded), 0)
-        self._read: dict[str, bytes | None] = {}
-        self._unconfirmed: dict[str, bytes] = {}
+        self._read: dict[str, bytes | None] = {}  # the result of the last read
+        self._unconfirmed: dict[str, bytes] = {}  # keys that are not committed yet
 
     def __repr__(self) -> str:
         return f"<IdempotencyKeys known={'no' if self._known is None else self._count}>"
@@ -76,7 +76,7 @@ class IdempotencyKeys:
     def add(self, turn: Turn, key: str, expires: int, data: bytes) -> None:
         """Let the row of a new key join the commit of a turn."""
         row_id = _id(key)
-        turn.add(ANSWERED, (row_id, expires, data))
+        turn.add(ANSWERED, (row_id, expires, data))  # the statement that writes it
         self._unconfirmed[row_id] = data
         turn.after_commit(partial(self._unconfirmed.pop, row_id))
         self._read.pop(row_id, None)

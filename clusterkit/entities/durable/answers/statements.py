@@ -1,6 +1,10 @@
 """The SQL by which a load reads stored answers, and a commit writes them.
 
 The first letter of a row's `id` says what the row holds; see `store.answer_rows`.
+
+`c` is a caller with its latest answers, `p` a page of further answers, and `k` an
+idempotency key. In a load, `wanted` is the entity that is loaded, and `wanted.now` the
+store's time. In a commit, the table `given` has the rows that the turns have added.
 """
 
 from __future__ import annotations

@@ -49,14 +49,16 @@ MAX_ERROR: Final = 1000
 """Characters of an error that are stored."""
 
 DEPLOY_FAILURES: Final = 4
-"""After a failure that a deploy has caused, a post waits as long as after this many tries."""
+"""After a failure that a deploy has caused, such as a renamed field, a post waits as
+long as after this many tries."""
 
 _NO_CONTEXT: Final = nullcontext()
 
-NO_END: Final = (
+UNFINISHED: Final = (
     "Unfinished: the last try has begun and was not committed; its handler still runs, or "
     "may have ended its process"
 )
+"""The error that is stored with a try that is counted before it runs."""
 
 
 class PostDelivery:
@@ -75,6 +77,7 @@ class PostDelivery:
         "_began",
         "_due",
         "_now",
+        "_poller",
         "_post",
         "_release_turn",
         "will_retry",
@@ -85,9 +88,11 @@ class PostDelivery:
     ) -> None:
         self.will_retry = False
         self._activation = activation
+        self._poller = activation.durables.posts
         self._post = post
         self._due = post.due  # as it is in the row
         self._now = now
+        # When this try began, and which hosts there were then.
         self._began = activation.runtime.now(), activation.runtime.router.placement
         self._release_turn: Turn | None = None
 
@@ -95,7 +100,7 @@ class PostDelivery:
         return f"<PostDelivery of post {self._post.id} to {self._activation.name}>"
 
     async def run(
-        self, *, counts_first: bool, with_count: Callable[[Turn], None]
+        self, *, count_in_advance: bool, with_count: Callable[[Turn], None]
     ) -> Turn | None:
         """Run the handler, and return its turn for the caller to end.
 
@@ -103,13 +108,13 @@ class PostDelivery:
         activation.
 
         Args:
-            counts_first: Whether the try is committed as failed before it runs.
+            count_in_advance: Whether the try is committed as failed before it runs.
             with_count: Called with the turn that counts the try, to add rows to it.
         """
         activation, post = self._activation, self._post
         if post.tries >= MAX_TRIES:
             turn = activation.begin()
-            self._set_aside(turn, post.tries, NO_END)
+            self._set_aside(turn, post.tries, UNFINISHED)
             return turn
         handlers = activation.server._clusterkit_handlers  # noqa: SLF001
         try:
@@ -120,21 +125,20 @@ class PostDelivery:
             turn = activation.begin()
             self._fail(turn, error)
             return turn
-        if counts_first and not await self._count_try(with_count):
-            self._note_loss()
+        if count_in_advance and not await self._count_try(with_count):
+            self._on_failed_commit()
             return None
         record, origin = self._record(content), LocalPeer(content.node, content.role)
         activation.current = record, origin, 0, inf
         turn = activation.begin(record, origin)
         turn.message_id = post.message_id
-        turn.observe(self._note_end)
-        poller = activation.durables.posts
-        with poller.releasable(self) if counts_first else _NO_CONTEXT:
+        turn.observe(self._on_commit_end)
+        with self._poller.releasable(self) if count_in_advance else _NO_CONTEXT:
             await run_turn(turn)
         if self._release_turn is not None:  # one commit cannot change a row twice
             self._release_turn.drop_effects()
         if turn.error is None:
-            turn.add(TAKEN, (self._due, post.id))
+            turn.add(TAKEN, (self._due, post.id))  # deletes the post
         else:
             self._fail(turn, turn.error)
         return turn
@@ -143,26 +147,28 @@ class PostDelivery:
         """Release this try: commit the earlier count, while the handler still runs."""
         if self._release_turn is None:
             turn = self._release_turn = Turn(self._activation)
-            self._postpone(turn, self._due, self._post.tries, NO_END)
-            self._activation.gate.add(turn)
+            self._postpone(turn, self._due, self._post.tries, UNFINISHED)
+            self._activation.gate.add(turn)  # queues it for the next commit
 
-    def _note_end(self, error: NotSaved | None) -> None:
+    def _on_commit_end(self, error: NotSaved | None) -> None:
+        """Tell the poller whether the turn of this try was committed."""
         if error is None:
-            self._activation.durables.posts.note_win(self._activation.name, self._post)
+            self._poller.note_commit(self._activation.name, self._post)
         else:
-            self._note_loss()
+            self._on_failed_commit()
 
-    def _note_loss(self) -> None:
+    def _on_failed_commit(self) -> None:
         """Tell the poller of a failed commit, so that it does not count against the post."""
         activation, runtime = self._activation, self._activation.runtime
-        poller, name = activation.durables.posts, activation.name
+        poller, name = self._poller, activation.name
         (began, hosts), failure = self._began, activation.gate.failure
         if isinstance(failure, UNCOUNTED_ERRORS):
+            # A conflict with another host, or an outage: remember the earlier count.
             poller.note_loss(name, self._post)
         if isinstance(failure, Stale):
             # Another host may have just begun this post, unless the partition has ended.
-            has_rival = hosts is runtime.router.placement
-            poller.contention.lose(name, runtime.now() - began if has_rival else 0.0)
+            is_racing = hosts is runtime.router.placement
+            poller.contention.lose(name, runtime.now() - began if is_racing else 0.0)
 
     def _record(self, content: Content) -> Record:
         """Return the post as the kind of message that its handler takes."""
@@ -177,7 +183,7 @@ class PostDelivery:
         """Commit the try as failed before it runs; return whether that has succeeded."""
         activation, tries = self._activation, self._post.tries + 1
         turn = activation.begin()
-        self._postpone(turn, self._next_try(tries), tries, NO_END)
+        self._postpone(turn, self._next_try(tries), tries, UNFINISHED)
         with_count(turn)
         activation.end(turn)
         try:
@@ -202,6 +208,7 @@ class PostDelivery:
         turn.after_commit(partial(self._report_set_aside, tries, error))
 
     def _postpone(self, turn: Turn, due: int, tries: int, error: str) -> None:
+        """Let a turn store the post's next try, its count of tries and its error."""
         statement = POSTPONED_NEW if self._due == AT_ONCE else POSTPONED
         turn.add(statement, (self._due, self._post.id, due, tries, error))
         self._due = due
@@ -228,7 +235,7 @@ class PostDelivery:
         }
 
     def _report_failure(self, tries: int, error: str) -> None:
-        poller, kind = self._activation.durables.posts, self._activation.kind.name
+        poller, kind = self._poller, self._activation.kind.name
         poller.failures[kind] += 1
         poller.report(
             "post_failed", logging.WARNING, kind, **self._fields(tries, error)
@@ -236,7 +243,7 @@ class PostDelivery:
 
     def _report_set_aside(self, tries: int, error: str) -> None:
         activation, post = self._activation, self._post
-        poller, kind = activation.durables.posts, activation.kind.name
+        poller, kind = self._poller, activation.kind.name
         poller.failures[kind] += 1
         poller.report(
             "post_set_aside", logging.ERROR, kind, **self._fields(tries, error)

@@ -11,6 +11,9 @@ Counting every try in advance would cost one commit for each post. So the inbox 
 only the first try in advance, and the same commit flags the other posts as `BEGUN`. If
 this host dies too, the next one sees the flags, and counts each of those tries in
 advance.
+
+To count a try *in advance* is to commit it as failed before its handler runs. A post whose
+`due` is `AT_ONCE` has not failed yet.
 """
 
 from __future__ import annotations
@@ -88,11 +91,11 @@ class Inbox:
 
     def _queue_turns(self) -> None:
         """Queue one post for each waiting message, so that neither starves the other."""
-        self._queued_turns = min(len(self._posts), self.share())
+        self._queued_turns = min(len(self._posts), self.turn_quota())
         for _ in range(self._queued_turns):
             self._activation.queue_callback(self._deliver_next)
 
-    def share(self) -> int:
+    def turn_quota(self) -> int:
         """Return how many posts may be queued behind the messages in the mailbox."""
         return max(1, len(self._activation.mailbox.queue))
 
@@ -105,7 +108,7 @@ class Inbox:
         restored = self._poller.with_prior_tries(activation.name, post)
         delivery = PostDelivery(activation, restored, self._clock.now)
         turn = await delivery.run(
-            counts_first=self.is_suspect(post), with_count=self._flag_as_begun
+            count_in_advance=self.is_suspect(post), with_count=self._flag_as_begun
         )
         if turn is None:
             return

@@ -23,8 +23,10 @@ if TYPE_CHECKING:
 SECOND: Final = 1_000_000
 
 AT_ONCE: Final = 0
+"""The `due` of a post that has not failed. After a failure, `due` is the next try's time."""
+
 SET_ASIDE: Final = 1 << 62
-"""Values of `due`. Any other is the time of the next try of a post that has failed."""
+"""The `due` of a post that has failed for good."""
 
 HURRIED: Final = 1
 """The `due` of a post that an operator wants retried now. This time is always in the
@@ -88,6 +90,8 @@ class Content(NamedTuple):
     ) -> Content:
         """Return the message in the column `data`, for a receiver with these handlers.
 
+        `retired` has the fields of each class that are known to be removed, not renamed.
+
         Raises:
             RenamedField: The class of an argument has changed, so a value would be lost.
             DecodeError: This node lacks the class of an argument, or the row is damaged.
@@ -98,7 +102,7 @@ class Content(NamedTuple):
             raise DecodeError("the row does not hold a post")
         post = cls(*items[: len(types)])
         if (handler := handlers.get(post.event)) is not None:
-            skip = int(not handler.bound)
+            skip = int(not handler.bound)  # the parameter `self`
             refuse_renamed_keys(handler.function, skip, post.args, post.kwargs, retired)
         return post
 

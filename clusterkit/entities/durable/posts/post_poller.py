@@ -11,6 +11,9 @@ poll can read, a faster scan runs beside the polls.
 The poller also batches the reads of the inboxes, limits the backlog of each receiver,
 and keeps a post from using up a try through no fault of its own: when its commit meets a
 conflict or an outage, or when the host shuts down.
+
+A receiver's *backlog* is the posts that wait for it. An `Inbox` reads and delivers the posts
+of one running receiver.
 """
 
 from __future__ import annotations
@@ -90,17 +93,17 @@ class PostPoller:
         self._database = host.store.database()
         self._readers: list[Inbox] = []
         self._has_readers = trio.lowlevel.ParkingLot()
-        self._counting_scan = scan.Scan(skips=False)
+        self._counting_scan = scan.Scan(newest_only=False)
         self._is_scanning = False
         self._totals: dict[tuple[str, str], float] = {}  # by kind and metric
         self._next_totals: dict[tuple[str, str], float] = {}
-        self._counts: Counter[str] = Counter()
+        self._counts: Counter[str] = Counter()  # estimated backlogs, by receiver
         self._to_recount: dict[str, None] = {}
-        self._depths: dict[str, scan.Depth] = {}  # of those in `_prior_tries`
+        self._depths: dict[str, scan.Depth] = {}  # last counts, for `_prior_tries`
         self._to_wake: deque[str] = deque()
         self._overdue: set[str] = set()
         self._unsent: dict[str, dict[str, None]] = {}  # receivers, by their owner
-        self._starter = Starter(host, self._report_wait)
+        self._starter = Starter(host, self._report_wait)  # starts the receivers
         self._sleep = trio.CancelScope()
         self._throttle = LogThrottle(host.runtime.now, silence=10.0)
 
@@ -175,11 +178,14 @@ class PostPoller:
     # Tries that do not count against their post.
 
     def note_loss(self, name: str, post: Post) -> None:
-        """Remember the tries of a post whose commit has met a conflict or an outage."""
+        """Note that a try's commit has failed through a conflict or an outage.
+
+        The poller remembers the post's earlier count of tries, so this try does not count.
+        """
         self._prior_tries.setdefault(name, {})[post.id] = post.tries
         self._to_recount[name] = None
 
-    def note_win(self, name: str, post: Post) -> None:
+    def note_commit(self, name: str, post: Post) -> None:
         """Forget the failed commits of a post, now that a try is committed."""
         self.contention.win(name)
         self._prior_tries.get(name, {}).pop(post.id, None)
@@ -261,15 +267,17 @@ class PostPoller:
     # Polling.
 
     def until_due(self, transaction: Transaction) -> float:
-        """Return the seconds until a receiver here can take a post; see `ClockUser`."""
+        """Return the seconds until a receiver here can take a post.
+
+        Only a simulation asks this, in order to skip time; see `ClockUser`.
+        """
         tries = reads.next_tries(transaction)
-        serves, backoff = self._starter.serves, self.contention.seconds_left
-        return min(
-            (wait for n, wait in tries if serves(n) and not backoff(n)), default=inf
-        )
+        can_start, backoff = self._starter.serves, self.contention.seconds_left
+        waits = (wait for n, wait in tries if can_start(n) and not backoff(n))
+        return min(waits, default=inf)
 
     def clock_skipped(self, seconds: float) -> None:
-        """Poll the store at once; see `ClockUser`."""
+        """Poll the store at once, since a simulation has skipped time."""
         self._sleep.cancel()
 
     async def run(self) -> None:
@@ -290,13 +298,13 @@ class PostPoller:
         """Wake this host's receivers of due posts, and update the counts of backlogs."""
         await self._tables.prepare()
         counting_scan = self._counting_scan
-        (due, is_all), rows = await self._database.read_in_background(
+        (due, is_complete), rows = await self._database.read_in_background(
             lambda transaction: (scan.due(transaction), counting_scan.read(transaction))
         )
         self._update_metrics(backlogs := counting_scan.advance(rows))
         names = dict.fromkeys([*due, *(b.name for b in backlogs if b.is_due)])
-        if is_all:
-            self._starter.keep_backoffs(names)
+        if is_complete:
+            self._starter.keep_backoffs(names)  # forgets the failed starts of others
         elif not self._is_scanning:
             self._is_scanning = True
             self._runtime.spawn(self._scan_for_due)
@@ -306,7 +314,7 @@ class PostPoller:
 
     async def _scan_for_due(self) -> None:
         """Wake all receivers of due posts, as fast as this host starts them."""
-        due_scan = scan.Scan(skips=True, kinds=self._host.kinds)
+        due_scan = scan.Scan(newest_only=True, kinds=self._host.kinds)
         try:
             while not due_scan.is_done:
                 rows = await self._database.read_in_background(due_scan.read)
@@ -330,14 +338,14 @@ class PostPoller:
                 self._to_recount[backlog.name] = None
             if self._owns(backlog.name):
                 kind = backlog.name.partition("/")[0]
-                for metric, value, join in (
+                for metric, value, combine in (
                     ("posts_waiting", backlog.waiting, add),
                     ("posts_set_aside", backlog.set_aside, add),
                     ("post_oldest_seconds", backlog.age, max),
                 ):
-                    totals[kind, metric] = join(totals.get((kind, metric), 0), value)
+                    totals[kind, metric] = combine(totals.get((kind, metric), 0), value)
         if self._counting_scan.is_done:
-            self._counting_scan = scan.Scan(skips=False)
+            self._counting_scan = scan.Scan(newest_only=False)
             self._totals, self._next_totals = totals, {}
             long = {name: n for name, n in self._counts.items() if _is_long(n)}
             self._counts = Counter(long)

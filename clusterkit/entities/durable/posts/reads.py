@@ -3,6 +3,11 @@
 A post that has failed holds back the later posts of its sender to that receiver. So
 each sender has at most one failed post for a receiver, apart from those that are set
 aside.
+
+The *head* of a receiver's posts is the page that it reads next. In the SQL, `{wall}` is
+the store's time in microseconds, `before` is the bytes of the earlier posts in the
+page, and `place` is the receiver's position in the request. A post with `due = 0` has
+not failed; `BEGUN` flags one that a host may have begun.
 """
 
 from __future__ import annotations
@@ -31,10 +36,11 @@ PAGE_BYTES: Final = 256 * 1024
 POST_OVERHEAD_BYTES: Final = 512
 """Bytes that each post counts beside its data, so that tiny posts fill a query, too."""
 
-FARTHEST: Final = 2 * LONGEST_PAUSE * SECOND
-"""A try that is further in the future was scheduled before the store's clock was set back."""
+MAX_DELAY: Final = 2 * LONGEST_PAUSE * SECOND
+"""Microseconds until the latest possible try. A try that is further in the future was
+scheduled before the store's clock was set back."""
 
-_IS_DUE: Final = f"not between {{wall}} + 1 and {{wall}} + {FARTHEST}"
+_IS_DUE: Final = f"not between {{wall}} + 1 and {{wall}} + {MAX_DELAY}"
 _OF_KEY: Final = "from ck_post where kind = <kind> and key = <key>"
 HAS_FAILED: Final = f"due between 1 and {SET_ASIDE - 1}"
 _COLUMNS: Final = "id, due, sender, posted, tries, data, error"

@@ -1,8 +1,11 @@
 """What an operator does with posts: list them, retry them, and drop those set aside.
 
 These changes need no turn, because no entity reads a post that is set aside. While a
-failed post is being tried again, its row has the error `NO_END`. Such a row is not
+failed post is being tried again, its row has the error `UNFINISHED`. Such a row is not
 changed, because the commit of the try finds it by its `due`.
+
+To *hurry* a post that waits for its next try is to make that try due now. In the SQL,
+`{wall}` is the store's time. A `due` of `AT_ONCE` means that a post has not failed.
 
 A post that is retried keeps its id, its sender's role and its metadata.
 """
@@ -11,7 +14,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from clusterkit.entities.durable.posts.delivery import NO_END
+from clusterkit.entities.durable.posts.delivery import UNFINISHED
 from clusterkit.entities.durable.posts.post import (
     AT_ONCE,
     HURRIED,
@@ -83,8 +86,8 @@ def select(
     """Return the oldest posts of a selection, without their arguments."""
     if not exists(transaction, "post"):
         return []
-    condition, given = _condition(which)
-    rows = transaction.execute_by_index(_PAGE.format(condition), limit=limit, **given)
+    condition, params = _condition(which)
+    rows = transaction.execute_by_index(_PAGE.format(condition), limit=limit, **params)
     return [
         {
             "id": number,
@@ -106,19 +109,19 @@ def select(
 
 def is_under_way(post: dict[str, Any]) -> bool:
     """Return whether a post from `select` has a try that has begun and not ended."""
-    return (post["state"], post["error"]) == ("retrying", NO_END)
+    return (post["state"], post["error"]) == ("retrying", UNFINISHED)
 
 
 def count_left(action: str, which: PostFilter, transaction: Transaction) -> int:
     """Return how many selected posts are retrying, and cannot take the action now."""
     if not exists(transaction, "post"):
         return 0
-    condition, given = _condition(which._replace(least_due=AT_ONCE + 1))
+    condition, params = _condition(which._replace(least_due=AT_ONCE + 1))
     if action == "retry":
-        condition, given["no_end"] = f"{condition} and error = :no_end", NO_END
+        condition, params["no_end"] = f"{condition} and error = :no_end", UNFINISHED
     statement = _RETRYING.format(f"{condition} and {_due(which)} < :set_aside")
     return int(
-        transaction.execute_by_index(statement, set_aside=SET_ASIDE, **given)[0][0]
+        transaction.execute_by_index(statement, set_aside=SET_ASIDE, **params)[0][0]
     )
 
 
@@ -130,7 +133,7 @@ def change(
     for post in posts:
         row = {name: post[name] for name in ("kind", "key", "id")}
         if transaction.execute(_CHANGES[action], **row) or (
-            action == "retry" and transaction.execute(_HURRY, no_end=NO_END, **row)
+            action == "retry" and transaction.execute(_HURRY, no_end=UNFINISHED, **row)
         ):
             changed.append(post)
     return changed
@@ -138,8 +141,8 @@ def change(
 
 def _condition(which: PostFilter) -> tuple[str, dict[str, Any]]:
     """Return the SQL for a selection, and its parameters."""
-    given = {n: value for n, value in which._asdict().items() if value is not None}
-    return " and ".join(_CONDITIONS[name] for name in given).format(_due(which)), given
+    params = {n: value for n, value in which._asdict().items() if value is not None}
+    return " and ".join(_CONDITIONS[n] for n in params).format(_due(which)), params
 
 
 def _due(which: PostFilter) -> str:

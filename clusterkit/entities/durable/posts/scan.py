@@ -4,6 +4,9 @@ A post is blocked while an earlier post of its sender waits for a retry. No inde
 it from a post that can be delivered, since both have `due = 0`. So the query `due`
 finds all receivers only while there are few such posts. Otherwise a `Scan` pages
 through the table.
+
+A receiver's *backlog* is the posts that wait for it. In the SQL, `{wall}` is the store's time
+in microseconds, and `due + 0` selects the index on that expression.
 """
 
 from __future__ import annotations
@@ -12,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from clusterkit.entities.durable.posts.post import AT_ONCE, SECOND, SET_ASIDE
-from clusterkit.entities.durable.posts.reads import FARTHEST, HAS_FAILED
+from clusterkit.entities.durable.posts.reads import HAS_FAILED, MAX_DELAY
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable
@@ -54,7 +57,7 @@ limit {PAGE_SIZE}"""  # noqa: S608
 
 _DEPTH: Final = f"""
 select count(*), coalesce(min(id), 0) from (select id from ck_post
-  where kind = :kind and key = :key and due < {SET_ASIDE} order by due, id limit :most
+  where kind = :kind and key = :key and due < {SET_ASIDE} order by due, id limit :limit
 ) as head"""  # noqa: S608
 
 
@@ -94,16 +97,18 @@ class Scan:
     """One pass over the posts of all receivers, a page at a time.
 
     Args:
-        skips: Whether it reads only the newest posts of a long backlog.
+        newest_only: Whether it reads only the newest posts of a long backlog.
         kinds: If given, it skips the rest of any other kind after one page.
 
     Attributes:
         is_done: Whether it has reached the end.
     """
 
-    def __init__(self, *, skips: bool, kinds: Container[str] | None = None) -> None:
+    def __init__(
+        self, *, newest_only: bool, kinds: Container[str] | None = None
+    ) -> None:
         self.is_done = False
-        self._skips = skips
+        self._newest_only = newest_only
         self._kinds = kinds
         self._after: Row | None = None
         self._open: list[Backlog] = []  # the one that the next page may continue
@@ -138,11 +143,12 @@ class Scan:
                 backlog.is_due |= sender not in backlog.blocked
             else:
                 backlog.blocked.add(sender)
-                backlog.is_due |= not now < due <= now + FARTHEST
+                # A time beyond `MAX_DELAY` shows that the store's clock was set back.
+                backlog.is_due |= not now < due <= now + MAX_DELAY
         self.is_done = len(rows) < PAGE_SIZE
         if not self.is_done:
             last = rows[-1]
-            is_long = self._skips and rows[-NEWEST][:3] == last[:3]
+            is_long = self._newest_only and rows[-NEWEST][:3] == last[:3]
             self._after = *last[:3], -(1 << 63) if is_long else last[3]
             if self._kinds is not None and last[0] not in self._kinds:
                 self._after = last[0], "", AT_ONCE, 0  # no key is empty
@@ -161,9 +167,9 @@ def due(transaction: Transaction) -> tuple[dict[str, float], bool]:
     return ages, sum(row[2] for row in rows) < PAGE_SIZE
 
 
-def depths(names: Iterable[str], most: int, transaction: Transaction) -> list[Depth]:
-    """Return the depth of each receiver's backlog, counted up to `most`."""
+def depths(names: Iterable[str], limit: int, transaction: Transaction) -> list[Depth]:
+    """Return the depth of each receiver's backlog, counted up to `limit`."""
     return [
-        Depth(*transaction.execute_by_index(_DEPTH, kind=kind, key=key, most=most)[0])
+        Depth(*transaction.execute_by_index(_DEPTH, kind=kind, key=key, limit=limit)[0])
         for kind, _, key in (name.partition("/") for name in names)
     ]

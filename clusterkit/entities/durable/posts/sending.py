@@ -3,6 +3,10 @@
 The post of a durable entity joins that entity's turn. Any other sender calls the
 receiver, and a turn of the receiver only writes the row. Middleware sees a post when it
 is delivered, and not in either of these turns.
+
+A receiver's *backlog* is the posts that wait for it. The `PostPoller` estimates its
+size, and wakes the receiver after the commit. A `Refusal` ends a turn with an error as
+its answer, and does not crash the entity.
 """
 
 from __future__ import annotations
@@ -71,22 +75,24 @@ def accept_post(turn: Turn, record: Record, origin: Any) -> None:
 def _add(turn: Turn, receiver: str, sender: str, content: Content) -> None:
     activation = turn.activation
     poller = activation.durables.posts
-    if is_bounded(turn):
+    if obeys_backlog_limit(turn):
         poller.expect_room(receiver, content.event)
     kind, _, key = receiver.partition("/")
     turn.add(POSTED, (kind, key, sender, content.encode(activation.host.store)))
     poller.count(receiver)
     turn.after_undo(partial(poller.uncount, receiver))
+    # A turn with many posts wakes their receivers a few at a time.
     turn.after_commit(
         partial(poller.wake if len(turn.rows) <= SLICE else poller.wake_soon, receiver)
     )
 
 
-def is_bounded(turn: Turn) -> bool:
+def obeys_backlog_limit(turn: Turn) -> bool:
     """Return whether a full backlog refuses the posts of a turn.
 
     Only the turn of a call is refused, because only a caller can wait and try again.
     Two entities with full backlogs must still be able to handle each other's posts.
     """
     record = turn.record
+    # A reminder's call has no caller that could wait.
     return turn.is_call and record is not None and record[m.EVENT] != REMIND

@@ -3,6 +3,11 @@
 The sender's commit writes a post into the rows of its receiver. The receiver's commit
 deletes it, together with the handler's changes. Each commit takes effect exactly once,
 and so does the post.
+
+Each statement reads the table `given`, which has the rows that the turns have added for
+it, with their entity's `kind` and `key`; `place` is their order. `{wall}` is the
+store's time. `given_ctids` finds the matching rows by their physical address on
+PostgreSQL. In a load, `wanted` is the entity that is loaded.
 """
 
 from __future__ import annotations
@@ -30,8 +35,8 @@ TAKEN: Final = CommitStatement(
 """Deletes a post whose handler has returned."""
 
 _POSTPONE: Final = """
-update ck_post as kept set due = given.next, tries = given.tries, error = given.error
-from given where kept.kind = given.kind and kept.key = given.key and kept.id = given.id"""
+update ck_post as post set due = given.next, tries = given.tries, error = given.error
+from given where post.kind = given.kind and post.key = given.key and post.id = given.id"""
 
 _POSTPONED_COLUMNS: Final = {
     "due": int,
@@ -42,7 +47,7 @@ _POSTPONED_COLUMNS: Final = {
 }
 
 POSTPONED_NEW: Final = CommitStatement(
-    "postponed_new", _POSTPONED_COLUMNS, f"{_POSTPONE} and kept.due = given.due"
+    "postponed_new", _POSTPONED_COLUMNS, f"{_POSTPONE} and post.due = given.due"
 )
 """Sets the time of the next try of a post that has not failed before, or sets it aside.
 It compares `due` with a single value; otherwise PostgreSQL may read the whole
@@ -51,10 +56,10 @@ backlog."""
 POSTPONED: Final = CommitStatement(
     "postponed",
     _POSTPONED_COLUMNS,
-    f"{_POSTPONE} and kept.due between {HURRIED} and given.due",
+    f"{_POSTPONE} and post.due between {HURRIED} and given.due",
 )
 """The same for a post that has failed before. An operator may have changed its `due` to
-`HURRIED` since it was read."""
+`HURRIED`, which means "retry now", since it was read."""
 
 _IS_CLEARED: Final = f"(found.sender = given.name or found.due = {SET_ASIDE})"
 
