@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from clusterkit.actors.subscription import SubscribeOptions
     from clusterkit.bridge.thread import NodeThread
 
+# The error texts for a caller on trio, and for one in a thread without a loop.
 IN_HANDLER = (
     "this is the node's own thread, which runs on trio: use self.node, and references "
     "as they are"
@@ -75,11 +76,12 @@ class Bridge(BaseBridge[Literal[True]]):
         waiter = Waiter(callbacks)
         self._submit_for(request, waiter)
         if timeout != inf:
+            # The node times the request out. `GRACE` is extra time for a late thread.
             callbacks.set_timeout(waiter, timeout + GRACE)
         try:
             await waiter.wait()
         except asyncio.CancelledError:
-            self._withdraw(request)
+            self._withdraw(request)  # cancels it in the node's thread
             if undo is not None:
                 await waiter.wait_shielded()
                 if request.error is None:
@@ -133,7 +135,7 @@ class AsyncioReferences(ForeignThread):
 
     def error(self) -> ClusterError:
         """Return the error for `cast_nowait`, which returns nothing to await."""
-        if self._thread.copied:
+        if self._thread.copied:  # this process is a forked child
             return super().error()
         return ClusterError(
             "cast_nowait works only in the node's own thread: await ref.cast(…) instead"
