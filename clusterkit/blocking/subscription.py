@@ -32,14 +32,14 @@ class BlockingSubscription(Generic[E_co]):
 
     Args:
         bridge: The bridge to the node's thread.
-        options: The feed, and the options of the subscription.
+        terms: The feed, and the options of the subscription.
     """
 
     __slots__ = ("_bridge", "_cursor")
 
-    def __init__(self, bridge: Bridge, options: SubscribeOptions) -> None:
+    def __init__(self, bridge: Bridge, terms: SubscribeOptions) -> None:
         self._bridge = bridge
-        self._cursor = bridge.thread.runtime.cursor(options, bridge.soon)
+        self._cursor = bridge.thread.runtime.cursor(terms, bridge.soon)
 
     def __repr__(self) -> str:
         return f"<BlockingSubscription {self._cursor!r}>"
