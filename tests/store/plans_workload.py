@@ -18,7 +18,6 @@ from clusterkit.locks.owner import Owner
 from clusterkit.locks.terms import LockOptions
 from clusterkit.metrics import Metrics
 from clusterkit.store.compare_and_set import Save, find_saved
-from clusterkit.store.log_rows import Head, add_head, read_heads
 from clusterkit.store.pages import read_kinds
 from clusterkit.store.sweep import sweep
 from clusterkit.web.dashboard.choices import Choices
@@ -103,6 +102,8 @@ class Order(DurableEntity[State], kind="order", index=["user"]):
 
 
 class Invoice(DurableEntity[State], kind="invoice", version=2):
+    history = Log(int, version=2)
+
     @staticmethod
     def migrate(old, version):
         return old
@@ -110,6 +111,7 @@ class Invoice(DurableEntity[State], kind="invoice", version=2):
     @call
     def add(self):
         self.state.cents += 1
+        self.history.append(1)
 
 
 class Cart(Entity, kind="cart"):
@@ -211,9 +213,6 @@ async def _logs(node):
         await node.entity(Order, key).call(Order.note, 3)
     await node.entity(Order, "removed").call(Order.remove)
     await node.erase(Order, "erased")
-    database = node.store.database()
-    await database.transact(partial(add_head, "gone", "a", "h", Head(2, 1, 0)))
-    assert await database.transact(partial(read_heads, "gone", "a"))
     await node.store.log_cleaner().clean(sweeps=True)
 
 
@@ -329,7 +328,14 @@ async def _operators(node, command, folder):
     await entity("show", "order/o1")
     await entity("export", "invoice", file)
     await entity("import", "invoice", file)
-    await entity("rewrite", "invoice")
+    await node.entity(Invoice, "a").call(Invoice.add)
+    await entity("import", "invoice", file, "--overwrite")
+    outdate = """update ck_log_entry set data = :data
+        where kind = 'invoice' and key = 'a' and name = 'history'"""
+    old = b'{"version":1,"state":1}'
+    await node.store.database().transact(lambda t: t.execute(outdate, data=old))
+    assert (await entity("rewrite", "invoice"))["entries"] == 1
+    await command("show", "order/busy")
     await entity("check", "invoice", f"{__name__}:Invoice")
     await entity("delete", "order/o1", "--yes")
     await entity("delete", "cart/planner", "--yes")

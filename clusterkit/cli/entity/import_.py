@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import sqlite3
 from contextlib import closing
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeVar
 
 import trio
 
@@ -31,6 +31,8 @@ if TYPE_CHECKING:
     from clusterkit.text.json_lines import Found
 
     Batch = dict[str, tuple[int, bytes]]  # the line and the row of each key
+
+T = TypeVar("T")
 
 BATCH_BYTES: Final = 512 * 1024
 """Bytes of the rows of a batch, unless it has only one."""
@@ -90,15 +92,22 @@ async def _read_file(invocation: Invocation, spool: Spool) -> None:
     finally:
         if descriptor != STDIN:
             os.close(descriptor)
-    _report_mistakes(progress, spool)
+    await _report_mistakes(progress, spool)
 
 
-def _report_mistakes(progress: Progress, spool: Spool) -> None:
+async def _report_mistakes(progress: Progress, spool: Spool) -> None:
     if not progress.counts["failed"]:  # otherwise each bad line would also leave a gap
-        for line, mistake in spool.mistakes():
+        mistakes = spool.mistakes()
+        while found := await _next_of(mistakes):
+            line, mistake = found
             progress.fail(f"line {line}", mistake, line=line)
     if progress.counts["failed"]:
         progress.report("nothing is imported, so correct the file and repeat")
+
+
+async def _next_of(items: Iterator[T]) -> T | None:
+    """Take an item in a thread, since the connection must answer during a long query."""
+    return await trio.to_thread.run_sync(lambda: next(items, None))
 
 
 def _keep(spool: Spool, kind: str, found: Found) -> str:
@@ -121,7 +130,8 @@ async def _send(invocation: Invocation, spool: Spool, total: int) -> None:
                 f"line {line}: {invocation.name}/{key}", why, line=line, key=key
             )
 
-        for batch in _batches(spool, room):
+        batches = _batches(spool, room)
+        while batch := await _next_of(batches):
             logs = LogImport(invocation, spool, progress, [*batch], room)
             await logs.stage()
             for key, (line, why) in logs.failures.items():

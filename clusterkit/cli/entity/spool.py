@@ -53,7 +53,7 @@ class Spool:
     """The lines of a file, in any order. Memory does not grow with their number."""
 
     def __init__(self) -> None:
-        self._file = sqlite3.connect("")
+        self._file = sqlite3.connect("", check_same_thread=False)
         self._file.executescript(_TABLES)
 
     def close(self) -> None:
