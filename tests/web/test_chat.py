@@ -16,7 +16,7 @@ import pytest
 import trio
 from playwright.sync_api import expect
 
-from clusterkit import Rejected
+from clusterkit import DurableEntity, Rejected, TaskRun, call, task
 from clusterkit.testing import simulated
 from tests.docs.checkouts import ROOT
 from tests.integration.nodes import COOKIE
@@ -27,8 +27,8 @@ from .servers import EXAMPLES, load
 MARKUP = '<img src=x onerror="alert(1)"> & “ü”'
 
 
-def test_the_chat_has_at_most_120_lines():
-    assert len((EXAMPLES / "chat.py").read_text().splitlines()) <= 120
+def test_the_chat_has_at_most_140_lines():
+    assert len((EXAMPLES / "chat.py").read_text().splitlines()) <= 140
 
 
 @pytest.mark.long
@@ -59,6 +59,43 @@ async def test_an_answer_goes_on_after_a_crash_and_can_be_stopped(sim):
         assert (await anext(updates)).value == "You"
         await chat.call(cls.stop)
         assert (await anext(updates)).value == example.Line("model", "You", "cancelled")
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("own_names")
+@simulated
+async def test_a_chat_of_version_1_keeps_its_lines_and_its_running_answer(sim):
+    example = load("chat")
+    cls, line = example.Chat, example.Line
+    stored = [line("user", "one"), line("model", "1", "done"), line("user", "two")]
+
+    class OldChat(DurableEntity[example.Talk], kind="chat"):
+        @call
+        async def fill(self) -> None:
+            self.state = example.Talk(list(stored), "You wrote “two”.")
+            await self.answer.start(stored)
+
+        @task(durable=True)
+        async def answer(self, run: TaskRun, lines: list[line]) -> None:
+            await trio.sleep_forever()
+
+    old = await sim.start("old", entities=[OldChat], store="db")
+    await old.entity(OldChat, "ann").call(OldChat.fill)
+    await sim.crash("old")
+
+    chat = (await sim.start("new", entities=[cls], store="db")).entity(cls, "ann")
+    async with chat.subscribe(cls.events) as updates:
+        assert (await anext(updates)).value.last_number == 3
+        assert [entry.value for entry in await chat.read(cls.history)] == stored
+        while type(answer := (await anext(updates)).value) is str:
+            pass
+    assert (answer.outcome, answer.text.count("You wrote “two”.")) == ("done", 1)
+
+    await sim.crash("new")
+    chat = (await sim.restart("new")).entity(cls, "ann")
+    async with chat.subscribe(cls.events) as updates:
+        assert (await anext(updates)).value == example.Snapshot(4, "")
+    assert [entry.value for entry in await chat.read(cls.history)] == [*stored, answer]
 
 
 # With real processes
@@ -300,3 +337,99 @@ def test_one_command_runs_the_chat_on_sqlite(tmp_path, tab):
         assert answer.inner_text().count("You wrote") == 1
         assert page.evaluate("document.querySelector('main').scrollWidth") <= 320
     assert (tmp_path / "chat.db").exists()
+
+
+FILL = """
+import asyncio, json, sys
+import chat
+from clusterkit import aio, call
+
+version, texts = json.load(sys.stdin)
+lines = [chat.Line(["user", "model"][n % 2], text) for n, text in enumerate(texts)]
+
+class Old(aio.DurableEntity[chat.Talk], kind="chat"):
+    @call
+    def fill(self):
+        self.state.lines += lines
+
+class New(chat.Chat):
+    @call
+    def fill(self):
+        for line in lines:
+            self.add(line)
+
+async def main(cls):
+    options = {"port": 0, "cookie": "test", "entities": [cls], "store": "chat.db"}
+    async with aio.create_cluster("fill", **options) as node:
+        await node.entity(cls, "lobby").call(cls.fill)
+
+asyncio.run(main(Old if version == 1 else New))
+"""
+
+
+def fill(run, version, numbers):
+    """Add lines of several heights to the stored chat, and return their texts."""
+    texts = [f"{number} {MARKUP}" + " and more" * (number % 17) for number in numbers]
+    (run.folder / "fill.py").write_text(FILL)
+    process = run.start("fill", stdin=subprocess.PIPE, text=True)
+    process.stdin.write(json.dumps([version, texts]))
+    process.stdin.close()
+    assert process.wait(60) == 0
+    return texts
+
+
+def top_of(page, text):
+    """Return where a line is in the window."""
+    return page.get_by_text(text, exact=True).bounding_box()["y"]
+
+
+def scroll_to_top(page, text):
+    """Scroll up, and return where a line is before anything can load."""
+    return page.get_by_text(text, exact=True).evaluate(
+        "line => (line.closest('main').scrollTop = 0, line.getBoundingClientRect().y)"
+    )
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_older_lines_load_as_one_scrolls_up(tmp_path, tab):
+    with Processes(tmp_path) as run:
+        texts = fill(run, 1, range(1, 171))
+        listener, url = run.listener()
+        worker = run.worker(listener)
+        page = tab(url)
+        expect_lines([page], *texts[120:], is_answering=False)
+        expect(page.get_by_text(texts[-1], exact=True)).to_be_in_viewport()
+
+        # The line that one reads stays where it is. A failed request is repeated.
+        page.route("**/history?*", lambda route: route.fulfill(status=502), times=1)
+        top = scroll_to_top(page, texts[120])
+        expect_lines([page], *texts[70:], is_answering=False)
+        assert top_of(page, texts[120]) == pytest.approx(top, abs=1)
+
+        # It also stays through a reconnect that has missed more than two pages.
+        worker.kill()
+        worker.wait(60)
+        texts += fill(run, 2, range(171, 291))
+        run.worker(listener)
+        expect_lines([page], *texts[40:], is_answering=False)
+        assert top_of(page, texts[120]) == pytest.approx(top, abs=1)
+
+        top = scroll_to_top(page, texts[40])
+        expect_lines([page], *texts, is_answering=False)
+        assert top_of(page, texts[40]) == pytest.approx(top, abs=1)
+        expect(page.locator("#older")).to_be_hidden()
+        expect(page.locator("#lines img")).to_have_count(0)
+
+        # A second tab gets new lines from the feed before it gets its first page.
+        late, held = page.context.new_page(), []
+        late.route("**/history?*", lambda route: held.append(route), times=1)
+        with late.expect_request("**/history?before=291"):
+            late.goto(url)
+        ask(page, "Live")
+        expect(page.locator(".draft")).to_contain_text("You wrote")
+        page.get_by_role("button", name="Stop").click()
+        texts += ["Live", page.locator(".cancelled").text_content()]
+        held[0].continue_()
+        expect_lines([late], *texts[240:], is_answering=False)
+        expect_lines([page], *texts, is_answering=False)

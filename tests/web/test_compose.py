@@ -98,7 +98,8 @@ def test_the_chat_outlasts_two_of_its_hosts(tmp_path, postgres_url):
             for name in HOSTS[:2]:
                 containers.processes[name].terminate()
                 assert containers.processes[name].wait(60) == 0
-                assert "hello there" in snapshot(http)
+                assert '"last_number":2' in snapshot(http)
+                assert "hello there" in http.get("/history?before=3").text
     assert len(list(tmp_path.rglob("*.state"))) == len(HOSTS)
 
 

@@ -16,11 +16,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Annotated
 
-from fastapi import Body, Depends, FastAPI
+from fastapi import Body, Depends, FastAPI, Query
 from fastapi.responses import FileResponse
 
 import clusterkit
-from clusterkit import Rejected, TaskRun, aio, call, feed, register, task
+from clusterkit import Log, LogEntry, Rejected, TaskRun, aio, call, feed, register, task
 from clusterkit.aio import web
 
 
@@ -32,11 +32,17 @@ class Line:
     outcome: str | None = None  # of an answer: "done", "cancelled" or "failed"
 
 
-@register
 @dataclass
 class Talk:
-    lines: list[Line] = field(default_factory=list)
+    lines: list[Line] = field(default_factory=list)  # only version 1 has filled it
     draft: str = ""  # the answer that follows the last line
+
+
+@register
+@dataclass
+class Snapshot:
+    last_number: int  # a watcher reads the history up to here
+    draft: str
 
 
 async def model(lines: list[Line], begun: str) -> AsyncIterator[str]:
@@ -51,20 +57,26 @@ async def model(lines: list[Line], begun: str) -> AsyncIterator[str]:
         yield token
 
 
-class Chat(aio.DurableEntity[Talk], kind="chat"):
+class Chat(aio.DurableEntity[Talk], kind="chat", version=2):
+    history = Log(Line)
+
     async def init(self) -> None:
+        for line in self.state.lines:
+            self.history.append(line)
+        self.state.lines.clear()
         self.draft = self.state.draft  # it runs ahead of the stored one
 
-    @feed
-    def events(self) -> Talk | Line | str:  # the snapshot, a whole line, a token
-        return Talk(self.state.lines, self.draft)
+    @feed(read_only=True)
+    def events(self) -> Snapshot | Line | str:  # then whole lines, and tokens
+        return Snapshot(self.history.last_number, self.draft)
 
     @call
     async def ask(self, text: str) -> None:
-        if self.state.lines and self.state.lines[-1].role == "user":
+        lines = [entry.value for entry in await self.history.read(limit=20)]
+        if lines and lines[-1].role == "user":
             raise Rejected("Wait for the answer, or stop it.")
-        self.add(Line("user", text))
-        await self.answer.start(self.state.lines)
+        self.add(question := Line("user", text))
+        await self.answer.start([*lines, question])
 
     @call
     async def stop(self) -> None:
@@ -82,10 +94,10 @@ class Chat(aio.DurableEntity[Talk], kind="chat"):
     @answer.ended
     def answered(self, run: TaskRun) -> None:
         self.add(Line("model", self.draft, run.outcome))
-        self.draft = ""
+        self.draft = self.state.draft = ""
 
     def add(self, line: Line) -> None:
-        self.state = Talk([*self.state.lines[-99:], line])
+        self.history.append(line)
         self.events.publish(line)
 
 
@@ -98,11 +110,17 @@ else:  # a cluster of one, which nobody can join
 app = FastAPI(lifespan=lifespan, exception_handlers=web.ERRORS)
 app.get("/")(lambda: FileResponse(Path(__file__).with_suffix(".html")))
 ChatRef = Annotated[clusterkit.ActorRef[Chat], Depends(web.entity(Chat))]
+Number = Annotated[int, Query(ge=1, lt=2**63)]
 
 
 @app.get("/chats/{key}/events")
 async def events(chat: ChatRef) -> web.EventStream:
     return web.EventStream(chat, Chat.events)
+
+
+@app.get("/chats/{key}/history")
+async def history(chat: ChatRef, before: Number) -> list[LogEntry[Line]]:
+    return await chat.read(Chat.history, before=before, limit=50)
 
 
 @app.post("/chats/{key}/ask")
