@@ -81,6 +81,7 @@ PRINTED = {
         killed \w+
         {'tea': 1, 'milk': 1, 'sugar': 1}
     """,
+    "statement.py": "",
     "bank.py": "",
     "bank_crashes.py": "all seeds pass",
     "orders.py": "",
