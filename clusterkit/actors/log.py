@@ -21,7 +21,7 @@ from typing import (
 
 from clusterkit.actors.callables import is_async
 from clusterkit.actors.secrecy import is_secret
-from clusterkit.actors.server import GenServer, NoProcess
+from clusterkit.actors.server import NoProcess
 from clusterkit.errors import ConfigError, DecodeError
 from clusterkit.frozen import frozen
 from clusterkit.wire.values.class_codecs import Conversion
@@ -143,6 +143,7 @@ class Log(Generic[T]):
         self._entry_type = entry_type
         self._migrate = migrate
         self._owner: type = object
+        self._is_secret = False  # in any class that has it, since a reader knows no class
 
     def __repr__(self) -> str:
         return f"<Log {self._owner.__name__}.{self.name}>"
@@ -179,7 +180,7 @@ class Log(Generic[T]):
             self._owner,
             self.version,
             self._migrate,
-            is_secret=issubclass(cls, GenServer) and is_secret(cls, None),
+            is_secret=self._is_secret,
         )
         codec.name = f"{cls.__name__}.{self.name}"
         return codec
@@ -290,6 +291,7 @@ def declare_logs(cls: type[DurableEntity[Any]]) -> None:
             raise ConfigError(
                 f"the name of {what} has over {MAX_NAME} bytes; shorten it"
             )
+        log._is_secret |= is_secret(cls, None)  # noqa: SLF001
         log._new_codec(cls).check(is_early=True)  # noqa: SLF001
     cls._clusterkit_logs, cls._clusterkit_entry_codecs = logs, {}
 

@@ -3,13 +3,14 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC
+from typing import Literal
 
 import pytest
 import trio
 
 from clusterkit import DurableEntity, Entity, Log, Rejected, call, task
 from clusterkit.actors.durable import state_codec
-from clusterkit.actors.log import entry_codec
+from clusterkit.actors.log import codec_of, entry_codec
 from clusterkit.entities.durable import logs
 from clusterkit.errors import ConfigError, DecodeError, NewerState, RemoteFault
 from clusterkit.store import log_cleaner
@@ -339,6 +340,18 @@ def test_an_entry_migrates_when_it_is_read():
 def test_a_wrong_declaration_is_refused(members, text):
     with pytest.raises(ConfigError, match=text):
         state_codec(type("Bad", (Plain,), members()))
+
+
+def test_errors_hide_the_entries_of_a_secret_subclass():
+    class Base(DurableEntity[int]):
+        codes = Log(Literal["a"])
+
+    class Vault(Base, kind="vault"):
+        __clusterkit_secret__ = True
+
+    for codec in codec_of(Vault.codes), entry_codec(Vault, "codes"):
+        with pytest.raises(DecodeError, match="<hidden>"):
+            codec.decode(b'{"version":1,"state":"1234"}')
 
 
 def test_only_a_turn_of_a_durable_entity_has_a_log():

@@ -14,6 +14,7 @@ from tests.docs.checkouts import ROOT, run_python
 
 FILES = [
     "tests/typing/durable.py",
+    "tests/typing/logs.py",
     "tests/typing/read_only.py",
     "tests/typing/find.py",
     "tests/typing/log_read.py",

@@ -32,6 +32,7 @@ IN_EVERY_RUN = [
 ]
 IN_THE_LONG_RUN = [
     "durable/posts/test_posts.py",
+    "durable/test_logs.py",
     "durable/test_reminders.py",
     "durable/test_gate.py",
     "durable/test_turns.py",

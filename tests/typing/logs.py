@@ -31,7 +31,7 @@ class Chat(DurableEntity[int], kind="chat"):
         self.events.append(1)
         self.events.append("one")  # type: ignore[arg-type]
         self.history.append("hello")  # type: ignore[arg-type]
-        self.history.trim(3)  # type: ignore[misc]
+        self.history.trim(3)  # type: ignore[call-arg]
         self.history.last_number = 0  # type: ignore[misc]
 
 
