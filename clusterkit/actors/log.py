@@ -143,7 +143,7 @@ class Log(Generic[T]):
         self._entry_type = entry_type
         self._migrate = migrate
         self._owner: type = object
-        self._is_secret = False  # in any class that has it, since a reader knows no class
+        self._is_secret = False
 
     def __repr__(self) -> str:
         return f"<Log {self._owner.__name__}.{self.name}>"
@@ -291,6 +291,7 @@ def declare_logs(cls: type[DurableEntity[Any]]) -> None:
             raise ConfigError(
                 f"the name of {what} has over {MAX_NAME} bytes; shorten it"
             )
+        # For all classes with this log, since `codec_of` does not know the class.
         log._is_secret |= is_secret(cls, None)  # noqa: SLF001
         log._new_codec(cls).check(is_early=True)  # noqa: SLF001
     cls._clusterkit_logs, cls._clusterkit_entry_codecs = logs, {}
