@@ -2,6 +2,8 @@
 
 Every turn that changes an account adds one line to its journal, and every answer is the
 journal. So the last journal gives the order of all turns, and no search is needed.
+Each line also goes into the account's statement, which is a `Log`. So a journal tells
+what each page of the statement must have.
 This module does no I/O: the simulator and real processes share it.
 
 Each line ends in a random word, so that no two runs of a handler write the same.
@@ -10,6 +12,8 @@ Each line ends in a random word, so that no two runs of a handler write the same
 |---|---|
 | `HANDLER ID` | the operation with this id has taken effect here |
 | `hold ID NAME`, `cancel ID NAME` | it has set or cancelled the reminder `NAME` |
+| `trim ID NUMBER` | it has trimmed the statement before this number |
+| `miscounted entry` | `append` or `last_number` has not given the number of the line before |
 | `init` | the account has started |
 | `due NAME` | the reminder was handled |
 | `got ID.N` | the operation's post number `N` was handled |
@@ -46,6 +50,22 @@ class View(NamedTuple):
         )
 
 
+class Bounds(NamedTuple):
+    """The arguments of a read of a statement."""
+
+    after: int | None = None
+    before: int | None = None
+    limit: int = 1000
+
+    def page_of(self, journal):
+        """Return the numbers and lines that the read must give, by a plain model."""
+        trims = [int(x.split()[2]) for x in journal if x.startswith("trim ")]
+        first = max([1, *trims, (self.after or 0) + 1])
+        end = None if self.before is None else self.before - 1
+        entries = list(enumerate(journal, 1))[first - 1 : end]
+        return entries[-self.limit :] if self.after is None else entries[: self.limit]
+
+
 @dataclass
 class Request:
     """One call or post, as its caller saw it. All callers need the same clock."""
@@ -55,12 +75,15 @@ class Request:
     ended: float = inf
     outcome: str = UNKNOWN
     view: View | None = None
+    page: list[tuple[int, str]] | None = None
+    """What a read of the statement from outside has given."""
     error: str = ""
     is_given_up: bool = False
     """Whether it has failed without an answer, although it had no limit of its own."""
 
     def __str__(self):
-        told = self.error or (self.view and f"{self.view.length} lines") or ""
+        lines = self.view and f"{self.view.length} lines"
+        told = self.error or lines or self.page or ""
         return (
             f"{self.caller} {self.began:.3f} to {self.ended:.3f} {self.outcome} {told}"
         )
@@ -80,6 +103,8 @@ class Operation:
     requests: list[Request] = field(default_factory=list)
     cents: int = 0
     """What each of its posts carries, unless that is rejected."""
+    bounds: Bounds | None = None
+    """Of its read of the statement."""
 
     def __str__(self):
         how = "post" if self.is_post else "call"
@@ -97,7 +122,7 @@ class Operation:
     def allowed(self):
         """How often it may have taken effect."""
         outcomes = {request.outcome for request in self.requests}
-        if self.handler == "read":
+        if self.handler in {"read", "page", "browse"}:
             return {0}
         if DONE in outcomes:
             return {1}
@@ -118,6 +143,8 @@ class Books:
 
     journals: dict[str, list[str]]
     """By account; with the lines from before its deletions."""
+    statements: dict[str, list[tuple[int, str]]]
+    """The numbers and lines of all entries, as read from outside."""
     cents: dict[str, int]
     set_aside: Counter[str]
     """The number of posts that wait for an operator, by receiver."""
@@ -143,6 +170,7 @@ class Audit:
             *self._direct_calls(),
             *self._same_answers(),
             *self._linearizable(),
+            *self._statements(),
         ]
 
     def report(self, most=4):
@@ -167,6 +195,14 @@ class Audit:
             if line.startswith("close "):
                 view = View(0, 0)
                 self.views[account, view].append(place)
+
+    def _journals(self, account):
+        """Yield what the account itself had at each place; a deletion empties that."""
+        journal = []
+        yield journal
+        for line in self.books.journals[account]:
+            journal = [] if line.startswith("close ") else [*journal, line]
+            yield journal
 
     def _places(self, operation):
         return self.places[operation.account, operation.handler, str(operation.id)]
@@ -283,6 +319,27 @@ class Audit:
                     text = f"{operation}\n  has told the witness at the lines {places}"
                     yield Violation("direct-calls", WITNESS, text)
 
+    def _statements(self):
+        """Each has the lines since the last deletion and trim: once, in order, no gap."""
+        for account, entries in self.books.statements.items():
+            *_, journal = self._journals(account)
+            if entries != (expected := Bounds(limit=len(journal)).page_of(journal)):
+                text = f"the statement has {entries}\n  instead of {expected}"
+                yield Violation("statements", account, text)
+            for place in self.places[account, "miscounted", "entry"]:
+                text = f"line {place - 1} has got the wrong number"
+                yield Violation("statements", account, text)
+
+    def _shown_at(self, operation, answer):
+        """Return the places at which the account looked as an answer shows it."""
+        if answer.page is None:
+            return self.views[operation.account, answer.view]
+        return [
+            place
+            for place, journal in enumerate(self._journals(operation.account))
+            if operation.bounds.page_of(journal) == answer.page
+        ]
+
     def _same_answers(self):
         for operation in self.operations:
             if len({(r.outcome, r.view) for r in operation.answers}) > 1:
@@ -292,7 +349,9 @@ class Audit:
         """An answer shows a journal that counted, with all that was answered before."""
         moments = []
         for operation in self.operations:
-            if answers := [r for r in operation.answers if r.view is not None]:
+            if answers := [
+                r for r in operation.answers if r.view or r.page is not None
+            ]:
                 first = min(answers, key=lambda request: request.ended)
                 began = min(request.began for request in operation.requests)
                 moments.append((began, 0, operation.id, operation, first))
@@ -305,7 +364,7 @@ class Audit:
                 if found.get(operation.id, 0) > least:
                     seen[account] = found[operation.id], operation
                 continue
-            places = self.views[account, answer.view]
+            places = self._shown_at(operation, answer)
             if operation.allowed == {1}:
                 places = [place for place in places if place in self._places(operation)]
             if not places:

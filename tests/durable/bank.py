@@ -4,7 +4,7 @@ It runs in the simulator and on real processes:
 
     hosts:    create_cluster(..., entities=[release(1)], store=...)
     callers:  bank = Bank(); await bank.operate(client, "a name", rng), again and again
-    the end:  wait until UNFINISHED counts 0; then `await bank.audit(client, set_aside)`
+    the end:  wait until UNFINISHED and HIDDEN count 0; `await bank.audit(client, set_aside)`
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from math import inf
 
 import trio
 
-from clusterkit import DurableEntity, aio, call, cast
+from clusterkit import DurableEntity, Log, aio, call, cast
 from clusterkit.errors import (
     ActorDown,
     BadArguments,
@@ -30,6 +30,7 @@ from clusterkit.errors import (
     NotSaved,
     Rejected,
     RemoteFault,
+    StoreDown,
 )
 
 from .audit import (
@@ -41,6 +42,7 @@ from .audit import (
     WITNESS,
     Audit,
     Books,
+    Bounds,
     Operation,
     Request,
     View,
@@ -52,7 +54,11 @@ CREDIT = 60
 
 UNFINISHED = f"""
 select (select count(*) from ck_post where due < {2**62})
-  + (select count(*) from ck_reminder)"""
+  + (select count(*) from ck_reminder where every <> -1)"""
+
+HIDDEN = """
+select (select count(*) from ck_log_entry) - (select count(*) from ck_entity_log)"""
+"""Counts the entries that a trim or a deletion has hidden, and that are still stored."""
 
 SET_ASIDE = f"select key, count(*) from ck_post where due >= {2**62} group by key"
 
@@ -69,8 +75,16 @@ MIX = {
     "report": 1,
     "close": 0.5,
     "post": 2,
+    "page": 2,
+    "review": 2,
+    "browse": 2,
+    "trim": 1,
 }
-"""What tellers do, with weights."""
+"""What tellers do, with weights.
+
+Three read a statement: `page` in a read-only call, `review` after an append in the same
+turn, and `browse` from outside.
+"""
 
 RUNS = Counter()
 """How often this process has run each post that fails at first."""
@@ -110,6 +124,7 @@ def release(version, *, on_asyncio=False, has_init=False):
 
     class Account(base[Book], kind="account", version=version):
         idle = 3.0
+        statement = Log(str)
 
         @staticmethod
         def migrate(old, version):
@@ -123,8 +138,12 @@ def release(version, *, on_asyncio=False, has_init=False):
 
         def write(self, line, cents=0):
             self.state.units += cents * per_cent
-            self.state.journal.append(f"{line} #{random.getrandbits(16):x}")
-            return self.state.journal
+            journal = self.state.journal
+            journal.append(f"{line} #{random.getrandbits(16):x}")
+            number = self.statement.append(journal[-1])
+            if not number == self.statement.last_number == len(journal):
+                journal.append(f"miscounted entry #{number}")
+            return journal
 
         def account(self, key):
             return self.node.entity(Account, key)
@@ -141,13 +160,34 @@ def release(version, *, on_asyncio=False, has_init=False):
             await self.pay(number, posts, 1)
             await self.remind("spoilt", after=0.1)
             await self.cancel_reminder("x")
+            if number % 2:
+                self.statement.trim(before=self.statement.last_number)
+            if number % 5 == 0:
+                self.delete()
 
         @call
         def read(self):
             return self.state.journal
 
+        @call(read_only=True)
+        async def page(self, bounds):
+            entries = await self.statement.read(**Bounds(*bounds)._asdict())
+            return self.state.journal, _plain(entries)
+
         @call
-        def statement(self):
+        async def review(self, number, bounds):
+            self.write(f"review {number}")
+            return await self.page(bounds)
+
+        @call
+        def trim(self, number, kept):
+            before = max(1, len(self.state.journal) + 2 - kept)
+            self.write(f"trim {number} {before}")
+            self.statement.trim(before=before)
+            return self.state.journal
+
+        @call
+        def books(self):
             book = self.state
             cents = book.units / per_cent + sum(book.held.values())
             return cents, book.journal, book.archive
@@ -252,8 +292,9 @@ class Bank:
         self.mix = mix
         self.is_patient = is_patient  # then no teller gives up before the deadline
         self.operations = []
-        self.surprises = []
+        self.violations = []  # those that one answer shows
         self._keyed = []
+        self._lengths = Counter()  # of the latest journals, by account
 
     async def operate(self, node, caller, rng):
         """Make one random request through a node or client; return its `Request`."""
@@ -266,26 +307,50 @@ class Bank:
             ref = ref.within(rng.choice([0.01, 0.3, 6]))
         if operation.key is not None:
             ref = ref.idempotent(operation.key)
-        send = ref.post if operation.is_post else ref.call
         request = Request(caller, trio.current_time())
         operation.requests.append(request)
         patience = rng.choice([0.003, 0.1, *[inf] * 38])
         with trio.move_on_after(inf if self.is_patient else patience):
             try:
-                journal = await send(getattr(release(1), operation.handler), *arguments)
+                await self._send(ref, operation, arguments, request)
             except Refused as error:
                 request.outcome, request.view = REJECTED, View.of(error.args[0])
             except ClusterError as error:
                 request.outcome, request.error = outcome_of(error), repr(error)
                 is_crash = isinstance(error, RemoteFault) and error.type != "StoreDown"
-                request.is_given_up = not (is_hasty or is_crash)
+                is_call = operation.handler != "browse"
+                request.is_given_up = is_call and not (is_hasty or is_crash)
                 if not _may_fail(operation, error):
-                    self.surprises.append(operation)
+                    self.violations.append(Violation("errors", "", str(operation)))
             else:
                 request.outcome = DONE
-                request.view = None if operation.is_post else View.of(journal)
         request.ended = trio.current_time()
         return request
+
+    async def _send(self, ref, operation, arguments, request):
+        """Note in `request` what the answer shows."""
+        account, bounds = release(1), operation.bounds
+        if operation.handler == "browse":
+            request.page = _plain(await ref.read(account.statement, **bounds._asdict()))
+            return
+        handler = getattr(account, operation.handler)
+        if operation.is_post:
+            await ref.post(handler, *arguments)
+            return
+        journal = await ref.call(handler, *arguments)
+        if bounds is not None:
+            journal, page = journal
+            if page != (expected := bounds.page_of(journal)):
+                text = f"{operation}\n  {bounds} gave {page} instead of {expected}"
+                self.violations.append(Violation("pages", operation.account, text))
+        request.view = View.of(journal)
+        self._lengths[operation.account] = len(journal)
+
+    def _draw_bounds(self, account, rng):
+        """Most pages are near the end, where the entries may be unconfirmed."""
+        near = max(1, self._lengths[account] + rng.choice([-20, -4, -1, 0, 1, 3]))
+        side = rng.choice([{}, {}, {"after": near - 1}, {"before": near}])
+        return Bounds(**side, limit=rng.choice([1, 3, 10, 100]))
 
     def _draw(self, rng):
         number = len(self.operations)
@@ -301,8 +366,13 @@ class Bank:
             operation.posts = [
                 (rng.choice(self.accounts), fate) for fate in fates[: rng.randint(1, 3)]
             ]
+        if handler in {"page", "review", "browse"}:
+            operation.bounds = self._draw_bounds(operation.account, rng)
         arguments = {
             "read": (),
+            "page": ([*(operation.bounds or ())],),
+            "review": (number, [*(operation.bounds or ())]),
+            "trim": (number, rng.choice([0, 1, 5, 20])),
             "transfer": (
                 number,
                 operation.posts,
@@ -315,7 +385,7 @@ class Bank:
             "cancel": (number, rng.choice("xy")),
         }.get(handler, (number,))
         operation.cents = arguments[2] if handler == "transfer" else 0
-        if what != "read" and rng.random() < 0.3:
+        if what not in {"read", "browse"} and rng.random() < 0.3:
             operation.key = f"request {number}"
             self._keyed.append((operation, arguments))
         return operation, arguments
@@ -327,20 +397,38 @@ class Bank:
             node: A node or client.
             set_aside: The rows of the query `SET_ASIDE`.
         """
-        books, archive = Books({}, {}, Counter(dict(set_aside))), {}
+        books, archive = Books({}, {}, {}, Counter(dict(set_aside))), {}
         for key in (VAULT, WITNESS, *self.accounts):
-            books.cents[key], journal, kept = await _statement(node, key)
+            found, books.statements[key] = await _books_and_statement(node, key)
+            books.cents[key], journal, kept = found
             archive |= kept
             books.journals[key] = [*archive.get(key, ()), *journal]
         audit = Audit(self.operations, books)
-        audit.violations += [Violation("errors", "", str(o)) for o in self.surprises]
+        audit.violations += self.violations
         return audit
 
 
-async def _statement(node, key):
+def _plain(entries):
+    return [(entry.number, entry.value) for entry in entries]
+
+
+async def _books_and_statement(node, key):
+    """Return both as of one moment, although each start may add a line."""
+    ref = node.entity(release(1), key).within(30)
+    while True:
+        books, entries = await _books(ref), []
+        while page := await ref.read(
+            release(1).statement, after=entries[-1][0] if entries else 0, limit=40
+        ):
+            entries += _plain(page)
+        if books == await _books(ref):
+            return books, entries
+
+
+async def _books(ref):
     while True:
         try:
-            return await node.entity(release(1), key).call(release(1).statement)
+            return await ref.call(release(1).books)
         except RemoteFault as error:
             if error.type != "NoStart":
                 raise
@@ -359,6 +447,8 @@ def outcome_of(error):
 def _may_fail(operation, error):
     """Return whether faults or the handler explain an error."""
     passing = CallTimeout, NodeDown, NotSaved, NewerState, ActorDown
+    if operation.handler == "browse" and isinstance(error, StoreDown):
+        return True
     if not isinstance(error, RemoteFault):
         return isinstance(error, passing)
     if error.type in {"NoStart", "StoreDown"}:  # the account has not started

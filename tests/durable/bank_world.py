@@ -22,13 +22,17 @@ from clusterkit import Config, GenServer, cast
 from clusterkit.testing import simulate
 
 from .audit import Violation
-from .bank import MIX, RUNS, SET_ASIDE, UNFINISHED, Bank, release
+from .bank import HIDDEN, MIX, RUNS, SET_ASIDE, UNFINISHED, Bank, release
 from .world import CLIENTS, FAULTS, LATE, World, play_seeds
 
 DEADLINE = Config().durable_timeout
 
 RECOVERY = 20.0
 """Seconds after the last fault from which on no call may time out."""
+
+CLEANING = 10.0
+"""Seconds after which a host removes the entries that another has hidden. The usual
+minutes would take most of the time of a schedule."""
 
 TIGHT = {
     "answers.deduplication_cache.PRUNE_INTERVAL": 1_000_000,
@@ -64,7 +68,8 @@ class Schedule:
     seconds: float = 12.0
     """For how long faults begin."""
     settled: float = 400.0
-    """Seconds after the last fault in which all posts and reminders must be handled."""
+    """Seconds after the last fault in which all posts and reminders must be handled, and
+    all hidden entries removed."""
 
     @classmethod
     def draw(cls, seed):
@@ -133,6 +138,10 @@ class BankWorld(World):
             await self.settle()
             set_aside = self.store.execute(SET_ASIDE)
             audit = await self.bank.audit(self.clients["c0"], set_aside)
+            [(hidden,)] = self.store.execute(HIDDEN)
+        if hidden:
+            text = f"{hidden} hidden entries are still stored"
+            audit.violations.append(Violation("erasure", "", text))
         audit.violations += self.failed_calls()
         return audit
 
@@ -156,8 +165,9 @@ class BankWorld(World):
     async def settle(self):
         await trio.sleep(LATE if "late_commits" in self.schedule.faults else 1)
         with trio.move_on_after(self.schedule.settled):  # or the audit names the rest
-            while self.store.execute(UNFINISHED) != [(0,)]:
-                await trio.sleep(1)
+            for query in UNFINISHED, HIDDEN:
+                while self.store.execute(query) != [(0,)]:
+                    await trio.sleep(1)
 
 
 def play(schedule):
@@ -173,6 +183,7 @@ def play(schedule):
         results.extend([audit, "\n".join(lines)])
 
     with ExitStack() as stack:
+        stack.enter_context(patch("clusterkit.store.log_cleaner.INTERVAL", CLEANING))
         for name, limit in TIGHT.items() if schedule.is_tight else ():
             stack.enter_context(patch(f"clusterkit.entities.durable.{name}", limit))
         simulate(main, seed=schedule.seed)

@@ -13,7 +13,7 @@ from trio.to_thread import run_sync
 
 from clusterkit import create_client
 from clusterkit.errors import RingError
-from tests.durable.bank import SET_ASIDE, UNFINISHED, Bank
+from tests.durable.bank import HIDDEN, SET_ASIDE, UNFINISHED, Bank
 from tests.waiting import until
 
 ROOT = Path(__file__).parents[2]
@@ -22,12 +22,20 @@ TELLERS = 6
 
 APP = """
 from collections import defaultdict
+from clusterkit.store import log_cleaner
 from tests.durable import bank
 
+log_cleaner.INTERVAL = 1.0  # a host soon removes the entries that another has hidden
 bank.RUNS = defaultdict(lambda: 2)  # no post fails: its retries would take seconds
 First = bank.release(1)
 Second = bank.release(2, on_asyncio=True)
 """
+
+
+def environment(package=ROOT):
+    """Return ours without the variables of tests, which an earlier release refuses."""
+    ours = {n: v for n, v in os.environ.items() if not n.startswith("CLUSTERKIT_TEST_")}
+    return ours | {"PYTHONPATH": str(package), "CLUSTERKIT_COOKIE": COOKIE}
 
 
 class Hosts:
@@ -58,8 +66,7 @@ class Hosts:
             process = self._processes[name] = subprocess.Popen(  # noqa: ASYNC220
                 [sys.executable, "-m", "clusterkit", *words],
                 cwd=self._folder,
-                env=os.environ
-                | {"PYTHONPATH": str(package), "CLUSTERKIT_COOKIE": COOKIE},
+                env=environment(package),
                 stdout=subprocess.PIPE,
                 stderr=file,
             )
@@ -146,7 +153,8 @@ async def busy_bank(client, query):
         yield tellers
         tellers.is_closing = True
     with trio.fail_after(120):
-        while await run_sync(query, UNFINISHED) != [(0,)]:
-            await trio.sleep(0.1)
+        for sql in UNFINISHED, HIDDEN:
+            while await run_sync(query, sql) != [(0,)]:
+                await trio.sleep(0.1)
     audit = await tellers.bank.audit(client, await run_sync(query, SET_ASIDE))
     assert not audit.violations, audit.report()

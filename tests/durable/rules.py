@@ -34,6 +34,7 @@ from clusterkit.entities.durable.answers import caller_row
 from clusterkit.entities.durable.answers.call_attempt import CallAttempt
 from clusterkit.entities.durable.answers.deduplication_cache import DeduplicationCache
 from clusterkit.entities.durable.encoded_answer import encode_value
+from clusterkit.entities.durable.logs import Logs
 from clusterkit.entities.durable.output_gate import OutputGate
 from clusterkit.entities.durable.posts import delivery
 from clusterkit.entities.durable.posts.inbox import Inbox
@@ -45,7 +46,7 @@ from clusterkit.entities.reminders import schedule as reminder_schedule, schedul
 from clusterkit.errors import Stale
 from clusterkit.runtime.send.durable_call import DurableCall
 from clusterkit.runtime.send.durable_calls import DurableCalls
-from clusterkit.store import answer_rows, compare_and_set
+from clusterkit.store import answer_rows, compare_and_set, log_rows
 from clusterkit.wire.state.row import State, StateCodec
 
 from . import workshop_world
@@ -159,6 +160,38 @@ def repeat_after_the_end(call, correct_end, now):
     correct_end(call, now)
     call.in_doubt = in_doubt
     return True
+
+
+@around(Logs, "_join")
+def read_only_stored_entries(logs, join, turn):
+    join(logs, turn)
+    return []
+
+
+@around(Logs, "_undo")
+def keep_undone_numbers(logs, undo, turn, _):
+    undo(logs, turn, logs._heads)
+
+
+@around(Logs, "_undo")
+def keep_undone_entries(logs, undo, turn, heads):
+    entries = logs._unconfirmed[turn]
+    undo(logs, turn, heads)
+    logs._unconfirmed[object()] = entries
+
+
+@around(Logs, "__init__")
+def load_no_heads(logs, init, activation, _, declared):
+    init(logs, activation, {}, declared)
+
+
+def never_runs(statement):
+    @around(Turn, "add")
+    def add_others(turn, add, other, row):
+        if other is not statement:
+            add(turn, other, row)
+
+    return add_others
 
 
 def write_retries_again(patch):
@@ -333,6 +366,29 @@ RULES = {
         "total",
         "deploy move",
         options={"accounts": 6},
+    ),
+    "a log's head is loaded with the state": Rule(load_no_heads, "statements", "crash"),
+    "a commit moves the head": Rule(never_runs(log_rows.MOVED), "statements"),
+    "a read in a turn sees unconfirmed entries": Rule(
+        read_only_stored_entries, "pages", mix="review page"
+    ),
+    "an error takes back the numbers of entries": Rule(
+        keep_undone_numbers, "statements", mix="refuse note"
+    ),
+    "a read sees no undone entry": Rule(
+        keep_undone_entries, "pages", mix="refuse review"
+    ),
+    "delete begins each log again": Rule(
+        returns(Logs, "clear"), "statements", mix="note note close"
+    ),
+    "a new log gets its anchor": Rule(
+        never_runs(log_rows.ANCHORED), "answers linearizable", mix="note browse"
+    ),
+    "deleted entries are removed": Rule(
+        never_runs(log_rows.ABANDONED), "erasure", mix="note note close"
+    ),
+    "trimmed entries are removed": Rule(
+        never_runs(log_rows.TRIMMED), "erasure", mix="note trim"
     ),
     "a try has the whole deadline": WorkRule(repeat_slow_tries, "waste", mix="call"),
     "a repeat joins the running try": WorkRule(
