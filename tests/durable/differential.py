@@ -12,6 +12,7 @@ from copy import deepcopy
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import count
+from math import inf
 from random import Random
 
 import trio
@@ -29,6 +30,7 @@ from .folders import (
     VALUES,
     Contents,
     describe,
+    describe_page,
     edit,
     spoil,
 )
@@ -56,10 +58,16 @@ MIX = {
     "begin": 1.5,
     "release": 1.5,
     "assign_leaf": 1.5,
+    "record": 6,
+    "record_and_write": 3,
+    "page": 3,
+    "browse": 3,
+    "trim": 2,
     **dict.fromkeys(["unsendable", "post", "once", "names", "take", "clock_moves"], 1),
     **dict.fromkeys(
         [
             "erase_and_post",
+            "erase_and_record",
             "erase_from_outside",
             "send_refused",
             "remind",
@@ -94,6 +102,12 @@ def program(seed, length):
             ]
         )
 
+    def bounds():
+        side = rng.choice(
+            [{}, {"after": rng.randrange(4)}, {"before": rng.randint(1, 5)}]
+        )
+        return side | {"limit": rng.choice([1, 2, 50])}
+
     def step(number):
         [verb] = rng.choices(list(MIX), list(MIX.values()))
         args = {
@@ -109,6 +123,10 @@ def program(seed, length):
             "assign_leaf": [rng.randrange(len(LEAVES))],
             "plan": [rng.choice("xy")],
             "unplan": [rng.choice("xy")],
+            "record_and_write": [change(), bounds()],
+            "page": [bounds()],
+            "browse": [bounds()],
+            "trim": [rng.randint(1, 4)],
         }
         name = rng.choice(names)
         if verb == "fail" and name[0] != "plain" and model.folders[name].tasks:
@@ -118,6 +136,7 @@ def program(seed, length):
         return verb, name, *args.get(verb, ())
 
     last = [("restart", names[0]), *((v, n) for v in ("find", "read") for n in names)]
+    last += [("browse", name, {"limit": 50}) for name in names]
     return [*map(step, range(length)), *last]
 
 
@@ -135,6 +154,8 @@ class Folder:
     tasks: dict = field(default_factory=dict)
     answers: dict = field(default_factory=dict)
     set_aside: int = 0
+    entries: dict = field(default_factory=dict)
+    last_number: int = 0
 
 
 class Model:
@@ -152,6 +173,7 @@ class Model:
                 (*name, r) for name, f in folders for r in sorted(f.reminders)
             ],
             "tasks": [(*name, t) for name, f in folders for t in sorted(f.tasks)],
+            "entries": [(*name, n) for name, f in folders for n in f.entries],
             "posts": [(*n, SET_ASIDE) for n, f in folders for _ in range(f.set_aside)],
         }
 
@@ -249,11 +271,44 @@ class Model:
             self.write(name, tasks.pop(task))
             self.write(name, ("append", f"{task} done"))
 
+    def record(self, name):
+        folder = self._turn(name)
+        folder.is_stored = True
+        folder.last_number += 1
+        folder.entries[folder.last_number] = describe(folder.state)
+        return folder.last_number
+
+    def record_and_write(self, name, change, bounds):
+        self.record(name)
+        self.write(name, change)
+        return self.page(name, bounds)
+
+    def page(self, name, bounds):
+        return self._start(name).last_number, self.browse(name, bounds)
+
+    def browse(self, name, bounds):
+        after, before = bounds.get("after", 0), bounds.get("before", inf)
+        entries = [
+            e for e in self.folders[name].entries.items() if after < e[0] < before
+        ]
+        limit = bounds["limit"]
+        return entries[:limit] if "after" in bounds else entries[-limit:]
+
+    def trim(self, name, before):
+        folder = self._turn(name)
+        folder.entries = {n: e for n, e in folder.entries.items() if n >= before}
+
+    def erase_and_record(self, name):
+        self.erase(name)
+        self.record(name)
+        return self.page(name, {"limit": 5})
+
     def erase(self, name):
         folder = self._turn(name)
         self._reset(name)
         folder.is_stored, folder.is_unsaved, folder.is_deleted = False, False, True
         folder.reminders, folder.tasks, folder.set_aside = set(), {}, 0
+        folder.entries, folder.last_number = {}, 0
 
     def erase_and_post(self, name, change):
         self.erase(name)
@@ -380,6 +435,8 @@ class Player:
                     await self.node.erase(cls, name[1]),
                     await self._act("read", name),
                 )
+            case "browse":
+                answer = describe_page(await ref.read(cls.history, **args[0]))
             case "find":
                 page = await self.node.find(cls, order="text")
                 answer = {found.key: describe(found.state) for found in page.items}
@@ -438,9 +495,10 @@ class Player:
     def _rows(self):
         statements = {
             "states": "select kind, key from {}state where value is not null",
-            "reminders": "select kind, key, name from {}reminder",
+            "reminders": "select kind, key, name from {}reminder where every <> -1",
             "tasks": "select kind, key, task_key from {}task",
             "posts": "select kind, key, due from {}post",
+            "entries": "select kind, key, number from {}entity_log",
         }
         return {
             what: sorted(row for row in self.query(sql) if row[0] in KINDS)

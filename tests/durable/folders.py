@@ -9,7 +9,7 @@ from zoneinfo import ZoneInfo
 import trio
 from pydantic import BaseModel
 
-from clusterkit import DurableEntity, call, feed, now, register, task
+from clusterkit import DurableEntity, Log, call, feed, now, register, task
 from clusterkit.errors import Rejected
 
 STARTERS = ["inbox"]
@@ -133,12 +133,22 @@ def describe(state):
     return found
 
 
+def describe_page(entries):
+    """Return a page as plain text, and then spoil its values, which must be copies."""
+    page = [(entry.number, describe(entry.value)) for entry in entries]
+    for entry in entries:
+        entry.value.names.append("spoilt")
+    return page
+
+
 def origin_of(state):
     return str(state.origin) if hasattr(state, "origin") else None
 
 
 class Handlers:
     """What all kinds do. `released` has the names of the tasks that may go on."""
+
+    history = Log(Contents)
 
     def __init__(self, released):
         self.released = released
@@ -196,6 +206,7 @@ class Handlers:
         await self.ref.post(type(self).write, change)
         await self.remind("undone", after=timedelta(days=1))
         await self.work["undone"].start(change)
+        self.history.trim(before=self.record())
         match how:
             case "reject":
                 raise Rejected(how)
@@ -253,6 +264,36 @@ class Handlers:
     @work.ended
     def worked(self, run):
         self.change("append", f"{run.result} {run.outcome}")
+
+    @call
+    def record(self):
+        """Append the contents. They share their lists with the state, which goes on."""
+        contents = {one.name: getattr(self.state, one.name) for one in fields(Contents)}
+        return self.history.append(Contents(**contents))
+
+    @call
+    async def record_and_write(self, change, bounds):
+        self.record()
+        self.change(*change)
+        return await self.page(bounds)
+
+    @call(read_only=True)
+    async def page(self, bounds):
+        describe_page(await self.history.read(**bounds))
+        return self.history.last_number, describe_page(
+            await self.history.read(**bounds)
+        )
+
+    @call
+    def trim(self, before):
+        self.history.trim(before=before)
+
+    @call
+    async def erase_and_record(self):
+        self.record()
+        self.delete()
+        self.record()
+        return await self.page({"limit": 5})
 
     @call
     def erase(self):

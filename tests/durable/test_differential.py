@@ -6,6 +6,7 @@ For more programs: `CLUSTERKIT_TEST_LONG=1 bin/test tests/durable/test_different
 import pytest
 
 from clusterkit.entities.durable import creation, deletion, outcome
+from clusterkit.entities.durable.logs import Logs
 from clusterkit.testing import ClusterSimulation
 from clusterkit.wire.state import objects
 
@@ -42,6 +43,10 @@ FAULTS = {
     "a state is shared between keys": (
         (outcome, "refuse_shared", lambda _: None),
         "is None, not 'RemoteFault'",
+    ),
+    "a key with only a log has no state": (
+        (Logs, "_store_state", lambda *_: None),
+        r"the store differs.*\n\['states'\]",
     ),
     "fields_set is lost": (
         (objects._Model, "read", objects.Object.read),
