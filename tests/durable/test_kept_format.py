@@ -186,7 +186,11 @@ def main(folder, write=write, schema="kept_durable"):
         dump = subprocess.check_output(
             [server.programs / "pg_dump", *options], text=True
         )
-    lines = [line for line in dump.splitlines() if line[:1] not in {"", "-", "\\"}]
+    lines, is_in_text = [], False
+    for line in dump.splitlines():
+        if is_in_text or line[:1] not in {"", "-", "\\"}:
+            lines.append(line)
+            is_in_text ^= line.count("'") % 2 == 1
     Path(folder, "postgres.sql").write_text("\n".join(lines) + "\n", encoding="utf-8")
 
 

@@ -1,0 +1,119 @@
+"""Every release has to go on with the store that the first one with logs left.
+
+`python -m tests.durable.test_kept_logs FOLDER` writes such files for a new format.
+"""
+
+import shutil
+import sys
+from datetime import UTC, datetime
+from pathlib import Path
+from unittest.mock import patch
+
+import trio
+
+from clusterkit import DurableEntity, Log, call
+from tests.durable.test_kept_format import ORDER, Order, main
+from tests.store.nodes import node_with
+
+KEPT = Path(__file__).parent / "logs_format1"
+
+
+class Shop(DurableEntity[int], kind="shop"):
+    orders = Log(Order)
+    notes = Log(str)
+
+    @call
+    def order(self):
+        return self.orders.append(ORDER)
+
+    @call
+    def note(self, *texts):
+        return [self.notes.append(text) for text in texts]
+
+    @call
+    def trim(self, before):
+        self.notes.trim(before=before)
+
+    @call
+    def forget(self):
+        self.delete()
+
+    @call(read_only=True)
+    async def show(self):
+        return [(entry.number, entry.value) for entry in await self.notes.read()]
+
+
+class LaterShop(Shop, kind="shop"):
+    notes = Log(str, version=2, migrate=lambda old, _: old.upper())
+
+
+NOTES = {
+    "ann": [(1, "ONE"), (2, "КЛЮЧ")],
+    "trimmed": [(3, "THREE")],
+    "emptied": [],
+    "gone": [],
+    "reborn": [(1, "ANEW")],
+}
+
+
+async def stored_entries(node):
+    [(count,)] = await node.store.database().read("select count(*) from ck_log_entry")
+    return count
+
+
+async def use_kept(url):
+    async with node_with(url, entities=[LaterShop]) as node:
+        [order] = await node.entity(LaterShop, "ann").read(LaterShop.orders)
+        assert (order.number, order.value) == (1, ORDER)
+        assert (
+            datetime(2026, 1, 1, tzinfo=UTC)
+            < order.at
+            < datetime(2027, 1, 1, tzinfo=UTC)
+        )
+        numbers = {}
+        for key, notes in NOTES.items():
+            shop = node.entity(LaterShop, key)
+            assert [
+                (e.number, e.value) for e in await shop.read(LaterShop.notes)
+            ] == notes
+            [numbers[key]] = await shop.call(Shop.note, "new")
+            assert await shop.call(Shop.show) == [*notes, (numbers[key], "new")]
+        assert numbers == {"ann": 3, "trimmed": 4, "emptied": 4, "gone": 1, "reborn": 2}
+        visible = 1 + sum(len(notes) + 1 for notes in NOTES.values())
+        with trio.fail_after(60):  # the removals that the store has kept
+            while await stored_entries(node) != visible:
+                await trio.sleep(0.02)
+
+
+async def test_a_kept_file_works(sqlite_url):
+    await use_kept(shutil.copy(KEPT / "store.db", sqlite_url))
+
+
+async def test_a_kept_dump_works(postgres):
+    postgres.execute("drop schema if exists kept_logs cascade")
+    postgres.execute((KEPT / "postgres.sql").read_text(encoding="utf-8"))
+    await use_kept(f"{postgres.url()}&schema=kept_logs")
+
+
+async def write(url):
+    """Leave a store in which the hidden entries still wait for their removal."""
+    with patch("clusterkit.store.log_cleaner.DELAY", 3600):
+        async with node_with(url, entities=[Shop]) as node:
+            ann, *others = shops = [node.entity(Shop, key) for key in NOTES]
+            await ann.call(Shop.order)
+            await ann.call(Shop.note, "one", "ключ")
+            for shop in others:
+                await shop.call(Shop.note, "one", "two", "three")
+            _, trimmed, emptied, gone, reborn = shops
+            await trimmed.call(Shop.trim, 3)
+            await emptied.call(Shop.trim, 4)
+            await gone.call(Shop.forget)
+            await reborn.call(Shop.forget)
+            await reborn.call(Shop.note, "anew")
+            assert await stored_entries(node) == 16
+            now = "update ck_log_removal set due = 0"
+            await node.store.database().transact(lambda t: t.execute(now))
+
+
+if __name__ == "__main__":
+    main(sys.argv[1], write, "kept_logs")
