@@ -10,6 +10,7 @@ from tests.store.pgbouncer import PgBouncer, find_program
 from tests.store.postgres import Postgres, find_programs
 
 RELEASE = "c94f369c"
+RELEASE_WITHOUT_LOGS = "b563842b"
 
 
 def _missing(program, package):
@@ -69,11 +70,20 @@ def store_url(request):
 @pytest.fixture(scope="session")
 def release(tmp_path_factory):
     """A folder with the package of an earlier release, for `PYTHONPATH`."""
-    folder = tmp_path_factory.mktemp("release")
-    command = ["git", "archive", RELEASE, "clusterkit"]
+    return _unpack(RELEASE, tmp_path_factory.mktemp("release"))
+
+
+@pytest.fixture(scope="session")
+def release_without_logs(tmp_path_factory):
+    """The same for a release that has durable entities, but no logs."""
+    return _unpack(RELEASE_WITHOUT_LOGS, tmp_path_factory.mktemp("release"))
+
+
+def _unpack(commit, folder):
+    command = ["git", "archive", commit, "clusterkit"]
     root = Path(__file__).parents[2]
     archive = subprocess.run(command, cwd=root, capture_output=True, check=False)
     if archive.returncode:
-        pytest.skip(f"this checkout lacks the commit {RELEASE}")
+        pytest.skip(f"this checkout lacks the commit {commit}")
     subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
     return folder
