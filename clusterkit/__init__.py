@@ -68,6 +68,7 @@ from clusterkit.core import HashRing as HashRing, VectorClock as VectorClock
 from clusterkit.core.election import Epoch as Epoch
 from clusterkit.errors import (
     Rejected as Rejected,
+    StepFailed as StepFailed,
     TaskGaveUp as TaskGaveUp,
     TaskRunning as TaskRunning,
 )

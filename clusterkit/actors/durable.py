@@ -242,8 +242,9 @@ class DurableEntity(Entity, Generic[S]):
         Pass it to `idempotent`, or to a service that takes an idempotency key. If the
         handler makes several requests, add a suffix for each.
 
-        In the hook of a durable task it is the same in each run, and differs for each
-        `start`. In `run.turn()` it is random, and its use logs `message_id_random`.
+        Each step and update of a durable task has an id of its own, and so has its hook.
+        These are the same in each try and run, and differ for each `start`. In a bare
+        `run.turn()` it is random, and its use logs `message_id_random`.
         """
         return _backend(self, "message_id").message_id(self)
 

@@ -58,6 +58,7 @@ from clusterkit.errors.node_errors import (
     RingError as RingError,
     StateError as StateError,
     StateInUse as StateInUse,
+    StepFailed as StepFailed,
     TaskGaveUp as TaskGaveUp,
 )
 from clusterkit.errors.store_errors import (

@@ -108,6 +108,27 @@ class TaskGaveUp(ClusterError):
     code = "task_gave_up"
 
 
+class StepFailed(ClusterError):
+    """A step of a durable task has failed for good; catch this to compensate.
+
+    The step may have acted all the same. Each later start of the task gets this error again.
+
+    Attributes:
+        step: The name of the step.
+        type: The name of the exception class that its last try has raised.
+        message: The text of that exception; empty if the entity's class has secrets.
+    """
+
+    code = "step_failed"
+
+    def __init__(self, step: str, type: str, message: str = "") -> None:
+        cause = f"{type}: {message}" if message else type
+        super().__init__(f"the step {step!r} has failed with {cause}")
+        self.step = step
+        self.type = type
+        self.message = message
+
+
 class JobFailed(ClusterError):
     """A run of a job was given up, or this node has left the job; see the log."""
 

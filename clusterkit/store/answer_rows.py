@@ -2,6 +2,7 @@
 
 The first letter of a row's `id` says what it holds: `c` the recent answers of one caller,
 `p` a page of further answers of one caller, and `k` the answer for an idempotency key.
+The letter `s` stands for a step of a task; see `step_rows`.
 
 A caller that has not received its answer repeats its call. If the entity had forgotten
 the call, the handler would run a second time. So an erasure keeps the numbers of the
@@ -45,6 +46,7 @@ _ERASED: Final = pack(
 # It returns data only for the calls that may be open.
 _REMOVE: Final = f"""
 delete from ck_answer where kind = :kind and key = :key returning id, expires, case
+  when id >= 's' and id < 't' then null
   when id < 'k' or id >= 'l' then case when expires > {{wall}} then data end
   when expires > {{wall}} + {KEY_LIFE - MARGIN}
   then substr(data, 1, {FIRST_CALL.size}) end"""  # noqa: S608
@@ -62,7 +64,7 @@ def page_id(caller: bytes, numbers: Iterable[int]) -> str:
 
 
 def erase_answers(kind: str, key: str, transaction: Transaction) -> int:
-    """Remove the content of an entity's answers; return how many rows had some."""
+    """Remove an entity's steps and the content of its answers; count the latter's rows."""
     removed = transaction.execute(_REMOVE, kind=kind, key=key)
     kept = _without_content([row for row in removed if row[2] is not None])
     execute = partial(transaction.execute, kind=kind, key=key)
@@ -72,7 +74,7 @@ def erase_answers(kind: str, key: str, transaction: Transaction) -> int:
     elif kept:  # a round trip for each caller could outlast `store_timeout`
         ids, ends, contents = zip(*kept, strict=True)
         execute(_INSERT_ALL, ids=ids, ends=ends, data=contents)
-    return len(set(removed).difference(kept))
+    return len({row for row in removed if row[0][0] != "s"}.difference(kept))
 
 
 def _without_content(rows: list[Row]) -> list[Row]:

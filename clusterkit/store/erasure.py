@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 from clusterkit.store.answer_rows import erase_answers
 from clusterkit.store.log_rows import discard
 from clusterkit.store.schema import CRON, NEXT, exists, extra_range
+from clusterkit.store.step_rows import ALARMS
 
 if TYPE_CHECKING:
     from clusterkit.store.engine import Transaction
@@ -15,6 +16,8 @@ _TABLES: Final = {"reminders": "reminder", "tasks": "task", "posts": "post"}
 
 # A reminder may have extra rows, for its cron line and its next time.
 _EXTRA_REMINDERS: Final = "delete from ck_reminder where kind in (:cron, :next) and key > :low and key < :high"
+
+_ALARMS: Final = "delete from ck_reminder where kind = :kind and key = :key"
 
 
 class Erasure:
@@ -52,6 +55,7 @@ class Erasure:
             self.counts["answers"] = erase_answers(kind, key, transaction)
         if entries := discard(kind, key, transaction):
             self.counts["entries"] = entries
+        transaction.execute(_ALARMS, kind=kind + ALARMS, key=key)
         low, high = extra_range(key)
         extras = {"cron": kind + CRON, "next": kind + NEXT}
         transaction.execute(_EXTRA_REMINDERS, **extras, low=low, high=high)

@@ -30,8 +30,11 @@ from clusterkit.entities.durable.output_gate import OutputGate
 from clusterkit.entities.durable.outside_posts import store_beside_turn, store_post
 from clusterkit.entities.durable.posts.inbox import Inbox
 from clusterkit.entities.durable.shared_objects import constants_of
+from clusterkit.entities.durable.tasks import repairs
 from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
-from clusterkit.entities.durable.tasks.statements import TASK_RECORDS
+from clusterkit.entities.durable.tasks.statements import STEPS, TASK_RECORDS
+from clusterkit.entities.durable.tasks.step_try import current_work
+from clusterkit.entities.durable.tasks.stored_steps import remove_orphans
 from clusterkit.entities.durable.turn import Turn
 from clusterkit.entities.saving.stored_value import StoredValue
 from clusterkit.errors import BadArguments, DecodeError, NewerState, NotSaved
@@ -131,10 +134,10 @@ class DurableActivation(Activation):
         return DurableTasks(self, server)
 
     def has_tasks(self) -> bool:
-        """Return whether a task was started, and its end is not committed."""
+        """Return whether a task keeps the entity from going idle."""
         if self.withheld is not None:
             return super().has_tasks()
-        return (tasks := self.tasks) is not None and tasks.has_records()
+        return (tasks := self.tasks) is not None and tasks.keeps_entity()
 
     # Start.
 
@@ -153,7 +156,8 @@ class DurableActivation(Activation):
         turn = self.begin()
         try:
             if recovery is not None and (records := loaded.rows[TASK_RECORDS]):
-                typed("DurableTasks", self.tasks_of(self.server)).resume(turn, records)
+                tasks = typed("DurableTasks", self.tasks_of(self.server))
+                tasks.resume(turn, records, loaded.rows[STEPS])
             await run_method(self.server, self.server.init)
             await outcome.finish(turn)
         except BaseException:
@@ -163,6 +167,9 @@ class DurableActivation(Activation):
             raise
         finally:
             self._leave(turn)
+        if recovery is not None:
+            remove_orphans(self, loaded)
+            self._wake_conditions(turn)
         if (
             turn.has_changes
             and loaded.data is None
@@ -189,7 +196,7 @@ class DurableActivation(Activation):
         if is_call and not is_wanted(self, record, origin, deadline):
             return
         if is_call and record[m.EVENT] == WAKE and origin.role == "member":
-            self.runtime.inbound_calls.reply_now(origin, record, self.wake_for_posts())
+            self._handle_wake(record, origin)
             return
         try:
             attempt = unwrap(record)
@@ -210,6 +217,12 @@ class DurableActivation(Activation):
             self.end(turn)
         if self.gate.is_full:
             await self.wait_for_room()
+
+    def _handle_wake(self, record: Record, origin: Any) -> None:
+        if record[m.ARGS]:
+            repairs.handle(self, record, origin)
+        else:
+            self.runtime.inbound_calls.reply_now(origin, record, self.wake_for_posts())
 
     async def _run_once(self, turn: Turn, attempt: CallAttempt) -> None:
         """Run an attempt of a call unless its answer is cached, and cache the answer."""
@@ -253,11 +266,17 @@ class DurableActivation(Activation):
         """Pass a turn to the gate. If it has crashed, restart the entity."""
         self._leave(turn)
         turn.error = None  # its traceback holds the frames of the handler
+        if self.kind.has_tasks:
+            self._wake_conditions(turn)
         if self.withheld is not None:
             creation.release_for_change(self, turn)
         self.gate.add(turn)
         if turn.crash is not None:
             restart_after_crash(self, turn.crash)
+
+    def _wake_conditions(self, turn: Turn) -> None:
+        if (tasks := self.tasks) is not None:
+            tasks.steps.wake_for(turn)
 
     def _leave(self, turn: Turn) -> None:
         turn.has_ended, self.turn, self.mailbox.on_post = True, None, None
@@ -422,8 +441,9 @@ class DurableActivation(Activation):
         await self.committed()
 
     def message_id(self, entity: DurableEntity[Any]) -> str:
-        """Return the id of the message of this turn."""
-        return self.open_turn(entity, "self.message_id").message_id
+        """Return the id of this step, or of the message of this turn."""
+        work = current_work(self) if entity is self.server else None
+        return (work or self.open_turn(entity, "self.message_id")).message_id
 
     def caller(self) -> Caller:
         """Return the sender of the message of this turn."""

@@ -2,7 +2,7 @@
 
 Undoing a turn restores the state, but no other attribute, so the instance has to start
 anew. That would cancel its tasks, and a durable task would begin again. So the instance
-goes on until they have ended.
+goes on until they have ended, or only wait in steps.
 """
 
 from __future__ import annotations
@@ -10,11 +10,10 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-import trio
-
 if TYPE_CHECKING:
     from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
+    from clusterkit.runtime.process.task_run import Run
 
 LONGEST_WAIT: Final = 600.0
 """Seconds for which a restart waits for a task, unless the task's `grace` is longer."""
@@ -37,26 +36,18 @@ class LateRestart:
     def __repr__(self) -> str:
         return f"<LateRestart of {self._tasks.activation.name}>"
 
-    def _awaited(self) -> list[tuple[trio.Event, float]]:
-        """Return the end of each task that still has time, and its deadline."""
-        now = self._tasks.activation.runtime.now()
-        return [
-            (run.finished, deadline)
-            for run in self._tasks.runs
-            if (deadline := self._since + max(run.spec.grace, LONGEST_WAIT)) > now
-        ]
+    def _deadline(self, run: Run) -> float:
+        return self._since + max(run.spec.grace, LONGEST_WAIT)
 
     async def _wait(self) -> None:
-        for finished, deadline in self._awaited():
-            with trio.move_on_at(deadline):
-                await finished.wait()
+        await self._tasks.wait_for_work(self._deadline)
         activation = self._tasks.activation
         if activation.tasks is self._tasks and activation.state == "running":
             activation.queue_callback(partial(self._restart, activation))
 
     async def _restart(self, activation: DurableActivation) -> None:
         await activation.gate.wait_until_empty()  # a task begins after its commit
-        if self._awaited():
+        if self._tasks.working(self._deadline):
             activation.runtime.spawn(self._wait)
         else:
             activation.close(self._reason)

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from clusterkit.entities.durable.answers.expiry import prune_regularly
 from clusterkit.entities.durable.answers.statements import CALLERS, KEYS, PAGES
-from clusterkit.entities.durable.tasks.statements import TASK_RECORDS
+from clusterkit.entities.durable.tasks.statements import STEPS, TASK_RECORDS
 from clusterkit.store.batch import BatchQueue
 from clusterkit.store.compare_and_set import Save, holds, stamp_for
 from clusterkit.store.engine import OneStatement
@@ -118,7 +118,7 @@ class Loaded(NamedTuple):
 class Tables:
     """One host's access to the stored rows of its durable entities.
 
-    With `has_tasks`, it also creates and loads the table of durable tasks. With `has_logs`,
+    With `has_tasks`, it also creates and loads durable tasks and their steps. With `has_logs`,
     it creates the tables of logs, and loads their heads.
     """
 
@@ -131,7 +131,7 @@ class Tables:
         self._additions = (DURABLE, *[TASKS] * has_tasks, *[LOGS] * has_logs)
         self._subqueries = (
             *_SUBQUERIES,
-            *[TASK_RECORDS] * has_tasks,
+            *[TASK_RECORDS, STEPS] * has_tasks,
             *[HEADS] * has_logs,
         )
         self._pages = BatchQueue(database, self._page_batch)

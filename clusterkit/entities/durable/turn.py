@@ -62,6 +62,7 @@ class Turn:
         size: Bytes of the rows.
         reminders: The reminders that it has set or cancelled; None if there are none.
         shares_state: Whether a task may have got parts of the state as arguments.
+        has_stable_id: Whether `message_id` is the same if its work runs again.
         has_ended: Whether its handler has returned or raised.
     """
 
@@ -77,6 +78,7 @@ class Turn:
         "deleted",
         "error",
         "has_ended",
+        "has_stable_id",
         "is_call",
         "is_cast",
         "is_outside_post",
@@ -105,6 +107,7 @@ class Turn:
         self.is_call = self.is_cast = self.is_repeatable = False
         self.is_outside_post = self.is_read_only = self.needs_commit = False
         self.has_ended = self.changes_value = self.shares_state = False
+        self.has_stable_id = False
         self.answer: bytes | None = None
         self.error: BaseException | None = None
         self.crash: str | None = None
@@ -137,7 +140,7 @@ class Turn:
 
     @message_id.setter
     def message_id(self, value: str | Callable[[], str]) -> None:
-        self._message_id = value
+        self._message_id, self.has_stable_id = value, True
 
     @property
     def has_changes(self) -> bool:

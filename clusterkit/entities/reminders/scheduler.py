@@ -179,7 +179,7 @@ class Scheduler:
     """Delivers reminders for one host.
 
     Args:
-        kind: A kind whose class handles reminders.
+        kind: The kind of its rows. That of their entities ends before any slash.
         polls: The queue that the polls of all kinds share.
 
     Attributes:
@@ -191,6 +191,7 @@ class Scheduler:
         self.table = ReminderTable(database, kind, polls, self._expect)
         self._host = host
         self._kind = kind
+        self._entity_kind = kind.partition("/")[0]
         self._runtime = host.runtime
         self._rng = database.rng
         self._claimed: dict[Lane, dict[str, Schedule]] = {}  # each by name
@@ -215,12 +216,12 @@ class Scheduler:
             self._renew_claims,
             self._deliveries.run,
             self._retries.run,
-            self.table.clock_watch.run,
+            self._watch_clock,
         ):
             self._runtime.spawn(run)
         while True:
             await self._host.discovery.complete.wait()
-            self._sleep = trio.CancelScope(deadline=self._host.poll.next_time(POLL))
+            self._sleep = trio.CancelScope(deadline=self._next_poll())
             self._share = self._rng.random()
             try:
                 await self._poll()
@@ -228,6 +229,15 @@ class Scheduler:
                 self._report("reminders_not_claimed", error)
             with self._sleep:
                 await trio.sleep_forever()
+
+    async def _watch_clock(self) -> None:
+        await self.table.clock_watch.run()
+
+    def _next_poll(self) -> float:
+        return self._host.poll.next_time(POLL)
+
+    async def _call(self, entity: str, name: str, timeout: float) -> Any:
+        return await self._runtime.call(OWNER, entity, REMIND, (name,), {}, timeout)
 
     def until_due(self, transaction: Transaction) -> float:
         """Return the seconds until it has a reminder to deliver; see `ClockUser`."""
@@ -247,7 +257,7 @@ class Scheduler:
         self._sleep.deadline = min(self._sleep.deadline, self._runtime.now() + delay)
 
     def _hosts(self) -> list[str]:
-        hosts = self._runtime.router.placement.kinds.get(self._kind, ())
+        hosts = self._runtime.router.placement.kinds.get(self._entity_kind, ())
         return [host.node.id for host in hosts]
 
     def _is_host(self) -> bool:
@@ -312,7 +322,7 @@ class Scheduler:
         self, key: str, name: str, names: dict[str, Schedule]
     ) -> tuple[Schedule, Change | None]:
         """Count and deliver; return the schedule during the try, and what to record."""
-        claimed, entity = names[name], f"{self._kind}/{key}"
+        claimed, entity = names[name], f"{self._entity_kind}/{key}"
         if not self._is_host() or self._contention.seconds_left(entity):
             return claimed, self._released(entity, claimed, claimed)
         if not claimed.is_suspect:
@@ -348,7 +358,7 @@ class Scheduler:
         owner = runtime.router.owner(entity)
         timeout = min(FIRST_TIMEOUT * 2**claimed.failures, LONGEST_TIMEOUT)
         try:
-            knows_cron = await runtime.call(OWNER, entity, REMIND, (name,), {}, timeout)
+            knows_cron = await self._call(entity, name, timeout)
         except ClusterError as error:
             has_left = not self._is_host() or runtime.router.owner(entity) != owner
             if has_left and self._is_move(owner, error):
@@ -402,7 +412,7 @@ class Scheduler:
                 await self.table.change(id, change)
             except StoreError as error:
                 if self._runtime.ending is None:
-                    entity = f"{self._kind}/{id[0]}"
+                    entity = f"{self._entity_kind}/{id[0]}"
                     self._report("reminder_not_postponed", error, entity=entity)
                     if insists and isinstance(error, StoreDown):
                         await trio.sleep(POLL)
@@ -427,7 +437,7 @@ class Scheduler:
         if (more := self._throttle.due(event)) is not None:
             text = error if isinstance(error, str) else describe(error)
             fields |= {"error": text, **more}
-            log(logger, logging.WARNING, event, kind=self._kind, **fields)
+            log(logger, logging.WARNING, event, kind=self._entity_kind, **fields)
 
 
 def is_loss(error: ClusterError) -> bool:

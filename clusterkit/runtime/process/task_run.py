@@ -21,6 +21,7 @@ from clusterkit.actors.runner import run_method
 from clusterkit.actors.secrecy import as_logged
 from clusterkit.actors.tasks import TaskRun, current_run, current_task_turn, label
 from clusterkit.actors.time_limits import coroutine_line
+from clusterkit.errors import ConfigError
 from clusterkit.logs import log
 from clusterkit.runtime.crash_barrier import leaves, split_crash
 from clusterkit.runtime.faults import describe
@@ -31,7 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
     from contextlib import AbstractAsyncContextManager
 
-    from clusterkit.actors.tasks import TaskSpec
+    from clusterkit.actors.tasks import StepBackend, TaskSpec
     from clusterkit.runtime.process.task_turn import TaskTurn
     from clusterkit.runtime.process.tasks import Tasks
     from clusterkit.runtime.process.timers import Timer
@@ -61,6 +62,7 @@ class Run(TaskRun):
         task: The trio task that runs the method, or waits for it on asyncio; None before
             and after that.
         turns: The turns that it waits for or is in.
+        steps: What runs the steps of a durable task, until the run is finished.
         is_cancelled: Whether it was asked to end.
         is_cut: Whether it ends without its hook.
         is_reported: Whether its hook has begun, or will not run.
@@ -76,6 +78,7 @@ class Run(TaskRun):
         self.began = tasks.process.runtime.now()
         self.task: trio.lowlevel.Task | None = None
         self.turns: dict[TaskTurn, None] = {}
+        self.steps: StepBackend | None = None
         self.is_cancelled = self.is_cut = self.is_reported = False
         self.overdue: TimeoutError | None = None
         self.stopped, self.finished = trio.Event(), trio.Event()
@@ -91,6 +94,21 @@ class Run(TaskRun):
     def turn(self) -> AbstractAsyncContextManager[None]:
         """Return a block that excludes the handlers; see `TaskRun.turn`."""
         return self.tasks.turn(self)
+
+    def _step_runner(self) -> StepBackend:
+        if not self.spec.durable:
+            raise ConfigError(
+                f"the task {self.label} is not durable, so it cannot store steps; write "
+                "@task(durable=True), in a DurableEntity"
+            )
+        if self.outcome is not None:
+            raise RuntimeError(
+                f"the task {self.label} has ended, so it can begin no step; its hook may "
+                "start another task"
+            )
+        if self.steps is None:  # it has ignored its cancellation
+            raise NoTurn
+        return self.steps
 
     def cancel(self) -> None:
         """Cancel the method, as soon as it is not in a turn."""
@@ -113,6 +131,8 @@ class Run(TaskRun):
     def _refuse_turns(self) -> None:
         for turn in self.turns:
             turn.refuse()
+        if self.steps is not None:
+            self.steps.refuse()
 
     def _abandon(self, limit: float) -> None:
         line = coroutine_line(self._coroutine)

@@ -7,4 +7,8 @@ starts the entities that have such rows.
 
 `takeover` holds an attempt back while another host runs the task. `attempt_release`
 keeps a shutdown from using up attempts.
+
+`step_runner` carries out the steps and waits of a run, and `stored_steps` writes them with
+the entity's commits. A task that only waits is parked in the store when its entity goes
+idle. A change of the state wakes it, and so does its alarm (`alarms`, `repairs`).
 """

@@ -16,11 +16,19 @@ import logging
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+import trio
+
 from clusterkit.actors.runner import run_method
 from clusterkit.actors.tasks import ATTEMPTS
 from clusterkit.entities.durable import outcome
 from clusterkit.entities.durable.answers.call_attempt import message_id
-from clusterkit.entities.durable.tasks.statements import DELETED
+from clusterkit.entities.durable.tasks.statements import (
+    ALARM_DELETED,
+    DELETED,
+    STEPS_DELETED,
+)
+from clusterkit.entities.durable.tasks.step_runner import SECOND, StepRunner, runner_of
+from clusterkit.entities.durable.tasks.stored_steps import StoredSteps
 from clusterkit.entities.durable.tasks.task_record import (
     CANCELLED,
     RUNNING,
@@ -39,6 +47,7 @@ from clusterkit.runtime.process.loop import CALLBACK
 from clusterkit.runtime.process.task_run import Run
 from clusterkit.runtime.process.tasks import Tasks
 from clusterkit.store.rows import check_text
+from clusterkit.store.step_rows import PARKED, id_range, task_name
 from clusterkit.wire.state.rename_detector import RenamedField
 
 if TYPE_CHECKING:
@@ -58,38 +67,57 @@ MAX_QUEUED: Final = 1000
 """Maximum number of records with the same task name and key. The queue can grow,
 because each hook takes a commit of its own, while many starts share one."""
 
+DAY: Final = 86_400 * SECOND
+"""A parked task wakes within this time. So it notices a change of its conditions by a deploy,
+and a change of its state by an older host."""
+
 
 class DurableTasks(Tasks):
     """The tasks of one activation. It also supplies their rows to each commit.
 
     Attributes:
         activation: The entity.
+        records: All task records, by id.
         records_of_runs: The record of each run that is not finished.
+        steps: The stored steps of the tasks.
+        unknown_ids: The ids of the stored records for which the class has no task.
     """
 
     def __init__(self, activation: DurableActivation, server: GenServer) -> None:
         super().__init__(activation, server)
         self.activation = activation
         self._queues: dict[str, dict[str, list[TaskRecord]]] = {}  # by name and key
+        self.records: dict[int, TaskRecord] = {}
+        self.steps = StoredSteps()
         self.records_of_runs: dict[Run, TaskRecord] = {}
         self._changes: dict[Turn, dict[TaskRecord, TaskProgress | None]] = {}
-        self._unknown_ids: list[int] = []  # of rows for which the class has no task
+        self.unknown_ids: list[int] = []
+        self._parking: dict[TaskRecord, int] = {}  # when the first wait of each ends
+        self._activity: trio.Event | None = None
         self._last_id = 0
         self._is_closing = False
         # The version that was loaded, while the tasks are left to another host.
         self._standby_version: int | None = None
 
     @property
-    def _recovery(self) -> TaskRecovery:
+    def recovery(self) -> TaskRecovery:
+        """What the durable tasks of this kind share on the host."""
         return self.activation.durables.task_recoveries[self.activation.kind.name]
 
     def has_records(self) -> bool:
         """Return whether a task was started, and its end is not committed."""
         return any(self._queues.values())
 
+    def keeps_entity(self) -> bool:
+        """Return whether there is a task that is not parked, and cannot be parked now."""
+        return not all(
+            record.is_parked or _may_park(record) for record in self.records.values()
+        )
+
     def is_working(self) -> bool:
-        """Return whether a task that has not crashed runs, or awaits its commit or hook."""
-        return any(not run.is_cut and not run.is_reported for run in self.runs) or any(
+        """Return whether a task works, or awaits its commit or hook; not one that has crashed."""
+        runs = (run for run in self.runs if not _is_waiting(run))
+        return any(not run.is_cut and not run.is_reported for run in runs) or any(
             not m.spec.durable and m.run is None and m.is_running
             for m in self._records()
         )
@@ -146,10 +174,16 @@ class DurableTasks(Tasks):
     async def cancel(self, spec: TaskSpec, key: str) -> None:
         """Let the cancellation of a task join the turn; see `KeyedTask.cancel`."""
         turn = self.activation.writing_turn(self.server, f"self.{spec.name}.cancel()")
-        record = self._latest_record(spec, key)
-        if record is not None and record.progress is not None:
-            self._change(turn, record, record.progress.cancelled())
-            self._open_next(turn, self._queue_of(spec, key))
+        if (record := self._latest_record(spec, key)) is not None:
+            self.cancel_record(turn, record)
+
+    def cancel_record(self, turn: Turn, record: TaskRecord) -> bool:
+        """Let a turn cancel a task; return whether it was running."""
+        if record.progress is None or not record.is_running:
+            return False
+        self._change(turn, record, record.progress.cancelled())
+        self._open_next(turn, self._queue_of(record.spec, record.key))
+        return True
 
     def turn(self, run: Run) -> DurableTaskTurn:
         """Return the block of `run.turn()`."""
@@ -160,8 +194,10 @@ class DurableTasks(Tasks):
         for record in self._records():
             if record.progress is not None:
                 self._change(turn, record, None)
-        for unknown_id in self._unknown_ids:
+        for unknown_id in self.unknown_ids:
             turn.add(DELETED, (unknown_id,))
+            turn.add(STEPS_DELETED, id_range(unknown_id))
+            turn.add(ALARM_DELETED, (str(unknown_id),))
 
     def move_volatile(self, old: Turn, new: Turn) -> None:
         """Move the starts of the tasks that are not durable from one turn to another."""
@@ -177,6 +213,7 @@ class DurableTasks(Tasks):
     # Task records in turns and commits.
 
     def _add(self, record: TaskRecord) -> None:
+        self.records[record.id] = record
         self._queues.setdefault(record.spec.name, {}).setdefault(record.key, []).append(
             record
         )
@@ -184,6 +221,7 @@ class DurableTasks(Tasks):
     def _drop(self, record: TaskRecord) -> None:
         queue = self._queue_of(record.spec, record.key)
         queue.remove(record)
+        del self.records[record.id]
         if not queue:
             del self._queues[record.spec.name][record.key]
 
@@ -207,7 +245,14 @@ class DurableTasks(Tasks):
         changes: dict[TaskRecord, TaskProgress | None] = {}
         for turn in turns:
             changes.update(self._changes.get(turn, ()))
-        return rows_for(changes)
+        removed = {record for record, progress in changes.items() if progress is None}
+        return rows_for(changes) | self.steps.take_rows(removed)
+
+    def rename(self, turn: Turn, record: TaskRecord) -> None:
+        """Let a turn write a record with the name for a task that has steps."""
+        record.has_steps = True
+        # A copy, or it would be taken for the progress that a shutdown has released.
+        self._change(turn, record, record.progress and record.progress._replace())
 
     def _confirm(self, turn: Turn) -> None:
         """Start and cancel tasks, now that the changes of a turn are committed."""
@@ -215,10 +260,9 @@ class DurableTasks(Tasks):
         for record, progress in changes.items():
             record.confirmed, record.is_removed = progress, progress is None
             if record.spec.durable:
-                self._recovery.note(
-                    self.activation.name, record.id, held=bool(progress)
-                )
-                self._recovery.unrecorded.pop(self.activation.name, None)
+                is_held = progress is not None and progress.state != PARKED
+                self.recovery.note(self.activation.name, record.id, held=is_held)
+                self.recovery.unrecorded.pop(self.activation.name, None)
             if record.run is not None and progress is None:
                 record.run.cut()
             elif record.run is not None and progress and progress.state == CANCELLED:
@@ -235,7 +279,7 @@ class DurableTasks(Tasks):
                 continue
             on_standby = record.spec.durable and self._standby_version is not None
             is_refused = record.is_refused and record.is_running
-            if progress.is_open or on_standby or is_refused:
+            if progress.is_open or on_standby or is_refused or record.is_parked:
                 return
             opened = progress.resumed(record.spec.attempts)
             if opened is None:
@@ -255,13 +299,23 @@ class DurableTasks(Tasks):
         if not progress.attempt:  # it has waited since its start, on any host
             pause -= max(self.activation.durables.tables.now() - record.id, 0) / 1e6
         key = self.activation.name, attempt_of(record.id, progress)
-        wake = partial(self._queue_turn, self._wake, record)
-        self._recovery.timers.start(key, pause, wake)
+        wake = partial(self._queue_turn, self.end_pause, record)
+        self.recovery.timers.start(key, pause, wake)
 
-    def _wake(self, turn: Turn, record: TaskRecord) -> None:
+    def end_pause(self, turn: Turn, record: TaskRecord) -> None:
+        """Open the attempt that has waited after a failure."""
         if record.progress is not None and not record.progress.is_open:
             record.progress = record.progress._replace(is_paused=False)
             self._open_next(turn, self._queue_of(record.spec, record.key))
+
+    def unpark(self, turn: Turn, record: TaskRecord) -> bool:
+        """Let a task begin again after the commit of a turn; return whether it was parked."""
+        if record.progress is None or not record.is_parked:
+            return False
+        record.is_woken = True
+        self._change(turn, record, record.progress.unparked())
+        self._open_next(turn, self._queue_of(record.spec, record.key))
+        return True
 
     def _queue_turn(self, change: Callable[..., None], *args: object) -> None:
         """Call a function with a turn of its own, between two messages."""
@@ -335,11 +389,14 @@ class DurableTasks(Tasks):
             except DecodeError as undecodable:
                 error = undecodable
             else:
-                if attempt > 1:
+                if attempt > 1 and not record.is_woken:
                     self._report_restart(record, attempt)
                 if progress.is_new:
                     self.activation.runtime.spawn(self._note_begun, record)
-                return self.launch(spec, record.key, args, kwargs, attempt)
+                run = self.launch(spec, record.key, args, kwargs, attempt)
+                run.steps = StepRunner(self, record, run) if spec.durable else None
+                record.is_woken = False
+                return run
         else:
             error = _gave_up(record, progress)
         failing = spec._replace(function=_raise)
@@ -358,7 +415,7 @@ class DurableTasks(Tasks):
 
     def random_id(self, record: TaskRecord) -> str:
         """Return the `message_id` of a `run.turn()`, with a warning."""
-        self._recovery.report_random_id(self.activation.name, record.spec.name)
+        self.recovery.report_random_id(self.activation.name, record.spec.name)
         return Turn(self.activation).message_id
 
     async def _note_begun(self, record: TaskRecord) -> None:
@@ -371,14 +428,19 @@ class DurableTasks(Tasks):
 
     def note_progress(self, turn: Turn, record: TaskRecord) -> None:
         """Forget the deaths of earlier hosts, if a turn of the task changes something."""
-        if turn.has_changes and (before := record.progress) is not None:
+        if turn.has_changes and record.progress is not None:
+            self.reset_deaths(turn, record)
+            if record.spec.durable:
+                note, name = self.recovery.takeover.note_progress, self.activation.name
+                turn.after_commit(partial(note, name, self._age(record)))
+
+    def reset_deaths(self, turn: Turn, record: TaskRecord) -> None:
+        """Let a turn note that only the present attempt of a task is unfinished."""
+        if (before := record.progress) is not None:
             failures = self._failures(record, before)
             progress = before._replace(unfinished=1, deaths=0, failures=failures)
             if progress != before:
                 self._change(turn, record, progress)
-            if record.spec.durable:
-                note, name = self._recovery.takeover.note_progress, self.activation.name
-                turn.after_commit(partial(note, name, self._age(record)))
 
     def _age(self, record: TaskRecord) -> float:
         return self.activation.runtime.now() - record.run.began if record.run else 0.0
@@ -433,6 +495,8 @@ class DurableTasks(Tasks):
     def finish(self, run: Run) -> None:
         """Forget a run, and let the next task of its queue begin."""
         super().finish(run)
+        run.steps = None  # breaks a reference cycle
+        self.note_activity()
         if (record := self.records_of_runs.pop(run, None)) is not None:
             self._advance(record)
             if record.progress is not None:
@@ -451,30 +515,63 @@ class DurableTasks(Tasks):
             f"its task {record.label} is dropped: it gave up, and then its hook {what}"
         )
 
+    # Waiting for tasks that work.
+
+    def working(self, deadline: Callable[[Run], float]) -> list[Run]:
+        """Return the runs that do more than wait in steps, and whose deadline is ahead."""
+        now = self.activation.runtime.now()
+        return [r for r in self.runs if deadline(r) > now and not _is_waiting(r)]
+
+    async def wait_for_work(self, deadline: Callable[[Run], float]) -> None:
+        """Wait until `working` returns no run."""
+        while runs := self.working(deadline):
+            for run in runs:
+                with trio.move_on_at(deadline(run)):
+                    while run in self.runs and not _is_waiting(run):
+                        self._activity = self._activity or trio.Event()
+                        await self._activity.wait()
+
+    def note_activity(self) -> None:
+        """Tell `wait_for_work` that a run has finished, or has begun to wait."""
+        if (activity := self._activity) is not None:
+            self._activity = None
+            activity.set()
+
+    def in_grace(self, since: float) -> list[Run]:
+        """Leave out the tasks that only wait, since a restart costs them nothing."""
+        return self.working(lambda run: since + run.spec.grace)
+
+    async def wait_for_grace(self, since: float) -> None:
+        """Wait until `in_grace` returns no run."""
+        await self.wait_for_work(lambda run: since + run.spec.grace)
+
     # Start and end of the entity.
 
-    def resume(self, turn: Turn, rows: Sequence[Row]) -> None:
+    def resume(self, turn: Turn, rows: Sequence[Row], steps: Sequence[Row]) -> None:
         """Take the loaded task records, and open their next attempts in the first turn."""
-        name, recovery = self.activation.name, self._recovery
+        name, recovery = self.activation.name, self.recovery
         unrecorded = recovery.unrecorded.get(name, ())
         if recovery.takeover.is_waiting(name):
             self._standby_version = self.activation.gate.version
         turn.after_commit(partial(recovery.started, name))
         for row in sorted(rows):
-            id_, task, key, *_, data = row
-            self._last_id = id_
+            id_, stored_name, key, *_, data = row
+            self._last_id, task = id_, task_name(stored_name)
             spec = self.server._clusterkit_tasks.get(task)  # noqa: SLF001
             if spec is None or not spec.durable:
-                self._unknown_ids.append(id_)
+                self.unknown_ids.append(id_)
                 recovery.report_unknown(name, task)
                 continue
             record = TaskRecord(spec, key, id_, data)
-            record.is_stored = True
+            record.is_stored, record.has_steps = True, task != stored_name
             record.progress = progress_of(row).loaded(was_unrecorded=id_ in unrecorded)
             self._add(record)
-            recovery.note(name, id_, held=True)
+            if record.is_parked:
+                record.confirmed, record.has_alarm = record.progress, True
+            recovery.note(name, id_, held=not record.is_parked)
             if record.is_running:
                 self._check_arguments(record)
+        self.steps.load(self.records, steps)
         self._open_all(turn)
 
     def _check_arguments(self, record: TaskRecord) -> None:
@@ -484,34 +581,60 @@ class DurableTasks(Tasks):
             # Only a renamed field waits. Other errors fail the attempt, and reach the hook.
             record.is_refused = isinstance(error, RenamedField)
             if record.is_refused:
-                self._recovery.report_refused(self.activation.name, record, error)
+                self.recovery.report_refused(self.activation.name, record, error)
 
     async def close(self, reason: str) -> str:
         """Stop the tasks without their hooks, and wait for them; see `Tasks.close`."""
         self._is_closing = True
+        changes = self.steps.changes
+        runners = filter(None, map(runner_of, self.runs)) if reason == "idle" else ()
+        parking = {one.record: one.due for one in runners if one.may_park}
         reason = await super().close(reason)
+        if changes == self.steps.changes:  # or a last hook may have ended a wait
+            self._parking = parking
         crash = self.activation.crash
         return reason if crash is None else type(crash).__name__
 
     def release(self) -> None:
-        """Commit that the open attempts have ended in good order, so they do not count."""
+        """Commit that the open attempts have ended in good order, so they do not count.
+
+        It parks the tasks that only waited when the entity went idle.
+        """
         left = [
             (record, record.progress)
             for record in self._records()
             if record.spec.durable
             and record.progress
             and record.progress.is_open
-            and record.progress is not record.released_at_shutdown
+            and (
+                record.progress is not record.released_at_shutdown
+                or record in self._parking
+            )
         ]
         if left:
             turn = self.activation.begin()
             for record, progress in left:
-                released = progress.released(has_begun=bool(record.run))
-                self._change(turn, record, released)
+                if record in self._parking and record.is_running:
+                    self._park(turn, record, progress)
+                else:
+                    released = progress.released(has_begun=bool(record.run))
+                    self._change(turn, record, released)
             self.activation.end(turn)
 
+    def _park(self, turn: Turn, record: TaskRecord, progress: TaskProgress) -> None:
+        now, rng = (
+            self.activation.durables.tables.now,
+            self.activation.runtime.kernel.rng,
+        )
+        # It is random, so that tasks which are parked together do not wake together.
+        latest = now() + round(DAY * rng.uniform(0.5, 1.0))
+        record.alarm = min(self._parking[record], latest)
+        self._change(turn, record, progress.parked())
+        alarms = self.recovery.alarms
+        turn.after_commit(lambda: alarms.expect((record.alarm - now()) / SECOND))
+
     def request_recovery(self) -> None:
-        """Ask `TaskRecovery` to restart the entity if it may have task records.
+        """Ask `TaskRecovery` to restart the entity if it may have records that are not parked.
 
         The caller makes sure that no turn still waits for its commit.
         """
@@ -519,9 +642,9 @@ class DurableTasks(Tasks):
         for record in self._records():
             record.run = None  # breaks a reference cycle with this object
         records = [record for record in self._records() if record.spec.durable]
-        if not records:
+        if all(m.is_parked and m.progress is m.confirmed for m in records):
             return
-        name, recovery = self.activation.name, self._recovery
+        name, recovery = self.activation.name, self.recovery
         for record in records:
             recovery.note(name, record.id, held=False)
         failure = self.activation.gate.failure
@@ -532,6 +655,14 @@ class DurableTasks(Tasks):
             own = {attempt_of(m.id, m.confirmed) for m in records if m.confirmed}
             recovery.takeover.begin(name, own)
         recovery.restart(name)
+
+
+def _is_waiting(run: Run) -> bool:
+    return run.steps is not None and run.steps.is_waiting
+
+
+def _may_park(record: TaskRecord) -> bool:
+    return (runner := runner_of(record.run)) is not None and runner.may_park
 
 
 def _gave_up(record: TaskRecord, progress: TaskProgress) -> TaskGaveUp:

@@ -1,4 +1,4 @@
-"""The SQL statements that load and change the records of durable tasks.
+"""The SQL statements that load and change the records, steps and alarms of durable tasks.
 
 A commit has at most one row for each record: an insert, an update or a delete.
 """
@@ -7,7 +7,13 @@ from __future__ import annotations
 
 from typing import Final
 
-from clusterkit.store.statements import CommitStatement, LoadSubquery, given_ctids
+from clusterkit.store.statements import (
+    CommitStatement,
+    LoadSubquery,
+    given_ctids,
+    matching_ctids,
+)
+from clusterkit.store.step_rows import ALARMS
 
 _PROGRESS: Final = {"state": str, "attempt": int, "unfinished": int, "crashes": int}
 _COLUMNS: Final = {"id": int, "name": str, "task_key": str, **_PROGRESS, "data": bytes}
@@ -28,18 +34,18 @@ INSERTED: Final = CommitStatement(
 
 _GIVEN_ROWS: Final = given_ctids("ck_task", "id")
 
-_UPDATE: Final = """update ck_task as kept set state = given.state, attempt = given.attempt,
-  unfinished = given.unfinished, crashes = given.crashes,
+_UPDATE: Final = """update ck_task as kept set name = given.name, state = given.state,
+  attempt = given.attempt, unfinished = given.unfinished, crashes = given.crashes,
   data = case when length(given.data) > 0 then given.data else kept.data end from given
   where kept.kind = given.kind and kept.key = given.key and kept.id = given.id"""
 
 UPDATED: Final = CommitStatement(
     "updated",
-    {"id": int, **_PROGRESS, "data": bytes},
+    {"id": int, "name": str, **_PROGRESS, "data": bytes},
     f"{_UPDATE} and kept.{_GIVEN_ROWS}",
     sqlite=_UPDATE,
 )
-"""Changes the state and the counts of a record; and its `data`, unless that is empty."""
+"""Changes the name, the state and the counts of a record; and its `data`, unless that is empty."""
 
 DELETED: Final = CommitStatement(
     "unmarked",
@@ -48,3 +54,54 @@ DELETED: Final = CommitStatement(
     sqlite="delete from ck_task where (kind, key, id) in (select kind, key, id from given)",
 )
 """Removes a record."""
+
+STEPS: Final = LoadSubquery(
+    {"id": str, "data": bytes},
+    """select id, data from ck_answer where kind = wanted.kind
+    and key = wanted.key and id >= 's' and id < 't'""",
+)
+"""The steps of all tasks of an entity; see `store.step_rows`."""
+
+_IS_IN_RANGE: Final = """found.kind = given.kind and found.key = given.key
+  and found.id >= given.low and found.id < given.high"""
+
+STEPS_DELETED: Final = CommitStatement(
+    "steps_deleted",
+    {"low": str, "high": str},
+    f"delete from ck_answer where {matching_ctids('ck_answer', _IS_IN_RANGE)}",  # noqa: S608
+    sqlite=f"""delete from ck_answer where (kind, key, id) in (select found.kind, found.key,
+    found.id from given cross join ck_answer found where {_IS_IN_RANGE})""",  # noqa: S608
+)
+"""Removes the steps of a task. The same commit must write none of them."""
+
+# The scheduler locks alarms in this order.
+_LOCK_ALARMS: Final = f"""
+select 1 from (select kind, key from won order by kind, key) saved, lateral (
+  select 1 from ck_reminder where kind = saved.kind || '{ALARMS}' and key = saved.key
+  order by name for update) kept"""  # noqa: S608
+
+ALARM_SET: Final = CommitStatement(
+    "alarm_set",
+    {"name": str, "due": int},
+    f"""insert into ck_reminder (kind, key, name, due, every, stamp, retry)
+    select kind || '{ALARMS}', key, name, due, 0, 0, due from given where true
+    on conflict (kind, key, name) do update set due = excluded.due, stamp = 0,
+    retry = excluded.retry""",  # noqa: S608
+    lock=_LOCK_ALARMS,
+)
+"""Writes the alarm of a task that is parked."""
+
+_IS_ALARM: Final = (
+    f"found.kind = given.kind || '{ALARMS}' and found.key = given.key "
+    "and found.name = given.name"
+)
+
+ALARM_DELETED: Final = CommitStatement(
+    "alarm_deleted",
+    {"name": str},
+    f"delete from ck_reminder where {matching_ctids('ck_reminder', _IS_ALARM)}",  # noqa: S608
+    sqlite=f"""delete from ck_reminder where (kind, key, name) in (select found.kind,
+    found.key, found.name from given cross join ck_reminder found where {_IS_ALARM})""",  # noqa: S608
+    lock=_LOCK_ALARMS,
+)
+"""Removes the alarm of a task."""

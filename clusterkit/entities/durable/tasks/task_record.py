@@ -8,14 +8,23 @@ that is waiting has no open attempt, so it loses none when its host dies.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from contextvars import copy_context
 from struct import Struct
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from clusterkit.actors.tasks import ATTEMPTS, label
-from clusterkit.entities.durable.tasks.statements import DELETED, INSERTED, UPDATED
+from clusterkit.entities.durable.tasks.statements import (
+    ALARM_DELETED,
+    ALARM_SET,
+    DELETED,
+    INSERTED,
+    STEPS_DELETED,
+    UPDATED,
+)
 from clusterkit.entities.retry_pause import retry_pause
 from clusterkit.errors import DecodeError
+from clusterkit.store.step_rows import PARKED, WITH_STEPS, id_range
 from clusterkit.wire.state.rename_detector import RenameDetector, refuse_renamed_keys
 
 if TYPE_CHECKING:
@@ -26,6 +35,7 @@ if TYPE_CHECKING:
     from clusterkit.runtime.process.task_run import Run
     from clusterkit.store.engine import Row
     from clusterkit.store.statements import CommitStatement
+    from clusterkit.store.step_rows import Step
     from clusterkit.store.store import Store
     from clusterkit.wire.state.schema import Retired
 
@@ -34,7 +44,7 @@ if TYPE_CHECKING:
 RUNNING: Final = "running"
 CANCELLED: Final = "cancelled"
 GAVE_UP: Final = "gave up"
-"""The states of a record. In the last two only the hook is left to run."""
+"""The states of a record, beside `PARKED`. In the last two only the hook is left to run."""
 
 _COLUMNS: Final = 4
 """Number of leading fields of `TaskProgress` that are columns. The others, the extras,
@@ -50,7 +60,7 @@ class TaskProgress(NamedTuple):
     """The fields of a task record that change.
 
     Attributes:
-        state: `RUNNING`, `CANCELLED` or `GAVE_UP`.
+        state: `RUNNING`, `PARKED`, `CANCELLED` or `GAVE_UP`.
         attempt: How often the task has begun.
         unfinished: Attempts that no host has ended in good order, since the task has last
             changed something.
@@ -131,6 +141,14 @@ class TaskProgress(NamedTuple):
         attempt = self.attempt - (self.state == RUNNING and not has_begun)
         return self._replace(attempt=attempt, unfinished=self.deaths)
 
+    def parked(self) -> TaskProgress:
+        """Return the progress of a task that has only waited until its entity went idle."""
+        return TaskProgress(PARKED, self.attempt, crashes=self.crashes)
+
+    def unparked(self) -> TaskProgress:
+        """Return the progress after a wake-up. The next attempt gets the same number."""
+        return self._replace(state=RUNNING, attempt=self.attempt - 1)
+
     def crashed(self) -> TaskProgress | None:
         """Return the progress after the task has crashed its entity.
 
@@ -191,6 +209,13 @@ class TaskRecord:
         is_attempted: Whether this host has opened an attempt, even if its commit is in doubt.
         has_failed: Whether its attempt on this host follows a failure.
         is_refused: Whether its arguments have a renamed field, so its method must wait.
+        is_woken: Whether its next attempt on this host follows its parking.
+        has_steps: Whether it has stored a step.
+        has_alarm: Whether the store has its alarm, or a commit with that has begun.
+        alarm: The store's time for that alarm, once this host has parked it.
+        steps: Its finished steps by name, as the turns so far have left them.
+        open_steps: Likewise, those that wait or are being retried.
+        result_bytes: The size of the results in `steps`.
         context: The context variables for its run.
         run: Its run on this host, once that has begun.
     """
@@ -206,7 +231,10 @@ class TaskRecord:
         self.confirmed: TaskProgress | None = None
         self.released_at_shutdown: TaskProgress | None = None
         self.is_removed = self.is_stored = self.is_attempted = self.has_failed = False
-        self.is_refused = False
+        self.is_refused = self.is_woken = self.has_steps = self.has_alarm = False
+        self.alarm = self.result_bytes = 0
+        self.steps: dict[str, Step] = {}
+        self.open_steps: dict[str, Step] = {}
         self.context = copy_context()
         self.run: Run | None = None
 
@@ -221,7 +249,12 @@ class TaskRecord:
     @property
     def is_running(self) -> bool:
         """Whether no turn has cancelled or removed it so far."""
-        return self.progress is not None and self.progress.state == RUNNING
+        return self.progress is not None and self.progress.state in (RUNNING, PARKED)
+
+    @property
+    def is_parked(self) -> bool:
+        """Whether it waits in the store, and no turn has woken it so far."""
+        return self.progress is not None and self.progress.state == PARKED
 
     def decode(self, store: Store, retired: Retired | None = None) -> Arguments:
         """Return the arguments of the task.
@@ -247,22 +280,28 @@ def rows_for(
     changes: Mapping[TaskRecord, TaskProgress | None],
 ) -> dict[CommitStatement, list[Row]]:
     """Return the rows that write these changes. Call it only one time for a commit."""
-    rows: dict[CommitStatement, list[Row]] = {INSERTED: [], UPDATED: [], DELETED: []}
+    rows: dict[CommitStatement, list[Row]] = defaultdict(list)
     for record, progress in changes.items():
         if not isinstance(before := record.arguments, bytes):  # it is not durable
             continue
         if progress is None:
             rows[DELETED].append((record.id,))
+            if record.has_steps:
+                rows[STEPS_DELETED].append(id_range(record.id))
         else:
+            name = record.spec.name + WITH_STEPS * record.has_steps
             columns = progress[:_COLUMNS]
             data = record.arguments = _with_extras(before, progress)
             if record.is_stored:
                 rows[UPDATED].append(
-                    (record.id, *columns, b"" if data is before else data)
+                    (record.id, name, *columns, b"" if data is before else data)
                 )
             else:
-                rows[INSERTED].append(
-                    (record.id, record.spec.name, record.key, *columns, data)
-                )
-        record.is_stored = progress is not None
+                rows[INSERTED].append((record.id, name, record.key, *columns, data))
+        is_parked = progress is not None and progress.state == PARKED
+        if is_parked and record.alarm:
+            rows[ALARM_SET].append((str(record.id), record.alarm))
+        elif record.has_alarm and not is_parked:
+            rows[ALARM_DELETED].append((str(record.id),))
+        record.is_stored, record.has_alarm = progress is not None, is_parked
     return rows

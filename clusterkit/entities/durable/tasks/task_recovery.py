@@ -4,12 +4,14 @@ A task record has no lease, so a running task costs the store nothing. A host re
 the entities that have ended on it with unfinished tasks, and starts them again. It
 finds all other records by sweeping the table. A sweep reads the whole table at once
 when the host starts or the set of hosts changes. Otherwise it pauses between pages, so
-its load on the store does not depend on the number of records.
+its load on the store does not depend on the number of records. It skips the parked tasks,
+which `alarms` wakes.
 """
 
 from __future__ import annotations
 
 import logging
+from contextlib import contextmanager
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Final, cast as typed
@@ -17,13 +19,15 @@ from typing import TYPE_CHECKING, Final, cast as typed
 import trio
 
 from clusterkit.entities.durable.starter import Starter
+from clusterkit.entities.durable.tasks.alarms import NOT_PARKED, AlarmScheduler
 from clusterkit.entities.durable.tasks.takeover import Takeover
 from clusterkit.errors import StoreError
 from clusterkit.logs import LogThrottle, log
 from clusterkit.runtime.faults import describe
+from clusterkit.store.step_rows import task_name
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Hashable
+    from collections.abc import Callable, Hashable, Iterator
 
     from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.entities.durable.host import DurableHost
@@ -47,13 +51,13 @@ RETRY: Final = 1.0
 
 _FIRST: Final = "", -1
 
-_PAGE: Final = """
+_PAGE: Final = f"""
 select key, id, name from ck_task where kind = :kind and (key, id) > (:key, :id)
-order by key, id limit :page"""
+and {NOT_PARKED} order by key, id limit :page"""  # noqa: S608
 
 
 class RetryTimers:
-    """Timers for the durable tasks that wait for their next attempt.
+    """Timers for the durable tasks that wait for their next attempt, or in a step.
 
     They belong to the host, so a pause continues while its entity restarts. They follow
     a simulation that skips time.
@@ -82,6 +86,16 @@ class RetryTimers:
         self._scopes.remove(scope)
         self._callbacks.pop(key)()
 
+    @contextmanager
+    def timeout(self, seconds: float) -> Iterator[None]:
+        """Cancel a block after some time."""
+        with trio.move_on_after(seconds) as scope:
+            self._scopes.add(scope)
+            try:
+                yield
+            finally:
+                self._scopes.remove(scope)
+
     def until_due(self, transaction: Transaction) -> float:
         """Return the seconds until the next pause ends; see `ClockUser`."""
         first = min((scope.deadline for scope in self._scopes), default=inf)
@@ -97,7 +111,8 @@ class TaskRecovery:
     """Starts the entities of one kind that have task records, and should run on this host.
 
     Attributes:
-        timers: The timers of the tasks that wait for their next attempt.
+        alarms: Wakes the parked tasks.
+        timers: The timers of the tasks that wait in memory.
         takeover: Holds tasks back after another host has won a conflict of commits.
         unrecorded: By entity, the ids of the records whose attempts have ended on this
             host, although it could not commit that.
@@ -113,6 +128,7 @@ class TaskRecovery:
         self._rows = PAGE  # expected in the next page
         self._wanted: dict[str, None] = {}
         self.unrecorded: dict[str, set[int]] = {}
+        self.alarms = AlarmScheduler(durables.host, kind.name)
         self.timers = RetryTimers(durables.host)
         self.takeover = Takeover(durables, kind, self._wanted.__contains__)
         self._is_trying = False
@@ -149,27 +165,30 @@ class TaskRecovery:
     def report_unknown(self, name: str, task: str) -> None:
         """Log that an entity has a record for which its class has no durable task."""
         remedy = "it waits for a host whose class has it; self.delete() removes it"
-        self._report("task_unknown", entity=name, task=task, remedy=remedy)
+        self.report("task_unknown", entity=name, task=task, remedy=remedy)
 
     def report_refused(self, name: str, record: TaskRecord, error: Exception) -> None:
         """Log that a task waits for a class that can read its arguments."""
-        fields = {"entity": name, "task": record.label, "error": describe(error)}
-        self._report("tasks_wait", record.spec.name, **fields)
+        task, text = record.label, describe(error)
+        self.report("tasks_wait", record.spec.name, entity=name, task=task, error=text)
 
     def report_random_id(self, name: str, task: str) -> None:
         """Log that a durable task has used the `message_id` of a `run.turn()`."""
         remedy = (
             "self.message_id is random in run.turn(), so it differs when the task starts "
-            "again; pass an id to start() as an argument, or use it in the hook"
+            "again; use it in run.step(), run.update() or the hook"
         )
-        self._report("message_id_random", task, entity=name, task=task, remedy=remedy)
+        self.report("message_id_random", task, entity=name, task=task, remedy=remedy)
 
     def _report_wait(self, name: str, error: str) -> None:
-        self._report("tasks_wait", entity=name, error=error)
+        self.report("tasks_wait", entity=name, error=error)
 
-    def _report(self, event: str, *kind: str, **fields: object) -> None:
+    def report(
+        self, event: str, *kind: str, level: int = logging.WARNING, **fields: object
+    ) -> None:
+        """Log an event, unless the same was just logged for this `kind` of it."""
         if (more := self._throttle.due(event, *kind)) is not None:
-            log(logger, logging.WARNING, event, **fields, **more)
+            log(logger, level, event, **fields, **more)
 
     # Starts.
 
@@ -269,23 +288,27 @@ class TaskRecovery:
         return has_records
 
     async def _read(self, after: Row) -> list[Row]:
-        query = partial(_page, self._kind.name, after)
+        def query(transaction: Transaction) -> tuple[list[Row], float]:
+            page = _page(self._kind.name, after, transaction)
+            return page, self.alarms.seconds_to_first(transaction)
+
         while True:
             try:
                 await self._durables.tables.prepare()
-                page = await self._durables.host.poll.read(query, self._rows)
+                page, wait = await self._durables.host.poll.read(query, self._rows)
             except StoreError as error:
-                self._report("tasks_not_read", error=describe(error))
+                self.report("tasks_not_read", error=describe(error))
             else:
                 self._rows = len(page) if after == _FIRST else PAGE
+                self.alarms.expect(wait)
                 return page
             await trio.sleep(RETRY)
 
     def _compare(self, page: list[Row]) -> None:
         runtime, specs = self._runtime, self._kind.cls._clusterkit_tasks  # noqa: SLF001
         unheld = {}
-        for key, id_, task in page:
-            name = f"{self._kind.name}/{key}"
+        for key, id_, stored_name in page:
+            name, task = f"{self._kind.name}/{key}", task_name(stored_name)
             if (name, id_) in self._held:
                 self._held[name, id_] = self._sweeps
             elif task in specs and specs[task].durable:

@@ -77,6 +77,7 @@ class DurableTaskTurn(TaskTurn):
         turn.observe(self._settle)
         if record.spec.durable:
             turn.message_id = partial(tasks.random_id, record)
+            turn.has_stable_id = False
         await outcome.run_info(turn, self._lend_block)
         if turn.error is None:
             tasks.note_progress(turn, record)

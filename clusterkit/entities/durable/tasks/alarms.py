@@ -1,0 +1,105 @@
+"""`AlarmScheduler`: wakes the parked tasks of one kind when their alarms are due.
+
+An alarm is claimed and retried like a reminder. The commit that unparks its task removes it.
+
+This scheduler has no periodic poll. A host knows the alarms that it has set. It learns of the
+others from the sweep of `TaskRecovery`, which also follows each change of the hosts.
+"""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Any, Final
+
+from clusterkit.actors.turn import WAKE
+from clusterkit.entities.reminders.scheduler import POLL, Scheduler
+from clusterkit.entities.reminders.sql import next_claims
+from clusterkit.errors import StoreError
+from clusterkit.logs import log
+from clusterkit.names import OWNER
+from clusterkit.store.batch import BatchQueue
+from clusterkit.store.dialect import Dialect
+from clusterkit.store.index_build import build
+from clusterkit.store.indexes import TableIndex
+from clusterkit.store.step_rows import ALARMS, PARKED
+
+if TYPE_CHECKING:
+    from clusterkit.entities.host import EntityHost
+    from clusterkit.store.engine import Transaction
+
+logger = logging.getLogger("clusterkit.store")
+
+NOT_PARKED: Final = f"state <> '{PARKED}'"
+"""The condition for the task records that the sweep reads, and that its index has."""
+
+_INDEX: Final = TableIndex(
+    "task",
+    "task_active",
+    dict.fromkeys(("sqlite", "postgresql"), f" (kind, key, id) where {NOT_PARKED}"),
+)
+
+
+class AlarmScheduler(Scheduler):
+    """Delivers the alarms of a kind for one host. It begins with the first alarm."""
+
+    def __init__(self, host: EntityHost, kind: str) -> None:
+        self._database = database = host.store.database()
+        super().__init__(host, kind + ALARMS, BatchQueue(database, self._read_first))
+        self._has_begun = False
+
+    def seconds_to_first(self, transaction: Transaction) -> float:
+        """Return the seconds until an alarm in the store can be claimed."""
+        [(first, now)] = next_claims([self._kind], transaction)
+        return inf if first is None else (first - now) / 1e6
+
+    def expect(self, seconds: float) -> None:
+        """Note that an alarm is due after this time."""
+        if self._has_begun:
+            self._expect(seconds)
+        elif seconds < inf:
+            self._has_begun = True
+            self._runtime.spawn(self.run)
+            self._database.spawn(self._add_index)
+
+    async def _read_first(self, kinds: list[str]) -> list[tuple[int | None, int]]:
+        return await self._database.read_in_background(partial(next_claims, kinds))
+
+    async def _watch_clock(self) -> None:
+        """Do nothing, since that search would read all alarms."""
+
+    def _next_poll(self) -> float:
+        return inf
+
+    async def _poll(self) -> None:
+        try:
+            await super()._poll()
+        except StoreError:
+            self._expect(POLL)
+            raise
+        if self._count:  # it may have left alarms for lack of room
+            self._expect(POLL)
+
+    async def _call(self, entity: str, name: str, timeout: float) -> Any:
+        args = "alarm", int(name)
+        return await self._runtime.call(OWNER, entity, WAKE, args, {}, timeout)
+
+    def _report(self, event: str, error: Exception | str, **fields: Any) -> None:
+        event = "tasks_wait" if event == "reminder_failed" else "tasks_not_read"
+        super()._report(event, error, entity=fields.get("entity"))
+
+    async def _add_index(self) -> None:
+        """Build the index with which a sweep skips the parked tasks."""
+        try:
+            await build(_INDEX, self._database)
+        except StoreError as error:
+            at = self._database.location
+            sql = Dialect(at.engine, at.prefix, at.schema).render(
+                _INDEX.create(at.engine)
+            )
+            text = (
+                f"the index {_INDEX} is not built, so each search for lost tasks reads the "
+                f"parked ones: {error}; let an administrator run `{sql}`"
+            )
+            log(logger, logging.WARNING, "index_not_built", error=text)

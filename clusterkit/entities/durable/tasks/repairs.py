@@ -1,0 +1,99 @@
+"""What reaches a durable task from outside: its alarm, and an operator's retry or cancel.
+
+Each is a `WAKE` with an action and the id of the task record. It starts the entity, and runs
+as a turn that middleware does not see. Release 0.2.0 ignores the arguments, and answers
+with a bool.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final, Literal
+
+from clusterkit.actors.turn import WAKE
+from clusterkit.entities.durable import outcome
+from clusterkit.entities.durable.tasks.statements import ALARM_DELETED
+from clusterkit.entities.durable.tasks.step_runner import runner_of
+from clusterkit.errors import NoSuchHandler
+from clusterkit.names import OWNER
+from clusterkit.wire import messages as m
+
+if TYPE_CHECKING:
+    from clusterkit.entities.durable.activation import DurableActivation
+    from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
+    from clusterkit.entities.durable.tasks.task_record import TaskRecord
+    from clusterkit.entities.durable.turn import Turn
+    from clusterkit.runtime.runtime import Runtime
+    from clusterkit.wire.messages import Record
+
+_DONE: Final = "done"
+_NOTHING: Final = "nothing"
+
+
+async def request(
+    runtime: Runtime,
+    entity: str,
+    action: Literal["retry", "cancel"],
+    task: int,
+    timeout: float,
+) -> bool:
+    """Let a task try again now, or cancel it; return whether that has changed something.
+
+    Raises:
+        NoSuchHandler: The entity's host has a release without this operation.
+        CallError: As for any call.
+    """
+    answer = await runtime.call(OWNER, entity, WAKE, (action, task), {}, timeout)
+    if not isinstance(answer, str):
+        raise NoSuchHandler(
+            f"the host of {entity} cannot {action} a task; upgrade clusterkit there"
+        )
+    return answer == _DONE
+
+
+def handle(activation: DurableActivation, message: Record, origin: Any) -> None:
+    """Carry out a `WAKE` with arguments as a turn, and answer after its commit."""
+    turn, is_done = (
+        activation.begin(),
+        False,
+    )  # without the message, it creates no state
+    match message[m.ARGS]:
+        case [str(action), int(task)] if activation.kind.name in (
+            activation.durables.task_recoveries
+        ):
+            is_done = _act(turn, action, task)
+    turn.record, turn.origin, turn.is_call = message, origin, True
+    outcome.keep_answer(turn, _DONE if is_done else _NOTHING)
+    activation.end(turn)
+
+
+def _act(turn: Turn, action: str, task: int) -> bool:
+    tasks = turn.activation.tasks
+    record = None if tasks is None else tasks.records.get(task)
+    if tasks is None or record is None:
+        # A task that this class lacks keeps its alarm, for a host whose class has it.
+        if action == "alarm" and not (tasks and task in tasks.unknown_ids):
+            turn.add(ALARM_DELETED, (str(task),))
+        return False
+    if action == "alarm":
+        if not record.is_parked:  # it may be left over from a restore of the store
+            turn.add(ALARM_DELETED, (str(task),))
+        return tasks.unpark(turn, record)
+    if action == "cancel":
+        return tasks.cancel_record(turn, record)
+    return action == "retry" and record.is_running and _retry(tasks, turn, record)
+
+
+def _retry(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> bool:
+    """End the pauses of a task's failing steps, and the pause before its next attempt."""
+    now = turn.activation.durables.tables.now()
+    failing = {n: step for n, step in record.open_steps.items() if step.is_failing}
+    for name, step in failing.items():
+        tasks.steps.save(turn, record, name, step._replace(retry=now))
+    if failing:
+        tasks.unpark(turn, record)
+        if (runner := runner_of(record.run)) is not None:
+            turn.after_commit(runner.wake)
+    is_paused = record.progress is not None and record.progress.is_paused
+    if is_paused:
+        tasks.end_pause(turn, record)
+    return is_paused or bool(failing)

@@ -1,0 +1,39 @@
+"""What the log says about steps. A failed try is expected, so it takes one short line."""
+
+from __future__ import annotations
+
+import logging
+from typing import TYPE_CHECKING
+
+from clusterkit.actors.time_limits import raising_line
+from clusterkit.store.step_rows import FAILED
+
+if TYPE_CHECKING:
+    from clusterkit.entities.durable.tasks.step_runner import StepRunner
+    from clusterkit.store.step_rows import Step
+
+
+def report_step(
+    runner: StepRunner, name: str, step: Step, error: BaseException | None
+) -> None:
+    """Report that a step's row is committed; `error` is that of the try before it."""
+    if error is None or not (step.is_open or step.status == FAILED):
+        return
+    event, level, remedy = "step_failed", logging.WARNING, None
+    if name in runner.record.steps and step.is_open:
+        event, level = "step_unreadable", logging.ERROR
+        remedy = "the task waits for a release whose annotation fits the stored result"
+    elif step.is_open:
+        event = "step_retried"
+    runner.tasks.recovery.report(
+        event,
+        runner.record.spec.name,
+        level=level,
+        entity=runner.tasks.activation.name,
+        task=runner.record.label,
+        step=name,
+        tries=step.tries,
+        error=": ".join(filter(None, (step.error_type, step.error_message))),
+        at=raising_line(error),
+        remedy=remedy,
+    )

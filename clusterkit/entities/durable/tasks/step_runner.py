@@ -1,0 +1,527 @@
+"""`StepRunner`: the steps and waits of one run of a durable task.
+
+A task always starts from its top. Each *verb* (`step`, `update`, `until`, `sleep`) works
+until its name has a finished step in the store, and then returns what that step holds. So
+the first run and all later ones get the same result or error.
+
+The verbs run in the task's own code, on trio or on asyncio. They change stored steps only
+in turns, which wait in the mailbox like messages.
+"""
+
+from __future__ import annotations
+
+from contextlib import contextmanager
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from clusterkit.actors.callables import result_of
+from clusterkit.actors.secrecy import is_secret
+from clusterkit.entities.durable.encoded_answer import encode_error, error_in
+from clusterkit.entities.durable.tasks.step_log import report_step
+from clusterkit.entities.durable.tasks.step_try import StepTry, current_try
+from clusterkit.entities.durable.tasks.step_turn import StepTurn
+from clusterkit.entities.retry_pause import retry_pause
+from clusterkit.errors import (
+    ConfigError,
+    DecodeError,
+    EncodeError,
+    Rejected,
+    StepFailed,
+    attributes_of,
+    rebuilt,
+)
+from clusterkit.names import to_seconds
+from clusterkit.runtime.crash_barrier import leaves
+from clusterkit.runtime.faults import text_of, ungrouped
+from clusterkit.runtime.process.task_run import NoTurn
+from clusterkit.store.rows import check_text
+from clusterkit.store.step_rows import (
+    CANCELLED,
+    DONE,
+    FAILED,
+    MAX_MESSAGE,
+    MAX_NAME,
+    MAX_TYPE,
+    NEVER,
+    OPEN,
+    REJECTED,
+    TIMED_OUT,
+    Step,
+)
+from clusterkit.wire.state.result import MAX_RESULT, result_codec
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Sequence
+
+    from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
+    from clusterkit.entities.durable.tasks.task_record import TaskRecord
+    from clusterkit.entities.durable.turn import Turn
+    from clusterkit.errors import NotSaved
+    from clusterkit.runtime.process.task_run import Run
+
+SECOND: Final = 1_000_000
+
+MAX_STEPS: Final = 10_000
+"""The most steps of a task. Each load of its entity reads them."""
+
+LONGEST_PAUSE: Final = 3600
+"""The most seconds between two tries of a step."""
+
+UNREADABLE_PAUSE: Final = 600
+"""Seconds after which a task tries again to decode a stored result."""
+
+SLOW_CHECK: Final = 1.0
+"""Seconds after which the answer to a check of the revision may be outdated."""
+
+CLOCK_CHECK: Final = 60.0
+"""Seconds after which a wait compares its deadline with the store's clock again."""
+
+SETTLED: Final = 1.0
+"""Seconds for which a task must only wait, until it can be parked. A branch that is between
+two steps needs a moment to begin the next one."""
+
+
+class StepRunner:
+    """Carries out the verbs of `TaskRun`, which documents them.
+
+    Attributes:
+        tasks: The tasks of its entity.
+        record: The record of its task, which has the stored steps.
+        run: The run of that task.
+    """
+
+    def __init__(self, tasks: DurableTasks, record: TaskRecord, run: Run) -> None:
+        self.tasks = tasks
+        self.record = record
+        self.run = run
+        self._runtime = tasks.activation.runtime
+        self._now = tasks.activation.durables.tables.now
+        self._is_secret = is_secret(type(tasks.server), run.name)
+        self._names: set[str] = set()
+        self._count = len(record.steps.keys() | record.open_steps.keys())
+        self._open: set[str] = set()  # the verbs that have not returned
+        self._waiting: set[str] = set()  # those of them that pause, sleep or watch
+        self._blocked: dict[str, trio.Event] = {}  # those that do not even check now
+        self._commits: dict[trio.Event, None] = {}
+        self._changed_at = 0
+        self._has_replayed = bool(self._count)  # since the last check of the revision
+
+    def __repr__(self) -> str:
+        return f"<StepRunner of {self.record.label} in {sorted(self._open)}>"
+
+    # The verbs.
+
+    async def step(
+        self,
+        name: str,
+        function: Callable[..., Any],
+        args: Sequence[Any],
+        tries: object,
+    ) -> Any:
+        """Try a function beside the turns, until its outcome is stored."""
+        if tries is not None and (type(tries) is not int or tries < 1):
+            raise ConfigError(f"tries must be 1 or more, or None, not {tries!r:.100}")
+        with self._verb(name, function) as name:  # noqa: PLR1704
+            while name not in self.record.steps:
+                codec = result_codec(
+                    function, is_secret=self._is_secret, needs_annotation=True
+                )
+                await self._pause(name)
+                await self._check()
+                step = self._current(name, "step")
+                is_final = tries is not None and step.tries + 1 >= tries
+                outcome: bytes | Exception
+                try:
+                    with StepTry(self, name, "step", step.tries + 1):
+                        value = await result_of(function(*args))
+                        is_final = True  # a second try would repeat its effect
+                        outcome = codec.encode(value)
+                except Exception as error:  # noqa: BLE001 - it is a failed try
+                    outcome = error
+                    is_final |= any(isinstance(e, ConfigError) for e in leaves(error))
+                await self._commit(
+                    partial(self._conclude, name, step, outcome, is_final=is_final)
+                )
+            return await self._result(name, "step", function)
+
+    async def update(
+        self, name: str, function: Callable[..., Any], args: Sequence[Any]
+    ) -> Any:
+        """Try a function in a turn, until that turn commits its result."""
+        with self._verb(name, function) as name:  # noqa: PLR1704
+            while name not in self.record.steps:
+                await self._pause(name)
+                step = self._current(name, "update")
+                await self._try_in_turn(name, step, function, args, trio.Event())
+            return await self._result(name, "update", function)
+
+    async def until(
+        self, name: str, condition: Callable[[], Any], timeout: object
+    ) -> Any:
+        """Check a condition after each change, until it holds or its time is over."""
+        seconds = inf if timeout is None else _checked_seconds(timeout, "timeout")
+        with self._verb(name, condition) as name:  # noqa: PLR1704
+            while name not in self.record.steps:
+                step, changed = self._current(name, "until", seconds), trio.Event()
+                try:
+                    await self._try_in_turn(name, step, condition, (), changed)
+                    if name not in self.record.steps:
+                        await self._wait(name, changed)
+                finally:
+                    self.tasks.steps.watchers.pop(changed, None)
+            return await self._result(name, "until", condition)
+
+    async def sleep(self, name: str, duration: object) -> None:
+        """Store a deadline, and wait for it."""
+        seconds = _checked_seconds(duration, "the duration of a sleep")
+        with self._verb(name) as name:  # noqa: PLR1704
+            while name not in self.record.steps:
+                step = self._current(name, "sleep", seconds)
+                if step.due <= self._now():
+                    await self._commit(partial(self._conclude, name, step, b"null"))
+                elif step != self.record.open_steps.get(name):
+                    await self._commit(partial(self._save, name, step))
+                else:
+                    await self._wait(name, trio.Event())
+
+    @contextmanager
+    def _verb(self, name: str, function: object = print) -> Iterator[str]:
+        """Surround a verb; yield its checked name."""
+        name = self._claim(name, function)
+        self._has_replayed |= name in self.record.steps
+        self._open.add(name)
+        try:
+            yield name
+        finally:
+            self._open.remove(name)
+            self._waiting.discard(name)
+            self._note_change()
+            if self._is_alive and name not in self.record.steps:
+                self._queue(partial(self._leave, name), trio.Event())
+
+    def _claim(self, name: str, function: object) -> str:
+        self._runtime.thread.require()
+        record, name = self.record, check_text(name, "the name of a step", MAX_NAME)
+        what = f"the step {name!r} of the task {record.label}"
+        if current_try() is not None or self.tasks.blocks_actor():
+            raise ConfigError(
+                f"{what} is inside another step or a turn; await it in the task itself"
+            )
+        self._require_alive()
+        if not callable(function):
+            raise ConfigError(
+                f"{what} needs a function, not a {type(function).__name__}; pass the "
+                "function and its arguments, and do not call it"
+            )
+        if name in self._names:
+            raise ConfigError(
+                f"{what} is used twice; give each step a name of its own. In a loop, put "
+                "the item or its number into the name"
+            )
+        if name not in record.steps and name not in record.open_steps:
+            if self._count >= MAX_STEPS or record.result_bytes >= MAX_RESULT:
+                raise ConfigError(
+                    f"{what} cannot begin: a task has at most {MAX_STEPS:,} steps and "
+                    f"{MAX_RESULT >> 20} MiB of results; let it return, and start it again "
+                    "in its hook"
+                )
+            self._count += 1
+        self._names.add(name)
+        return name
+
+    def _leave(self, name: str, turn: Turn) -> None:
+        """Note that the task has stopped waiting for a step; its deadline stays."""
+        if (step := self.record.open_steps.get(name)) and step.status == OPEN:
+            self._save(name, step._replace(status=CANCELLED), turn)
+
+    # Tries and their outcomes.
+
+    def _current(self, name: str, verb: str, seconds: float = inf) -> Step:
+        """Return the open step with this name, or a new one with a deadline."""
+        step, now = self.record.open_steps.get(name), self._now()
+        if step is not None and step.verb == verb:
+            return step._replace(status=OPEN)
+        end = now + seconds * SECOND
+        return Step(OPEN, verb, now, deadline=round(end) if end < NEVER else 0)
+
+    async def _try_in_turn(
+        self,
+        name: str,
+        step: Step,
+        function: Callable[..., Any],
+        args: Sequence[Any],
+        changed: trio.Event,
+    ) -> None:
+        """Try an update or a condition. After a condition, a change sets `changed`."""
+        is_condition = step.verb == "until"
+
+        async def call() -> bytes | None:
+            with StepTry(self, name, step.verb, step.tries + 1):
+                codec = result_codec(function, is_secret=self._is_secret)
+                value = await result_of(function(*args))
+                return None if is_condition and not value else codec.encode(value)
+
+        def conclude(turn: Turn, outcome: bytes | Exception | None) -> None:
+            if outcome is not None:
+                self._conclude(name, step, outcome, turn)
+            elif 0 < step.deadline <= self._now():
+                self._save(name, step._replace(status=TIMED_OUT, retry=0), turn)
+            elif (waiting := step._replace(retry=0)) != self.record.open_steps.get(
+                name
+            ):
+                self._save(name, waiting, turn)
+            if is_condition and name in self._open and name not in self.record.steps:
+                self.tasks.steps.watchers[changed] = None
+
+        if self._has_replayed:
+            await self._check()
+        await StepTurn(self, conclude).call(call)
+
+    def _conclude(
+        self,
+        name: str,
+        step: Step,
+        outcome: bytes | Exception,
+        turn: Turn,
+        *,
+        is_final: bool = False,
+    ) -> None:
+        """Store the result or the error of a try."""
+        if isinstance(outcome, bytes):
+            self._save(name, step._replace(status=DONE, retry=0, result=outcome), turn)
+            return
+        errors = leaves(outcome)
+        error = errors[0] if len(errors) == 1 else ungrouped(outcome)
+        step = self._with_error(step, error)
+        if isinstance(error, Rejected):
+            if self._is_secret:
+                error = rebuilt(type(error), (), attributes_of(error))
+            fault = encode_error(self._runtime, self._runtime.here, error)
+            step = step._replace(status=REJECTED, result=fault)
+        elif is_final:
+            step = step._replace(status=FAILED)
+        else:
+            pause = retry_pause(step.tries, self._runtime.kernel.rng, LONGEST_PAUSE)
+            step = step._replace(retry=self._now() + round(pause * SECOND))
+        self._save(name, step, turn, error)
+
+    def _with_error(self, step: Step, error: BaseException) -> Step:
+        return step._replace(
+            tries=step.tries + 1,
+            retry=0,
+            error_type=text_of(type(error).__name__, MAX_TYPE),
+            error_message="" if self._is_secret else text_of(error, MAX_MESSAGE),
+        )
+
+    def _save(
+        self, name: str, step: Step, turn: Turn, error: BaseException | None = None
+    ) -> None:
+        if self.record.progress is not None:  # or this turn has deleted the entity
+            step = step._replace(took=max(self._now() - step.began, 0))
+            self.tasks.steps.save(turn, self.record, name, step)
+            turn.after_commit(partial(report_step, self, name, step, error))
+
+    async def _result(self, name: str, verb: str, function: Callable[..., Any]) -> Any:
+        """Return or raise the outcome of a finished step.
+
+        If that cannot be decoded, it waits for another release. An exception would make
+        the task compensate, only because of a bad deploy.
+        """
+        while True:
+            try:
+                value, error = self._decode(name, verb, function)
+                break
+            except (ConfigError, DecodeError, EncodeError) as unreadable:
+                step = self._with_error(self._current(name, verb), unreadable)
+                step = step._replace(retry=self._now() + UNREADABLE_PAUSE * SECOND)
+                await self._commit(partial(self._save, name, step, error=unreadable))
+            await self._pause(name)
+        if name in self.record.open_steps:  # it was unreadable
+            await self._commit(partial(self._store_again, name))
+        if error is not None:
+            raise error
+        return value
+
+    def _store_again(self, name: str, turn: Turn) -> None:
+        self.tasks.steps.save(turn, self.record, name, self.record.steps[name])
+
+    def _decode(
+        self, name: str, verb: str, function: Callable[..., Any]
+    ) -> tuple[Any, Exception | None]:
+        step, hides = self.record.steps[name], self._is_secret
+        if step.status == DONE:
+            codec = result_codec(
+                function, is_secret=hides, needs_annotation=verb == "step"
+            )
+            return codec.decode(step.result), None
+        if step.status == FAILED:
+            return None, StepFailed(name, step.error_type, step.error_message)
+        if step.status == TIMED_OUT and verb == "until":
+            return None, None
+        if step.status == REJECTED and step.result[1:]:
+            error = error_in(self._runtime, step.result)
+            if isinstance(error, Rejected):
+                return None, error
+        raise DecodeError(f"run.{verb} cannot read a {step.verb} that is {step.status}")
+
+    # Turns.
+
+    @property
+    def _is_alive(self) -> bool:
+        return not self.run.is_cancelled and self.run.outcome is None
+
+    def _require_alive(self) -> None:
+        if not self._is_alive or not self.record.is_running:
+            raise NoTurn
+
+    def begin_turn(self, settled: trio.Event) -> Turn | None:
+        """Begin a turn, and set an event after its commit; None if the task is over."""
+
+        def settle(error: NotSaved | None) -> None:
+            if error is not None:  # the entity restarts
+                self.run.cut()
+            settled.set()
+
+        if self.run not in self.tasks.records_of_runs or not self.record.is_running:
+            settled.set()
+            return None
+        turn = self.tasks.begin_turn(self.run.name)
+        turn.observe(settle)
+        return turn
+
+    def _queue(self, change: Callable[[Turn], None], settled: trio.Event) -> None:
+        async def run_turn() -> None:
+            if (turn := self.begin_turn(settled)) is not None:
+                change(turn)
+                turn.activation.end(turn)
+
+        self.tasks.activation.queue_callback(run_turn, self.run.name)
+
+    async def _commit(self, change: Callable[[Turn], None]) -> None:
+        """Call a function in a turn, and wait for its commit. A cancellation leaves it queued."""
+        self._require_alive()
+        self._queue(change, settled := trio.Event())
+        await self.wait_for(settled)
+
+    async def _check(self) -> None:
+        """Wait until the store confirms that no other host has changed the entity.
+
+        That host may have finished the step. The wait also lets a stored failure in another
+        branch cancel this one, as it did in the earlier run.
+        """
+        for _ in range(2):
+            began = self._runtime.now()
+            await self._commit(lambda _: None)
+            if self._runtime.now() - began <= SLOW_CHECK:
+                break
+        self._has_replayed = False
+
+    async def wait_for(self, settled: trio.Event) -> None:
+        """Wait for the event of `begin_turn`; raise `NoTurn` if the task is over."""
+        self._commits[settled] = None
+        try:
+            if self._is_alive:
+                await self.tasks.wait(settled)
+        finally:
+            del self._commits[settled]
+        self._require_alive()
+
+    # Waits.
+
+    async def _pause(self, name: str) -> None:
+        """Wait until the next try of a step is due."""
+        while (step := self.record.open_steps.get(name)) and step.retry > self._now():
+            if step.status == CANCELLED:
+                await self._commit(
+                    partial(self._save, name, step._replace(status=OPEN))
+                )
+            else:
+                await self._wait(name, trio.Event())
+        self._waiting.discard(name)
+
+    async def _wait(self, name: str, woken: trio.Event) -> None:
+        """Wait until an open step is due, or until an event is set."""
+        server = self.tasks.server
+        self._blocked[name] = woken
+        if name not in self._waiting:
+            self._waiting.add(name)
+            self._note_change()
+        try:
+            await server._clusterkit_runner.ask(server, self._block, name, woken)  # noqa: SLF001
+        finally:
+            del self._blocked[name]
+        self._require_alive()
+
+    async def _block(self, name: str, woken: trio.Event) -> None:
+        timers, steps = self.tasks.recovery.timers, self.record.open_steps
+        while not woken.is_set() and (left := steps[name].due - self._now()) > 0:
+            with timers.timeout(left / SECOND), trio.move_on_after(CLOCK_CHECK):
+                await woken.wait()
+
+    def wake(self) -> None:
+        """Let all waits read their steps again."""
+        for woken in self._blocked.values():
+            woken.set()
+
+    def refuse(self) -> None:
+        """End all waits, since the run is over. `asyncio.gather` leaves some behind."""
+        self.wake()
+        for settled in self._commits:
+            settled.set()
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the task is in a verb, and each of its verbs only waits."""
+        return self._is_alive and 0 < len(self._open) == len(self._waiting)
+
+    @property
+    def may_park(self) -> bool:
+        """Whether it has only waited for a while, and no wait is over."""
+        return (
+            self._has_settled()
+            and self.record.is_running
+            and len(self._blocked) == len(self._open)
+            and not any(woken.is_set() for woken in self._blocked.values())
+        )
+
+    @property
+    def due(self) -> int:
+        """When the first of its waits ends by itself."""
+        return min(self.record.open_steps[name].due for name in self._waiting)
+
+    def _has_settled(self) -> bool:
+        return self.is_waiting and self._now() - self._changed_at >= SETTLED * SECOND
+
+    def _note_change(self) -> None:
+        self._changed_at = changed_at = self._now()
+        if self.is_waiting:
+            self.tasks.note_activity()
+            if self.record.progress is not None and self.record.progress.deaths:
+                forget = partial(self._forget_deaths, changed_at)
+                self._runtime.timers.call_after(SETTLED, forget)
+
+    def _forget_deaths(self, changed_at: int) -> None:
+        """Count a while of waiting as progress, since it is not what has killed the hosts."""
+        if self.is_waiting and changed_at == self._changed_at:
+            self._queue(
+                partial(self.tasks.reset_deaths, record=self.record), trio.Event()
+            )
+
+
+def runner_of(run: Run | None) -> StepRunner | None:
+    """Return what runs the steps of a durable task, unless its run is finished."""
+    return run.steps if run and isinstance(run.steps, StepRunner) else None
+
+
+def _checked_seconds(duration: object, what: str) -> float:
+    """Return a duration as seconds. One below 0 is a time that has passed."""
+    seconds: Any = to_seconds(duration)
+    is_number = isinstance(seconds, int | float) and type(seconds) is not bool
+    if not is_number or not -inf <= seconds <= inf:  # NaN is not
+        raise ConfigError(
+            f"{what} must be seconds or a timedelta, not {duration!r:.100}"
+        )
+    return float(min(max(seconds, 0), NEVER))

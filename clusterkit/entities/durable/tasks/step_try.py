@@ -1,0 +1,81 @@
+"""`StepTry`: one try of a step, as the code in it sees it. It gives that code its id."""
+
+from __future__ import annotations
+
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Final, Self
+
+from clusterkit.actors.tasks import current_run
+from clusterkit.entities.durable.answers.call_attempt import message_id
+
+if TYPE_CHECKING:
+    from types import TracebackType
+
+    from clusterkit.entities.durable.activation import DurableActivation
+    from clusterkit.entities.durable.tasks.step_runner import StepRunner
+    from clusterkit.entities.durable.turn import Turn
+
+_current: Final[ContextVar[StepTry | None]] = ContextVar("step", default=None)
+
+
+class StepTry:
+    """The block in which the function of a step, an update or a condition runs.
+
+    Attributes:
+        runner: The steps of its task.
+        name: The name of the step.
+        verb: The method of `TaskRun` that runs it.
+        number: 1 at first. It rises with each failed try.
+        is_open: Whether the block runs. A task that it has started may outlive it.
+    """
+
+    has_stable_id: Final = True
+    """See `Turn`."""
+
+    def __init__(self, runner: StepRunner, name: str, verb: str, number: int) -> None:
+        self.runner = runner
+        self.name = name
+        self.verb = verb
+        self.number = number
+        self.is_open = False
+
+    def __repr__(self) -> str:
+        return f"<StepTry {self.number} of {self.name!r}>"
+
+    def __enter__(self) -> Self:
+        self.is_open = True
+        _current.set(self)
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        self.is_open = False
+        _current.set(None)
+
+    @property
+    def message_id(self) -> str:
+        """The id of the step. It is the same in each try, and on each host."""
+        entity, task = self.runner.tasks.activation.name, self.runner.record.id
+        return message_id("step", entity, task, self.name)
+
+
+def current_try() -> StepTry | None:
+    """Return the try that the calling code runs in.
+
+    A task that an update starts inherits its context, but does not run in it.
+    """
+    found = _current.get()
+    is_inside = found and found.is_open and found.runner.run is current_run.get()
+    return found if is_inside else None
+
+
+def current_work(activation: DurableActivation) -> StepTry | Turn | None:
+    """Return the try or else the turn of an entity that gives the calling code its id."""
+    found = current_try()
+    if found is not None and found.runner.tasks.activation is activation:
+        return found
+    return activation.calling_turn()

@@ -1,0 +1,165 @@
+"""The format of the stored steps of durable tasks, and of the alarms of parked tasks.
+
+A step is a row of `ck_answer` that never expires. Its id is `s`, the id of its task, a
+separator and its name. The separator is a space for a finished step. It is `+` for an *open*
+step, which waits or is being retried, so that a query finds those without reading the others.
+The column `data` has one line of JSON, and then the result.
+
+An alarm is a row of `ck_reminder`, under a kind that no scheduler of reminders reads. Its
+name is the id of its task.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from clusterkit.errors import DecodeError
+
+if TYPE_CHECKING:
+    from clusterkit.store.engine import Transaction
+
+WITH_STEPS: Final = "/steps"
+"""Follows the name in the record of a task that has stored steps. Release 0.2.0 would run
+those steps again, but it leaves a task with an unknown name alone."""
+
+PARKED: Final = "parked"
+"""The state in the record of a task that waits in the store, and on no host."""
+
+ALARMS: Final = "/tasks"
+"""Follows an entity's kind in the rows of its alarms."""
+
+NEVER: Final = 1 << 62
+"""The column `expires` of a step. The index for expired answers leaves it out."""
+
+FAILING: Final = NEVER - 1
+"""The same for a step that `is_failing`. That index has it, so a query finds all of these."""
+
+DONE: Final = "done"
+REJECTED: Final = "rejected"
+FAILED: Final = "failed"
+TIMED_OUT: Final = "timed out"
+OPEN: Final = "open"
+CANCELLED: Final = "cancelled"
+"""The statuses of a step. A cancelled step is open, but its task does not wait for it."""
+
+MAX_NAME: Final = 256
+"""The most bytes in the name of a step."""
+
+MAX_TYPE: Final = 100
+MAX_MESSAGE: Final = 500
+"""The characters that are stored of an error's class and text."""
+
+HEADER_BYTES: Final = 4096
+"""The first line of a row is shorter than this, even if JSON escapes each character."""
+
+
+class Step(NamedTuple):
+    """A stored step. Times are microseconds of the store's clock, and 0 stands for none.
+
+    Attributes:
+        status: See `DONE`.
+        verb: The method of `TaskRun`: `step`, `update`, `until` or `sleep`.
+        began: When its first try began.
+        took: The time from then until this row was written.
+        tries: The tries that have failed.
+        deadline: The end of a sleep, or the timeout of a condition.
+        retry: When the next try follows a failed one.
+        error_type: The class of the last error.
+        error_message: Its text; empty if the entity's class has secrets.
+        result: The result as JSON, or the encoded Fault of a rejection.
+    """
+
+    status: str
+    verb: str
+    began: int
+    took: int = 0
+    tries: int = 0
+    deadline: int = 0
+    retry: int = 0
+    error_type: str = ""
+    error_message: str = ""
+    result: bytes = b""
+
+    @property
+    def is_open(self) -> bool:
+        """Whether it has not finished."""
+        return self.status in (OPEN, CANCELLED)
+
+    @property
+    def is_failing(self) -> bool:
+        """Whether its last try has failed, and another one follows."""
+        return self.status == OPEN and self.retry != 0
+
+    @property
+    def due(self) -> int:
+        """When an open step goes on by itself; `NEVER` if only a change can cause that."""
+        return self.retry or self.deadline or NEVER
+
+    @property
+    def expires(self) -> int:
+        """The column `expires`."""
+        return FAILING if self.is_failing else NEVER
+
+    def encode(self) -> bytes:
+        """Return the column `data`. It leaves out the last fields if they are empty."""
+        header = list(self[:-1])
+        while len(header) > 3 and not header[-1]:
+            header.pop()
+        text = json.dumps(header, ensure_ascii=False, separators=(",", ":"))
+        return b"%s\n%s" % (text.encode(), self.result)
+
+
+_TYPES: Final = [str, str, int, int, int, int, int, str, str]
+
+
+def parse_step(data: bytes) -> Step:
+    """Return the step in the column `data`, or in its first `HEADER_BYTES`.
+
+    Raises:
+        DecodeError: The row is damaged.
+    """
+    header, _, result = data.partition(b"\n")
+    try:
+        fields = json.loads(header)[: len(_TYPES)]  # a later release may add some
+        if [*map(type, fields)] == _TYPES[: len(fields)]:
+            return Step(*fields)._replace(result=result)
+    except (ValueError, TypeError, KeyError) as error:
+        raise DecodeError(f"a stored step is damaged: {error}") from None
+    raise DecodeError("a stored step is damaged: a field has the wrong type")
+
+
+def step_id(task: int, name: str, *, is_open: bool) -> str:
+    """Return the id of a step's row."""
+    return f"s{task}{'+' if is_open else ' '}{name}"
+
+
+def parse_id(row_id: str) -> tuple[int, str, bool]:
+    """Return the id of the task, the name of the step, and whether that is open."""
+    rest = row_id[1:].lstrip("0123456789")
+    return int(row_id[1 : -len(rest)]), rest[1:], rest[0] == "+"
+
+
+def id_range(task: int) -> tuple[str, str]:
+    """Return the lowest id of a task's steps, and a text above the highest."""
+    return f"s{task} ", f"s{task},"
+
+
+def open_range(task: int) -> tuple[str, str]:
+    """Return what `id_range` does, for the open steps alone."""
+    return f"s{task}+", f"s{task},"
+
+
+def task_name(stored: str) -> str:
+    """Return the name of the method, from the column `name` of a task record."""
+    return stored.removesuffix(WITH_STEPS)
+
+
+def make_alarms_due(kind: str, key: str, transaction: Transaction) -> None:
+    """Wake the parked tasks of an entity soon, since its state was changed in the store."""
+    transaction.execute(
+        "update ck_reminder set due = {wall}, retry = {wall} "
+        "where kind = :kind and key = :key",
+        kind=kind + ALARMS,
+        key=key,
+    )

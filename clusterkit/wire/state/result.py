@@ -1,0 +1,138 @@
+"""`ResultCodec` writes and reads the result of a step, by its function's return annotation."""
+
+from __future__ import annotations
+
+from collections import abc
+from contextlib import nullcontext, suppress
+from functools import lru_cache, partial
+from inspect import Signature, isroutine, unwrap
+from typing import TYPE_CHECKING, Any, Final, get_args, get_origin
+
+from clusterkit.errors import ConfigError, DecodeError, EncodeError
+from clusterkit.introspection import signature_of
+from clusterkit.wire.state.flags import has_flags
+from clusterkit.wire.state.row import MAX_ROW, StateCodec, parse_json_row
+from clusterkit.wire.state.schema import Mismatch, errors_without_values, redacted
+from clusterkit.wire.values.declared_types import evaluated
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+MAX_RESULT: Final = MAX_ROW
+"""The most bytes of a result."""
+
+_AWAITABLES: Final = (abc.Awaitable, abc.Coroutine)
+
+
+class ResultCodec(StateCodec):
+    """Converts the results of functions with one annotation. A result has no version."""
+
+    @property
+    def _subject(self) -> str:
+        return f"the result of {self._owner.__name__}"
+
+    def encode(self, value: Any) -> bytes:
+        """Return a result as JSON.
+
+        Raises:
+            EncodeError: It does not fit the annotation, or is too large.
+        """
+        try:
+            with errors_without_values() if self._has_secrets else nullcontext():
+                data = self.write(value, {})[len(self._prefix) : -1]
+        except EncodeError as error:
+            remedy = "correct the function's return annotation"
+            if self._annotation is Any:
+                remedy = "use a def with a return annotation that names its type"
+            raise EncodeError(
+                f"{self._subject} cannot be stored: {_in_result(error)}; {remedy}"
+            ) from error.__cause__
+        if len(data) > MAX_RESULT:
+            raise EncodeError(
+                f"{self._subject} has {len(data):,} bytes, and the limit is "
+                f"{MAX_RESULT:,}; keep its content elsewhere, and return a reference"
+            )
+        return data
+
+    def decode(self, data: bytes) -> Any:
+        """Return the value of a stored result.
+
+        Raises:
+            DecodeError: It does not fit the annotation.
+        """
+        row = b"%s%s}" % (self._prefix.encode(), data)
+        _, plain = parse_json_row(row, "the stored result")
+        with errors_without_values() if self._has_secrets else nullcontext():
+            try:
+                return self.read(plain, has_flags=has_flags(row))[0]
+            except Exception as error:  # noqa: BLE001 - also that of a default's factory
+                cause = redacted(error)
+                raise DecodeError(
+                    f"the stored result does not fit {self._owner.__name__}: "
+                    f"{_in_result(cause)}"
+                ) from cause
+
+
+def result_codec(
+    function: Callable[..., object], *, is_secret: bool, needs_annotation: bool = False
+) -> ResultCodec:
+    """Return the codec for a function's results; without an annotation, for plain JSON.
+
+    Raises:
+        ConfigError: The annotation cannot be stored, or is needed and missing.
+    """
+    while isinstance(function, partial):
+        function = function.func
+    if not isroutine(function) and not isinstance(function, type):
+        function = type(function).__call__
+    name = getattr(function, "__qualname__", "the function")
+    annotation = _annotation_of(function)
+    if annotation is Signature.empty and needs_annotation:
+        raise ConfigError(
+            f"{name} has no return annotation, so the result of its step cannot be "
+            "stored; use an async def that has one, such as -> None"
+        )
+    annotation = Any if annotation is Signature.empty else annotation
+    make = _codec if _is_hashable(annotation) else _codec.__wrapped__
+    return make(annotation, name, getattr(function, "__module__", None), is_secret)
+
+
+def _annotation_of(function: Callable[..., object]) -> Any:
+    """Return the annotation of what a function returns, after that is awaited."""
+    if isinstance(function, type):
+        return function
+    try:
+        annotation = signature_of(function).return_annotation
+    except ValueError:  # it is built in
+        return Signature.empty
+    if isinstance(annotation, str) and any(
+        cls.__name__ in annotation for cls in _AWAITABLES
+    ):
+        with suppress(Exception):  # the codec reports what it cannot evaluate
+            annotation = evaluated(annotation, unwrap(function).__globals__)
+    is_awaitable = get_origin(annotation) in _AWAITABLES and get_args(annotation)
+    return get_args(annotation)[-1] if is_awaitable else annotation
+
+
+def _is_hashable(annotation: object) -> bool:
+    try:
+        hash(annotation)
+    except TypeError:
+        return False
+    return True
+
+
+@lru_cache(maxsize=1024)
+def _codec(annotation: Any, name: str, module: str | None, hides: bool) -> ResultCodec:  # noqa: FBT001
+    # The owner stands for the function. The cache must not hold a closure or an entity.
+    owner = type(name, (), {"__module__": module})
+    codec = ResultCodec(annotation, owner, is_secret=hides)
+    codec.check()
+    return codec
+
+
+def _in_result(error: Exception) -> str:
+    """Return the text of an error. The path to a field begins with `result` there."""
+    if isinstance(error, Mismatch | EncodeError):
+        return f"result{str(error).removeprefix('state')}"
+    return f"{type(error).__name__}: {error}"
