@@ -12,7 +12,7 @@ import argparse
 import os
 import sqlite3
 import sys
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import count
@@ -39,8 +39,9 @@ FILL = """
 with recursive numbers (n) as (select :first union all
   select n + 1 from numbers where n < :last)
 insert into ck_log_entry (kind, key, name, generation, number, at, data)
-select kind, key, name, generation, n, at, data from numbers, (
-  select * from ck_log_entry where kind = :kind and key = :key and number = 1) as model"""
+select kind, key, name, generation, n, at, data from (
+  select * from ck_log_entry where kind = :kind and key = :key limit 1
+) as model cross join numbers"""
 
 GROW = "update ck_log set last = :last where kind = :kind and key = :key"
 
@@ -112,14 +113,17 @@ class PostgresMeters:
     """The same for a server."""
 
     def __init__(self, server):
-        self.server, self.new_url, self.backends = server, server.fresh_url, []
+        self.server, self.new_url, self.backends = server, server.fresh_url, {}
 
     def follow_node(self):
-        self.backends = self.server.backends()
+        self.backends = dict.fromkeys(self.server.backends(), 0)
 
     def cpu(self):
-        files = (Path(f"/proc/{pid}/schedstat") for pid in self.backends)
-        return process_time() + sum(int(f.read_text().split()[0]) for f in files) / 1e9
+        for pid in self.backends:
+            with suppress(OSError):  # the node has closed an idle connection
+                times = Path(f"/proc/{pid}/schedstat").read_text()
+                self.backends[pid] = int(times.split()[0]) / 1e9
+        return process_time() + sum(self.backends.values())
 
     def wal(self, _):
         [(place,)] = self.server.execute("select pg_current_wal_insert_lsn() - '0/0'")
