@@ -414,7 +414,7 @@ def _plain(entries):
 
 async def _books_and_statement(node, key):
     """Return both as of one moment, although each start may add a line."""
-    ref = node.entity(release(1), key).within(30)
+    ref = node.entity(release(1), key)
     while True:
         books, entries = await _books(ref), []
         while page := await ref.read(

@@ -137,7 +137,8 @@ class BankWorld(World):
             await self.play_faults()
             await self.settle()
             set_aside = self.store.execute(SET_ASIDE)
-            audit = await self.bank.audit(self.clients["c0"], set_aside)
+            # The clients' `call_timeout` limits each try of a read, and may be too short.
+            audit = await self.bank.audit(self.sim.nodes["h0"], set_aside)
             [(hidden,)] = self.store.execute(HIDDEN)
         if hidden:
             text = f"{hidden} hidden entries are still stored"

@@ -13,7 +13,7 @@ from trio.to_thread import run_sync
 
 from clusterkit import create_client
 from clusterkit.errors import RingError
-from tests.durable.bank import HIDDEN, SET_ASIDE, UNFINISHED, Bank
+from tests.durable.bank import HIDDEN, MIX, SET_ASIDE, UNFINISHED, Bank
 from tests.waiting import until
 
 ROOT = Path(__file__).parents[2]
@@ -108,9 +108,9 @@ async def until_hosted_by(client, kind, keys, names):
 class Tellers:
     """Steady requests to a bank, and what has become of them."""
 
-    def __init__(self, client):
+    def __init__(self, client, mix):
         self.client = client
-        self.bank = Bank(accounts=30, is_patient=True)
+        self.bank = Bank(accounts=30, mix=mix, is_patient=True)
         self.is_closing = False
         self._requests = []
         self._counts = [0] * TELLERS
@@ -144,9 +144,9 @@ class Tellers:
 
 
 @asynccontextmanager
-async def busy_bank(client, query):
+async def busy_bank(client, query, mix=MIX):
     """Let tellers work during the block, then audit the books; `query` runs SQL."""
-    tellers = Tellers(client)
+    tellers = Tellers(client, mix)
     async with trio.open_nursery() as nursery:
         for number in range(TELLERS):
             nursery.start_soon(tellers.work, number)

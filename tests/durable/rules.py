@@ -185,16 +185,17 @@ def load_no_heads(logs, init, activation, _, declared):
     init(logs, activation, {}, declared)
 
 
-def never_runs(statement):
+def never_runs(*statements):
     @around(Turn, "add")
-    def add_others(turn, add, other, row):
-        if other is not statement:
-            add(turn, other, row)
+    def add_others(turn, add, statement, row):
+        if all(statement is not other for other in statements):
+            add(turn, statement, row)
 
     return add_others
 
 
 def write_retries_again(patch):
+    never_runs(log_rows.APPENDED, log_rows.ANCHORED)(patch)  # their keys refuse a copy
     holds, is_retry, retries = compare_and_set.holds, compare_and_set.is_retry, []
     patch.setattr(compare_and_set, "is_retry", lambda *a: retries.append(is_retry(*a)))
     patch.setattr(compare_and_set, "holds", lambda *a: retries.pop() or holds(*a))
@@ -219,7 +220,7 @@ def encode_answers_when_they_leave(patch):
 
 
 def read_reminders_at_once(patch):
-    patch.setattr(reminders, "_read", reminders._ask)
+    patch.setattr(reminders, "_read", lambda turn, ask: turn.ask_store("a read", ask))
 
 
 def keep_undone_changes(patch):

@@ -14,6 +14,7 @@ import trio
 from trio.to_thread import run_sync
 
 from clusterkit.errors import ClusterError
+from tests.durable.bank import MIX
 from tests.durable.hosts import Hosts, busy_bank, until_hosted_by
 from tests.store.pgbouncer import PgBouncer
 from tests.store.postgres import PORT, replicated
@@ -201,7 +202,10 @@ async def test_hosts_of_an_earlier_release_share_the_database_and_hand_over_thei
         start_old = partial(hosts.start, "old", "cart=by_hand:Cart", package=release)
         await hosts.start("one", "app:First")
         await start_old()
-        async with hosts.client() as client, busy_bank(client, query) as tellers:
+        mix = MIX | {
+            "browse": 0
+        }  # the old host cannot pass on a client's read of a log
+        async with hosts.client() as client, busy_bank(client, query, mix) as tellers:
             buyer = Buyer(client)
             async with trio.open_nursery() as nursery:
                 buying = await nursery.start(buyer.buy)
