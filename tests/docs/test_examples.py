@@ -84,6 +84,8 @@ PRINTED = {
     "statement.py": "",
     "bank.py": "",
     "bank_crashes.py": "all seeds pass",
+    "checkout.py": "",
+    "checkout_outage.py": "all seeds pass",
     "orders.py": "",
     "bank_day.py": """
         ann has 70
@@ -148,7 +150,7 @@ SLOW = [
     EXAMPLES / f"{name}.py"
     for name in ("bank", "cart", "master", "orders", "pressure", "simulate", "workers")
 ]
-SLOW += [EXAMPLES / "bank_crashes.py"]
+SLOW += [EXAMPLES / f"{n}.py" for n in ("bank_crashes", "checkout", "checkout_outage")]
 
 
 @pytest.mark.parametrize(

@@ -70,7 +70,8 @@ def test_fragment_compiles(block: Block) -> None:
 def test_newcomers_code_type_checks(tmp_path: Path) -> None:
     module = tmp_path / "fragments.py"
     module.write_text(as_module([b for b in FRAGMENTS if b.for_newcomers]))
-    examples = sorted(EXAMPLES.rglob("*.py"))
+    # Without the agent, because mypy takes too long to read Pydantic AI.
+    examples = sorted(p for p in EXAMPLES.rglob("*.py") if p.parent.name != "agent")
     options = ["--strict", "--follow-imports=silent", "--no-error-summary"]
     # As in a user's project, not with the options of ours.
     options += ["--config-file=", f"--cache-dir={CACHE}"]

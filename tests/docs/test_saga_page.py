@@ -1,0 +1,178 @@
+"""The checkout and the agent of "A saga" do what that page says."""
+
+from __future__ import annotations
+
+import importlib
+import logging
+import sys
+from datetime import timedelta
+from functools import partial
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from clusterkit import Rejected
+from clusterkit.testing import simulated
+
+from .checkouts import ROOT, run_python
+
+EXAMPLES = ROOT / "docs" / "examples"
+HOUR, DAY = timedelta(hours=1), timedelta(days=1)
+
+one_seed = simulated(seeds=[0])
+
+
+@pytest.fixture
+def load(monkeypatch):
+    """Return a function that imports an example for the length of a test."""
+    monkeypatch.setenv("PYDANTIC_AI_NO_VERSION_CHECK", "1")
+    monkeypatch.syspath_prepend(EXAMPLES)
+    monkeypatch.syspath_prepend(EXAMPLES / "agent")
+    yield importlib.import_module
+    for name in (
+        "checkout",
+        "checkout_outage",
+        "adapter",
+        "support",
+        "support_crashes",
+    ):
+        sys.modules.pop(name, None)
+
+
+@pytest.fixture
+def shop(load):
+    example = load("checkout_outage")
+    return SimpleNamespace(Order=example.Order, Payments=example.FlakyPayments)
+
+
+@pytest.mark.parametrize("delay", [timedelta(0), DAY], ids=["early", "parked"])
+@pytest.mark.parametrize(
+    ("verdict", "status", "booked"),
+    [("confirmed", "confirmed", [500]), ("aborted", "refunded", [500, -500])],
+)
+@one_seed
+async def test_first_verdict_decides_an_order(
+    sim, shop, delay, verdict, status, booked
+):
+    cls, payments = shop.Order, shop.Payments()
+    order = await sim.entity(partial(cls, payments))
+    await order.call(cls.place, 500)
+    await sim.skip(delay)
+    assert await order.call(cls.decide, verdict) == verdict
+    assert await order.call(cls.decide, "expired") == verdict
+    await sim.skip(HOUR)
+    await order.call(cls.place, 500)
+    await sim.skip(HOUR)
+    assert await order.call(cls.status) == status
+    assert list(payments.booked.values()) == booked
+
+
+@one_seed
+async def test_bad_card_is_tried_once(sim, shop):
+    keys = []
+
+    async def charge(cents, *, key):
+        keys.append(key)
+        raise Rejected("the card has expired")
+
+    order = await sim.entity(partial(shop.Order, SimpleNamespace(charge=charge)))
+    await order.call(shop.Order.place, 500)
+    await sim.skip(DAY)
+    assert await order.call(shop.Order.status) == "declined"
+    assert len(keys) == 1
+
+
+@one_seed
+async def test_outage_logs_retries_and_no_crash(sim, shop, caplog):
+    payments = shop.Payments()
+    payments.is_down = True
+    order = await sim.entity(partial(shop.Order, payments))
+    await order.call(shop.Order.place, 500)
+    await sim.skip(HOUR)
+    warnings = [r for r in caplog.records if r.levelno >= logging.WARNING]
+    assert {record.event for record in warnings} == {"step_retried"}
+
+
+def test_adapter_has_under_a_hundred_lines() -> None:
+    assert len((EXAMPLES / "agent" / "adapter.py").read_text().splitlines()) < 100
+
+
+@pytest.mark.long
+def test_agent_outlives_two_kills() -> None:
+    example = EXAMPLES / "agent" / "support_crashes.py"
+    run = run_python(example, PYDANTIC_AI_NO_VERSION_CHECK="1")
+    assert (run.stdout, run.stderr, run.returncode) == ("all seeds pass\n", "", 0)
+
+
+@pytest.fixture
+def agent(load):
+    """Return a function that opens a ticket, whose model gives the answers in order.
+
+    An answer is an error to raise, a list of tool calls, or None to quote the results
+    of the tools.
+    """
+    example, ai = load("support_crashes"), load("pydantic_ai")
+
+    async def open_ticket(sim, *answers):
+        left, shop = list(answers), example.FakeShop()
+
+        async def answer(messages, info):
+            calls = left.pop(0)
+            if isinstance(calls, Exception):
+                raise calls
+            if calls is None:
+                parts = [part for request in messages[2::2] for part in request.parts]
+                text = " | ".join(str(part.content) for part in parts)
+                return ai.ModelResponse([ai.TextPart(text)])
+            return ai.ModelResponse([ai.ToolCallPart(*call) for call in calls])
+
+        cls = example.Ticket
+        ticket = await sim.entity(partial(cls, example.FunctionModel(answer), shop))
+        await ticket.call(cls.open, "Help!")
+        await trio.sleep(10)
+        return cls, ticket, shop
+
+    return open_ticket
+
+
+REFUND = ("refund", {"order": "7", "cents": 500})
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_denied", [True, False], ids=["denied", "expired"])
+@one_seed
+async def test_agent_refunds_nothing_without_an_approval(sim, agent, is_denied):
+    cls, ticket, shop = await agent(sim, [REFUND], None)
+    (request,) = await ticket.call(cls.requests)
+    if is_denied:
+        await ticket.call(cls.decide, request, approve=False)
+    await sim.skip(HOUR if is_denied else 4 * DAY)
+    with pytest.raises(Rejected):
+        await ticket.call(cls.decide, request, approve=True)
+    assert await ticket.call(cls.outcome) == ("done", "The tool call was denied.")
+    assert shop.refunds == []
+
+
+@pytest.mark.long
+@one_seed
+async def test_agent_keeps_parallel_results_and_errors_while_parked(sim, agent, load):
+    busy = load("pydantic_ai").ModelHTTPError(503, "script")
+    both = [("look_up", {"order": order}) for order in "87"]
+    cls, ticket, shop = await agent(sim, busy, both, [REFUND], None)
+    await sim.skip(DAY)
+    shop.total = None  # a repeated step would fail
+    (request,) = await ticket.call(cls.requests)
+    await ticket.call(cls.decide, request, approve=True)
+    await sim.skip(HOUR)
+    answer = "There is no order 8. | 500 | refunded"
+    assert await ticket.call(cls.outcome) == ("done", answer)
+    assert shop.refunds == [("7", 500)]
+
+
+@pytest.mark.long
+@one_seed
+async def test_agent_fails_on_a_request_that_no_retry_mends(sim, agent, load):
+    too_long = load("pydantic_ai").ModelHTTPError(400, "script")
+    cls, ticket, _ = await agent(sim, too_long, None)
+    assert await ticket.call(cls.outcome) == ("failed", "")
