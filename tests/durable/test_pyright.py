@@ -19,6 +19,7 @@ FILES = [
     "tests/typing/find.py",
     "tests/typing/log_read.py",
     "tests/typing/tasks.py",
+    "tests/typing/steps.py",
     "docs/examples/bank.py",
     "docs/examples/bank_day.py",
 ]

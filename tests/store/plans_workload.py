@@ -19,6 +19,7 @@ from clusterkit.locks.terms import LockOptions
 from clusterkit.metrics import Metrics
 from clusterkit.store.compare_and_set import Save, find_saved
 from clusterkit.store.pages import read_kinds
+from clusterkit.store.step_rows import make_alarms_due
 from clusterkit.store.sweep import sweep
 from clusterkit.web.dashboard.choices import Choices
 from clusterkit.web.dashboard.kind_page import details_of
@@ -114,6 +115,19 @@ class Invoice(DurableEntity[State], kind="invoice", version=2):
         self.history.append(1)
 
 
+class Parcel(DurableEntity[State], kind="parcel"):
+    idle = 0.1
+
+    @call
+    async def begin(self, seconds):
+        await self.work.start(seconds)
+
+    @task(durable=True)
+    async def work(self, run, seconds):
+        await run.update("count", lambda: 1)
+        await run.sleep("wait", seconds)
+
+
 class Cart(Entity, kind="cart"):
     n = 0
 
@@ -154,7 +168,9 @@ def hurry(monkeypatch):
 async def play(start_node, cli, url, folder):
     """Run a host on a filled store, and use it."""
     metrics = Metrics()
-    host = partial(start_node, "foo", store=url, entities=[Order, Invoice, Cart])
+    host = partial(
+        start_node, "foo", store=url, entities=[Order, Invoice, Cart, Parcel]
+    )
     async with host(middleware=[metrics]) as node:
 
         async def command(*words):
@@ -282,6 +298,12 @@ async def _tasks(node):
         worker = node.entity(Order, key)
         await worker.call(Order.begin, seconds)
         await _eventually(worker.call, Order.exceeds, 0)
+    for key, seconds in {"woken": 2, "parked": 600}.items():
+        await node.entity(Parcel, key).call(Parcel.begin, seconds)
+    alarms = """select 1 from ck_reminder where kind = 'parcel/tasks' and key = 'parked'
+        and not exists (select 1 from ck_task where kind = 'parcel' and key = 'woken')"""
+    await _eventually(node.store.database().read, alarms)
+    await node.store.database().transact(partial(make_alarms_due, "parcel", "parked"))
 
 
 async def _values(node):

@@ -1,0 +1,61 @@
+"""What the type checker knows of steps; never run.
+
+Each expected error is marked; `warn_unused_ignores` makes a missing one fail.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import assert_type
+
+from clusterkit import StepFailed, TaskRun, aio, task
+
+
+@dataclass
+class Receipt:
+    cents: int
+
+
+@dataclass
+class Facts:
+    approved: bool = False
+    receipt: Receipt | None = None
+
+
+async def charge(cents: int, currency: str = "EUR") -> Receipt:
+    return Receipt(cents * len(currency))
+
+
+class Order(aio.DurableEntity[Facts], kind="order"):
+    def go(self, status: str) -> int:
+        return len(status)
+
+    async def notify(self) -> str:
+        return self.message_id
+
+    @task(durable=True)
+    async def results(self, run: TaskRun) -> None:
+        assert_type(await run.step("a", charge, 1), Receipt)
+        assert_type(await run.step("b", charge, 1, "USD", tries=3), Receipt)
+        assert_type(await run.update("c", self.go, "paid"), int)
+        assert_type(await run.update("d", self.notify), str)
+        assert_type(await run.update("e", lambda: self.state.approved), bool)
+        assert_type(await run.until("f", lambda: self.state.approved), bool)
+        assert_type(await run.until("g", lambda: self.state.receipt), Receipt)
+        found = await run.until("h", lambda: self.state.receipt, timeout=timedelta(1))
+        assert_type(found, Receipt | None)
+        await run.sleep("i", timedelta(days=1))
+        try:
+            await run.step("j", self.notify, tries=1)
+        except StepFailed as error:
+            assert_type((error.step, error.type, error.message), tuple[str, str, str])
+
+    @task(durable=True)
+    async def mistakes(self, run: TaskRun) -> None:
+        await run.step("a", charge, "1")  # type: ignore[arg-type]
+        await run.step("b", charge)  # type: ignore[arg-type]
+        await run.step("c", self.go, "paid")  # type: ignore[arg-type]
+        await run.update("d", self.go, 1)  # type: ignore[arg-type]
+        await run.until("e", self.state.approved)  # type: ignore[call-overload]
+        await run.sleep("f", "1")  # type: ignore[arg-type]
