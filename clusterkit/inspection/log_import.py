@@ -34,8 +34,9 @@ from clusterkit.inspection.log_pages import (
     read_range,
     write_entries,
 )
-from clusterkit.inspection.rows import checked_row, loaded_row
+from clusterkit.inspection.rows import checked_row, expect_alarms, loaded_row
 from clusterkit.store.log_rows import Head, add_head, discard, read_heads
+from clusterkit.store.step_rows import make_alarms_due
 from clusterkit.wire.state.entry import MAX_ENTRY
 
 if TYPE_CHECKING:
@@ -147,6 +148,7 @@ async def write_with_logs(
     request.store.log_cleaner().wake()
     if request.host and request.host.durables:
         request.host.durables.versions.note_stored(*names, row)
+    expect_alarms(request)
     return "created" if old is None else "replaced"
 
 
@@ -218,6 +220,7 @@ def _switch(
     overwrite: bool,  # noqa: FBT001
     transaction: Transaction,
 ) -> None:
+    make_alarms_due(kind, key, transaction)
     stored = read_heads(kind, key, transaction)
     for name, generation, first, last in logs:
         if name in stored and not overwrite:  # the entity has appended meanwhile

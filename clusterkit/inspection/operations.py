@@ -93,5 +93,8 @@ OPERATIONS: Final = {
     "delete": Operation(
         "inspection.deletion:delete", "entity", is_for_clients=True, changes=True
     ),
+    "repair_task": Operation(
+        "inspection.task_repair:repair_task", "entity", changes=True, feature="steps"
+    ),
     "end": Operation("inspection.ending:end", "entity", changes=True),
 }

@@ -32,6 +32,7 @@ from clusterkit.entities.reminders import sql
 from clusterkit.entities.reminders.schedule import SECOND
 from clusterkit.errors import NoSuchActor, StoreError
 from clusterkit.inspection.activity import MAX_ROWS, activity_of
+from clusterkit.inspection.task_list import steps_of
 from clusterkit.locks.schedule import as_text
 from clusterkit.runtime.process.loop import BETWEEN
 from clusterkit.store.log_rows import Head, PageRequest, read_heads, read_pages
@@ -62,7 +63,7 @@ ENTRY_SIZE: Final = 1500
 NOT_RUNNING: Final = "not running"
 
 _NEW_LOG: Final[tuple[Head, Sequence[Row]]] = Head(0, 1, 0), ()
-_LISTS: Final = ("handling", "mailbox", "timers", "tasks", "reminders", "logs")
+_LISTS: Final = ("handling", "mailbox", "timers", "tasks", "steps", "reminders", "logs")
 
 
 async def show(request: InspectionRequest) -> dict[str, Any]:
@@ -171,7 +172,7 @@ class _Report:
             self._note("it does not run")
 
     async def read_store(self) -> None:
-        """Add reminders and logs, and the row of a durable entity that has not loaded it."""
+        """Add reminders, logs and steps, and the row of an entity that has not loaded it."""
         request = self._request
         reminders = request.host and request.host.reminders
         has_reminders = reminders and reminders.are_kept_for(request.kind_name)
@@ -179,6 +180,8 @@ class _Report:
             self.data["reminders"] = None
         if logs_of(self._cls):
             self.data["logs"] = None
+        if has_tasks := request.has_durable_tasks:
+            self.data["steps"] = None
         if self._lacks_row:
             self._note("the store does not answer")
         with trio.move_on_after(STORE_WAIT), suppress(StoreError):  # as noted above
@@ -193,6 +196,11 @@ class _Report:
                 self._add("reminders", _reminders(found))
             if issubclass(self._cls, DurableEntity):
                 await self._read_logs()
+            if has_tasks:
+                read = partial(steps_of, request.kind_name, request.key, self._error)
+                self._add(
+                    "steps", await request.store.database().read_in_background(read)
+                )
 
     async def _read_logs(self) -> None:
         """Add the logs that the class declares, and those that only the store has."""
@@ -243,6 +251,9 @@ class _Report:
 
     def _message(self, message: Any) -> Any:
         return HIDDEN if self._why_no_values() else self._shown(message, MESSAGE_SIZE)
+
+    def _error(self, message: str) -> str:
+        return HIDDEN if self._why_no_values() else str(self._shown(message))
 
     def _read_attributes(self, process: Process, is_between: bool) -> None:  # noqa: FBT001
         attributes = public_attributes(process.server)

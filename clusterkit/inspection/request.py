@@ -74,6 +74,12 @@ class InspectionRequest:
         """The entity's current activation on this node, if it has one."""
         return self.kind.activations.get(self.name) if self.kind else None
 
+    @property
+    def has_durable_tasks(self) -> bool:
+        """Whether this node hosts the kind, and its class declares a durable task."""
+        durables = self.host.durables if self.host and self.kind else None
+        return durables is not None and self.kind_name in durables.task_recoveries
+
     def hosted_kind(self) -> Kind:
         """Return the kind.
 

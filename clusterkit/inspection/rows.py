@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, cast as typed
 from clusterkit.actors.durable import state_codec
 from clusterkit.errors import BadArguments, ConfigError, DecodeError, NewerState, Stale
 from clusterkit.inspection.exclusion import renew_feeds, start_blocked, wait_for_entity
+from clusterkit.store.step_rows import make_alarms_due
 from clusterkit.wire.state.json_text import plain_of
 from clusterkit.wire.state.row import MAX_ROW
 from clusterkit.wire.state.schema import Mismatch, errors_without_values
@@ -130,7 +131,7 @@ async def _apply(request: InspectionRequest, edit: _Edit) -> tuple[str, int]:
             try:
                 if activation is None:
                     with edit.logged():
-                        new = await store.save_encoded(*names, revision, row)
+                        new = await _save(request, revision, row)
                     renew_feeds(request)
                 elif (done := await activation.edit_row(edit)) is None:
                     continue
@@ -142,7 +143,25 @@ async def _apply(request: InspectionRequest, edit: _Edit) -> tuple[str, int]:
                 return "unchanged", revision
             if request.host and (durables := request.host.durables) is not None:
                 durables.versions.note_stored(*names, row)
+                expect_alarms(request)
             return "replaced" if revision else "created", new
+
+
+async def _save(request: InspectionRequest, revision: int, row: bytes | None) -> int:
+    """Save the row of an entity at rest. Its parked tasks then check their conditions."""
+    store, names = request.store, (request.kind_name, request.key)
+    if not (revision and request.has_durable_tasks):
+        return await store.save_encoded(*names, revision, row)
+    return await store.rows().save(
+        *names, revision, row, partial(make_alarms_due, *names)
+    )
+
+
+def expect_alarms(request: InspectionRequest) -> None:
+    """Let this host poll for the alarms that a write has made due."""
+    durables = request.host and request.host.durables
+    if durables and (recovery := durables.task_recoveries.get(request.kind_name)):
+        recovery.alarms.expect(0)
 
 
 def _outdated(name: str, expected: int, found: int) -> Stale:

@@ -89,6 +89,11 @@ class Order(DurableEntity[State], kind="order", index=["user"]):
         await self.work.start(seconds)
 
     @call
+    async def begin_many(self, count):
+        for n in range(count):
+            await self.work[str(n)].start(600)
+
+    @call
     def remove(self):
         self.delete()
 
@@ -179,7 +184,7 @@ async def play(start_node, cli, url, folder):
         await _calls(node)
         await _posts(node, command)
         await _reminders(node, command)
-        await _tasks(node)
+        await _tasks(node, command)
         await _logs(node)
         await _values(node)
         await _locks(node, command)
@@ -293,7 +298,7 @@ async def _reminders(node, command):
     node.store.database().wall_clock = lambda: time.time() + 100  # the clock jumps
 
 
-async def _tasks(node):
+async def _tasks(node, command):
     for key, seconds in {"short": 0, "long": 600}.items():
         worker = node.entity(Order, key)
         await worker.call(Order.begin, seconds)
@@ -304,6 +309,14 @@ async def _tasks(node):
         and not exists (select 1 from ck_task where kind = 'parcel' and key = 'woken')"""
     await _eventually(node.store.database().read, alarms)
     await node.store.database().transact(partial(make_alarms_due, "parcel", "parked"))
+    for words in ([], ["--failed"], ["--active"]):
+        for of in ([], ["--of", "gone"], ["--of", "order/long"]):
+            await command("tasks", *words, *of)
+            await command("tasks", *words, *of, "--after", "gone/o7/1")
+    crowded = node.entity(Order, "crowded")
+    await crowded.call(Order.begin_many, 21)
+    await command("show", "order/crowded")
+    await node.erase(Order, "crowded")
 
 
 async def _values(node):
@@ -348,6 +361,8 @@ async def _operators(node, command, folder):
     await entity("list", "order")
     await entity("list", "order", "--prefix", "x")
     await entity("show", "order/o1")
+    file.write_text('{"key": "o5", "version": 1, "state": {"cents": 77}}')
+    await entity("import", "order", file, "--overwrite")  # it makes alarms due
     await entity("export", "invoice", file)
     await entity("import", "invoice", file)
     await node.entity(Invoice, "a").call(Invoice.add)

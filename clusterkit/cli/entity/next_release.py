@@ -19,6 +19,7 @@ from clusterkit.entities.durable.field_history import retired_of
 from clusterkit.entities.durable.posts.post import Content
 from clusterkit.entities.durable.tasks.task_record import RUNNING, TaskRecord
 from clusterkit.errors import DecodeError, NoSuchHandler
+from clusterkit.store.step_rows import PARKED, task_name
 from clusterkit.store.store import Store
 from clusterkit.wire.codec import Codec
 
@@ -93,13 +94,14 @@ class NextRelease:
 
     def bind_task(self, name: str, state: str, data: bytes) -> None:
         """Decode the record of a durable task, and bind its arguments to its method."""
+        name = task_name(name)
         spec = self.cls._clusterkit_tasks.get(name)  # noqa: SLF001
         if spec is None or not spec.durable:
             raise NoSuchHandler(
                 f"{self.cls.__name__} has no durable task {name!r:.100}; keep it until "
                 "its runs have ended"
             )
-        if state == RUNNING:  # otherwise only its hook runs, without the arguments
+        if state in (RUNNING, PARKED):  # else only its hook runs, without arguments
             spec.check(
                 *TaskRecord(spec, "", 0, data).decode(self._store, self._retired)
             )

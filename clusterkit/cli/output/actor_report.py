@@ -6,11 +6,13 @@ import json
 from textwrap import indent
 from typing import TYPE_CHECKING, Any, Final
 
+from clusterkit.cli.output.store_lists import step_title, task_state, task_title
 from clusterkit.cli.output.tables import Style, span_cell, table, time_cell
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
+_STEPS: Final = ("STEP", "STATE", "BEGAN", "TOOK", "FAILURES")
 _MARGIN: Final = "  "
 _WIDTH: Final = 100
 """Columns up to which a value stays in one line, unless the terminal has fewer."""
@@ -110,10 +112,9 @@ def _lines(label: str, value: Any, width: int) -> list[str]:
 
 
 def _sections(data: Mapping[str, Any], style: Style) -> Iterator[tuple[str, str]]:
-    if data["logs"] is None:
-        yield "logs", "the store does not answer"
-    elif data["logs"]:
-        yield "logs", "\n".join(line for log in data["logs"] for line in _log(log))
+    if (logs := data["logs"]) != []:
+        lines = [line for log in logs or () for line in _log(log)]
+        yield "logs", "\n".join(lines) or "the store does not answer"
     if data["handling"]:
         titles = [
             row["handler"] + (" (concurrent)" if row["concurrent"] else "")
@@ -139,6 +140,9 @@ def _sections(data: Mapping[str, Any], style: Style) -> Iterator[tuple[str, str]
             "tasks",
             _with_stacks([_task(row) for row in data["tasks"]], data["tasks"]),
         )
+    if (tasks := data.get("steps", [])) != []:  # 0.2.0 sends none
+        blocks = [_steps(task, style) for task in tasks or ()]
+        yield "steps", "\n".join(blocks) or "the store does not answer"
     if rows := [[feed, str(count)] for feed, count in data["watchers"].items()]:
         yield (
             "watchers",
@@ -153,6 +157,32 @@ def _log(log: Mapping[str, Any]) -> Iterator[str]:
     for entry in log["entries"]:
         number, at = entry["number"], time_cell(entry["at"])
         yield f"{_MARGIN}{number:{width}}  {at}  {entry['value']}"
+
+
+def _steps(task: Mapping[str, Any], style: Style) -> str:
+    title = f"{task_title(task)}, id {task['id']}: {task_state(task)}"
+    rows = [
+        [
+            step_title(step),
+            step["state"].replace("_", " "),
+            time_cell(step["began"]),
+            span_cell(step["seconds"]),
+            str(step["failures"]),
+        ]
+        for step in task["steps"]
+    ]
+    inner = Style(style.colours, style.width and max(style.width - len(_MARGIN), 1))
+    lines = [table(_STEPS, rows, inner, numbers=["FAILURES"])] if rows else []
+    if (more := task["more"]) != 0:
+        lines.append(f"… {more:,} more" if more else "… finished steps are not read")
+    for step in task["steps"]:
+        notes = [
+            step["error"],
+            step["next_try"] and f"next try at {time_cell(step['next_try'])}",
+            step["deadline"] and f"waits until {time_cell(step['deadline'])}",
+        ]
+        lines += [f"{step['name']}: {note}" for note in notes if note]
+    return "\n".join([title, *(indent(line, _MARGIN) for line in lines)])
 
 
 def _reminder(row: Mapping[str, Any]) -> list[str]:

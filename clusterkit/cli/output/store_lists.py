@@ -1,4 +1,4 @@
-"""The results of `posts`, `reminders`, `jobs` and `locks` as text."""
+"""The results of `posts`, `reminders`, `tasks`, `jobs` and `locks` as text."""
 
 from __future__ import annotations
 
@@ -10,11 +10,12 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
 _REMINDERS: Final = ("ENTITY", "NAME", "STATE", "DUE", "EVERY", "FAILURES")
+_TASKS: Final = ("ENTITY", "ID", "TASK", "STATE", "STEP", "FAILURES", "NEXT")
 _JOBS: Final = ("NAME", "STATE", "EVERY", "LAST", "NEXT", "MISSED", "NODES")
 _LOCKS: Final = ("NAME", "TYPE", "LEASE", "HOLDERS", "WAITERS")
 
 _POSTS: Final = ("ID", "STATE", "TRIES", "POSTED", "HANDLER", "FROM", "TO")
-_DONE: Final = {"retry": "tried again", "drop": "dropped"}
+_DONE: Final = {"retry": "tried again", "drop": "dropped", "cancel": "cancelled"}
 
 
 def reminder_list(data: Mapping[str, Any], style: Style) -> str:
@@ -39,8 +40,66 @@ def reminder_list(data: Mapping[str, Any], style: Style) -> str:
         for each in data["reminders"]
     ]
     listed = table(_REMINDERS, rows, style, numbers=("FAILURES",))
-    refused = "\n".join(f"{r['kind']}: left out: {r['error']}" for r in data["refused"])
+    refused = _refused(data)
     return _page(data, listed if rows else "" if refused else "no reminders", refused)
+
+
+def task_list(data: Mapping[str, Any], style: Style) -> str:
+    """Return a table of tasks and their errors, or how many were changed."""
+    if data["action"] != "list":
+        count, done = data["changed"], _DONE[data["action"]]
+        return f"{count} {'task is' if count == 1 else 'tasks are'} {done}"
+    rows, errors = [], []
+    for task in data["tasks"]:
+        entity, step, cells = (
+            f"{task['kind']}/{task['key']}",
+            task["step"],
+            [NOTHING] * 3,
+        )
+        if step:
+            due = time_cell(step["next_try"] or step["deadline"])
+            cells = [
+                step_title(step),
+                str(step["failures"]),
+                due,
+            ]
+            if step["error"]:
+                errors.append(f"{entity}: {step['name']}: {step['error']}")
+        rows.append(
+            [entity, str(task["id"]), task_title(task), task_state(task), *cells]
+        )
+    listed, refused = table(_TASKS, rows, style, numbers=("FAILURES",)), _refused(data)
+    return _page(
+        data,
+        listed if rows else "" if refused else "no tasks",
+        "\n".join(errors),
+        refused,
+    )
+
+
+def task_title(task: Mapping[str, Any]) -> str:
+    """Return the name and the key of a stored task."""
+    return (
+        f"{task['name']}[{task['task_key']}]" if task["task_key"] else str(task["name"])
+    )
+
+
+def task_state(task: Mapping[str, Any]) -> str:
+    """Return the state of a stored task, and whether it is parked."""
+    return f"{task['state'].replace('_', ' ')}{' (parked)' * task['parked']}"
+
+
+def step_title(step: Mapping[str, Any]) -> str:
+    """Return the name of a step, after its verb unless that is `step`."""
+    return (
+        f"{step['verb']} {step['name']}"
+        if step["verb"] not in ("step", None)
+        else str(step["name"])
+    )
+
+
+def _refused(data: Mapping[str, Any]) -> str:
+    return "\n".join(f"{r['kind']}: left out: {r['error']}" for r in data["refused"])
 
 
 def job_list(data: Mapping[str, Any], style: Style) -> str:

@@ -36,7 +36,7 @@ R = TypeVar("R")
 
 logger = logging.getLogger("clusterkit.cluster")
 
-_LISTS: Final = ("posts", "reminders", "jobs")
+_LISTS: Final = ("posts", "reminders", "tasks", "jobs")
 """Commands that change something only with another action than `list`."""
 
 
@@ -172,8 +172,8 @@ def _as_call(name: str, values: Mapping[str, Any]) -> tuple[str, str] | None:
     if name == "entity" and action != "kinds":
         is_for_edit = action == "show" and values.get("is_for_edit")
         return _with_slash(values["name"]), "edit" if is_for_edit else action
-    if name == "reminders" and action != "list":
-        return _with_slash(str(values.get("of") or "")), f"{action}_reminders"
+    if name in ("reminders", "tasks") and action != "list":
+        return _with_slash(str(values.get("of") or "")), f"{action}_{name}"
     if name == "jobs" and action != "list":
         return str(values.get("name") or ""), f"{action}_job"
     return None

@@ -139,14 +139,17 @@ SHOW: Final = Command(
     name="show",
     help="Show the state of an actor or entity, and what it is doing.",
     data='`{"name", "node", "type", "status", "state", "state_note", "handling", '
-    '"mailbox", "timers", "tasks", "reminders", "logs", "watchers", "more"}`; `state_note` says '
+    '"mailbox", "timers", "tasks", "steps", "reminders", "logs", "watchers", "more"}`; `state_note` says '
     "why `state` is `null`, or what to know about it; `handling` is a list of "
     '`{"handler", "concurrent", "stack", "branches"}`, `mailbox` of `{"handler", "kind", '
     '"count"}`, `timers` of `{"seconds", "message"}`, `tasks` of `{"name", "key", '
     '"attempt", "age", "stack", "branches"}`, and `reminders` of `{"name", "due", '
     '"every", "cron", "failures"}`, or `null` if the store does not answer; `logs` is '
     'likewise `null` or a list of `{"name", "length", "last_number", "entries", "note"}`, '
-    'where each entry is `{"number", "at", "value"}`; a stack is a '
+    'where each entry is `{"number", "at", "value"}`; `steps` is likewise `null` or '
+    "a list of the tasks that have steps, as in the command `tasks`, but with a list `steps` "
+    "for `step`, and with `more`, the number of steps left out, or `null` if only open ones "
+    "were read; a stack is a "
     'list of `{"file", "line", "function", "code"}`, the innermost last, and `branches` '
     "has the stacks of the tasks that it waits for; `watchers` counts the processes that "
     "watch each feed, and `more` the rows that each list leaves out",
@@ -160,7 +163,8 @@ SHOW: Final = Command(
     ),
     details="It lists the mailbox by handler, timers, reminders, tasks and watchers, and "
     "the stack of a handler that hangs. For each log it prints the length and the last five "
-    "committed entries. It starts no entity, and keeps none from ending. "
+    "committed entries. For each durable task it prints 20 steps without their results: the "
+    "failing ones, the waiting ones, and then the latest. It starts no entity, and keeps none from ending. "
     "Secrets are hidden, and a stack has no variables. A list has up to 20 rows. A state "
     "has about 16,000 characters at most: text is cut after 1,000 characters, and a "
     "container after 100 items or 16 levels, or sooner if that is still too long. It opens "

@@ -1,4 +1,4 @@
-"""The rows of `posts`, `reminders`, `jobs` and `locks` in the command table."""
+"""The rows of `posts`, `reminders`, `tasks`, `jobs` and `locks` in the command table."""
 
 from __future__ import annotations
 
@@ -62,6 +62,64 @@ REMINDERS: Final = Command(
     timed=True,
 )
 
+TASKS: Final = Command(
+    name="tasks",
+    help="List the durable tasks; retry their failing steps now, or cancel one.",
+    data='`{"action", "tasks", "refused", "after"}`; `tasks` is a list of `{"kind", "key", '
+    '"id", "name", "task_key", "state", "parked", "attempt", "step"}`; `state` is `running`, '
+    "`waiting`, `retrying` or `no_host`, or `cancelled` or `gave_up` until the hook has run; "
+    '`step` is `null`, or the failing or waiting step as `{"name", "verb", "state", "began", '
+    '"seconds", "failures", "deadline", "next_try", "error"}`; `refused` is as for '
+    f'`reminders`; {_AFTER}. For `retry` and `cancel` `{{"action", "changed"}}`, with the '
+    "number of tasks",
+    example=("tasks retry --of order/17", "1 task is tried again"),
+    arguments=(
+        Argument(
+            name="action",
+            kind=Kind.WORD,
+            help="By default `list`. `retry` ends the pauses of failing steps, and needs "
+            "`--of`. `cancel` needs `--of` with an entity, and `--id` if that has several tasks.",
+            times="perhaps",
+            words=("list", "retry", "cancel"),
+        ),
+    ),
+    options=(
+        Option(
+            flags=("--of",),
+            name="of",
+            help="Only tasks of this kind, or of this entity.",
+            kind=Kind.RECEIVER,
+        ),
+        Option(
+            flags=("--id",),
+            name="id",
+            help="Only this task of the entity.",
+            kind=Kind.COUNT,
+        ),
+        Option(
+            flags=("--failed",),
+            name="failed",
+            help="Only tasks with a step that is retried.",
+        ),
+        Option(
+            flags=("--active",), name="active", help="Only tasks that are not parked."
+        ),
+        *PAGE_OPTIONS,
+    ),
+    details="It reads the store of the connected node, in the order of kind, key and id, "
+    "and shows no arguments or results. A list starts no entity. `retry` and `cancel` start "
+    "it, and return after its commit. `retry --id` also ends a pause between attempts. "
+    "`retry` works for half of `--timeout`, and exits with 1 if tasks are left. `cancel` "
+    "runs the task's hook, and undoes no step. The owner logs `task_retried` or "
+    "`task_cancelled`. Middleware sees `inspect:tasks`, `inspect:retry_tasks` and "
+    "`inspect:cancel_tasks`. A list without `--of` leaves out what middleware refuses, and "
+    "says so.",
+    changes="the tasks, with `retry` and `cancel`",
+    view=View.TASKS,
+    names_user=True,
+    timed=True,
+)
+
 JOBS: Final = Command(
     name="jobs",
     help="List the jobs in the store; run one now, or reset it.",
@@ -116,7 +174,7 @@ LOCKS: Final = Command(
     view=View.LOCKS,
 )
 
-LISTINGS: Final = (REMINDERS, JOBS, LOCKS)
+LISTINGS: Final = (REMINDERS, TASKS, JOBS, LOCKS)
 
 
 POSTS: Final = Command(

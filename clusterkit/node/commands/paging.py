@@ -94,8 +94,13 @@ def cursor_in(values: Mapping[str, Any], count: int) -> list[str]:
     if text is None:
         return [""] * count
     if not isinstance(text, str) or text.count("/") != count - 1:
-        raise ConfigError(
-            f"--after {text!r:.100} names no page of this command; copy the word from "
-            "the end of the page before"
-        )
+        raise bad_after(text)
     return [check_text(unquote(name), "--after") for name in text.split("/")]
+
+
+def bad_after(text: object) -> ConfigError:
+    """Return the error for an `--after` that is no cursor."""
+    return ConfigError(
+        f"--after {text!r:.100} names no page of this command; copy the word from "
+        "the end of the page before"
+    )

@@ -1,8 +1,4 @@
-"""The command `reminders`. It reads and changes the store of the connected node.
-
-The middleware of a kind's host decides whether its reminders are shown. For a kind without
-a host, that of the connected node does.
-"""
+"""The command `reminders`. It reads and changes the store of the connected node."""
 
 from __future__ import annotations
 
@@ -15,22 +11,15 @@ import trio
 from clusterkit.entities.reminders import repairs
 from clusterkit.entities.reminders.repairs import FullName, ReminderFilter
 from clusterkit.entities.reminders.schedule import SECOND
-from clusterkit.errors import (
-    CallError,
-    ClusterError,
-    ConfigError,
-    NoSuchActor,
-    Rejected,
-)
-from clusterkit.inspection.sender import EarlierRelease, ask
+from clusterkit.errors import ConfigError, NoSuchActor
 from clusterkit.locks.schedule import as_text
 from clusterkit.logs import log
+from clusterkit.node.commands.admission import Admission
 from clusterkit.node.commands.entities import list_entities
 from clusterkit.node.commands.paging import cursor, cursor_in, entities_in, limit_in
-from clusterkit.node.multi_call import gather
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Mapping
 
     from clusterkit.entities.reminders.schedule import Schedule
     from clusterkit.inspection.requester import Requester
@@ -71,6 +60,9 @@ class RemindersCommand:
         kind, key = entities_in(values, "of")
         self._which = ReminderFilter(kind, key, values.get("failed") is True)
         self._dropped = 0
+        self._admission = Admission(
+            runtime, requester, "reminders", self._action, values["timeout"] / 2
+        )
 
     async def run(self) -> dict[str, Any]:
         """Return the result.
@@ -84,7 +76,7 @@ class RemindersCommand:
             raise ConfigError(f"expected list or drop, not {self._action!r:.100}")
         kind, key, _ = self._which
         if kind is not None:
-            await self._require_admission(kind, [key] if key else [])
+            await self._admission.require(kind, [key] if key else [])
         result = await (self._list() if self._action == "list" else self._drop())
         return {"action": self._action, **result}
 
@@ -92,25 +84,18 @@ class RemindersCommand:
         start, limit = FullName(*cursor_in(self._values, 3)), limit_in(self._values)
         work = partial(repairs.select, self._which, start, limit)
         found, last, now = await self._database.read_in_background(work)
-        keys: dict[str, set[str]] = {}
-        for place in found:
-            keys.setdefault(place.kind, set()).add(place.key)
-        refused = []
-        for answer in await gather(list(keys), lambda k: self._refusals(k, keys[k])):
-            kind = answer.node
-            if answer.value is None:
-                errors, keys[kind] = [_cause(answer.error)], set()
-                if last is not None and last.kind == kind:
-                    last = FullName(f"{kind} ", "", "")  # before all later kinds
-            else:
-                errors = list(dict.fromkeys(answer.value.values()))
-                keys[kind].difference_update(answer.value)
-            refused += [{"kind": kind, "error": error} for error in errors]
+        keys, refused = await self._admission.sift(place[:2] for place in found)
+        if (
+            last is not None
+            and last.kind not in keys
+            and last.kind in {r["kind"] for r in refused}
+        ):
+            last = FullName(f"{last.kind} ", "", "")  # before all later kinds
         hosted = {kind for kind in keys if self._directory.possible_holders(kind)}
         shown = [
             _shown(place, kept, now, has_host=place.kind in hosted)
             for place, kept in found.items()
-            if place.key in keys[place.kind]
+            if place.key in keys.get(place.kind, ())
         ]
         return {"reminders": shown, "refused": refused, "after": last and cursor(*last)}
 
@@ -139,7 +124,7 @@ class RemindersCommand:
             last = FullName(row_kind, "", "")
             while step := await self._next_step(last):
                 if row_kind == kind:
-                    await self._require_admission(kind, {key for key, _ in step})
+                    await self._admission.require(kind, {key for key, _ in step})
                 _require_no_host(kind, self._directory.possible_holders(kind))
                 last = FullName(row_kind, *step[-1])
                 await self._database.transact(partial(repairs.drop, step[0], last))
@@ -168,29 +153,6 @@ class RemindersCommand:
                 f"{silent['error']}; start it, `remove` it, or add --force"
             )
 
-    async def _require_admission(self, kind: str, keys: Iterable[str]) -> None:
-        for error in (await self._refusals(kind, keys)).values():
-            raise Rejected(error)
-
-    async def _refusals(self, kind: str, keys: Iterable[str]) -> dict[str, str]:
-        """Return the keys that middleware refuses; raise if it refuses the kind."""
-        try:
-            refused: dict[str, str] = await ask(
-                self._runtime,
-                "admit",
-                f"{kind}/",
-                {"keys": sorted(keys)},
-                requester=self._requester,
-                action="reminders" if self._action == "list" else "drop_reminders",
-                timeout=self._values["timeout"] / 2,
-            )
-        except EarlierRelease as error:
-            raise EarlierRelease(
-                f"the hosts of {kind} run clusterkit 0.1.0, whose "
-                "middleware cannot be asked about reminders; upgrade one of them"
-            ) from error
-        return refused
-
 
 def _require_no_host(kind: str, hosts: list[str]) -> None:
     if hosts:
@@ -198,15 +160,6 @@ def _require_no_host(kind: str, hosts: list[str]) -> None:
             f"{kind} has a host, {hosts[0]}, so its reminders stay; let the entity call "
             "cancel_reminder, or remove it with `entity delete`"
         )
-
-
-def _cause(error: ClusterError | None) -> str:
-    """Return the text of an error without the call that has failed."""
-    return (
-        str(error).removeprefix(f"{error.to} {error.event}: ")
-        if isinstance(error, CallError)
-        else str(error)
-    )
 
 
 def _shown(

@@ -313,6 +313,14 @@ class CommandServer(CommandDispatcher):
         return await RemindersCommand(self._node, runtime, tool, values).run()
 
     @command
+    async def tasks(self, /, **values: Any) -> dict[str, Any]:
+        """List durable tasks, or retry or cancel some."""
+        from clusterkit.node.commands.tasks import TasksCommand  # noqa: PLC0415
+
+        runtime, tool = self._runtime, self._operator("tasks", values.get("user"))
+        return await TasksCommand(self._node, runtime, tool, values).run()
+
+    @command
     async def jobs(self, /, **values: Any) -> dict[str, Any]:
         """List jobs, or run or reset one."""
         from clusterkit.node.commands.jobs import run_jobs  # noqa: PLC0415

@@ -96,6 +96,7 @@ class View(Enum):
     ENTITY = "a table of keys, a stored state, or what was changed"
     POSTS = "a table of posts, and their errors"
     REMINDERS = "a table of reminders"
+    TASKS = "a table of tasks, and their errors"
     JOBS = "a table of jobs, and their errors"
     LOCKS = "a table of locks"
     COOKIES = "a table of fingerprints"

@@ -15,12 +15,12 @@ _LINE: Final = 60
 """Characters up to which a list or a map stays in one line."""
 
 _TONES: Final = {
-    "good": "alive running up member_up member_back link_up service_up master_up",
+    "good": "alive done running up member_up member_back link_up service_up master_up",
     "warn": "suspect paused restarting waiting connecting member_suspect link_down "
     "actor_restarted actor_waits dropped refused undelivered busy service_down "
     "retrying",
     "bad": "dead down given_up member_down actor_gave_up link_given_up entity_lost "
-    "service_failed removed post_set_aside set_aside",
+    "service_failed removed post_set_aside set_aside failed damaged",
 }
 _TONE_OF: Final = {word: t for t, words in _TONES.items() for word in words.split()}
 

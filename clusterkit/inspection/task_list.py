@@ -1,0 +1,249 @@
+"""Durable tasks and their steps as operators see them, read from the store.
+
+Only the header of a step is read, so no result is shown. Failing steps are found by an
+index, without reading the tasks that merely wait.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from clusterkit.actors.display.values import without_passwords
+from clusterkit.entities.durable.tasks.task_record import RUNNING
+from clusterkit.entities.reminders.schedule import SECOND
+from clusterkit.errors import DecodeError
+from clusterkit.inspection.activity import MAX_NAME, MAX_ROWS
+from clusterkit.locks.schedule import as_text
+from clusterkit.runtime.faults import text_of
+from clusterkit.store import step_rows as rows
+from clusterkit.store.schema import EXPIRING, exists
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from clusterkit.inspection.activity import Rows
+    from clusterkit.store.engine import Row, Transaction
+
+    ShowError = Callable[[str], str]
+
+MAX_STEPS: Final = 10_000
+"""Once `steps_of` has read this many steps, it reads only the open ones of further tasks."""
+
+_COLUMNS: Final = "kind, key, id, name, task_key, state, attempt"
+_PAGE: Final = "{} order by kind, key, id limit :limit"
+_NEXT_TASKS: Final = f"select {_COLUMNS} from ck_task where {_PAGE}"  # noqa: S608
+# The filter stands outside `failing`. Inside, it would lead to a scan of the primary key.
+_NEXT_FAILING: Final = f"""
+with failing as materialized (
+  select distinct kind, key, cast(substr(id, 2, {{}}(id, '+') - 2) as bigint) as id
+  from ck_answer where expires = {rows.FAILING} and {EXPIRING})
+select {_COLUMNS} from failing {{}} ck_task using (kind, key, id) where {_PAGE}"""  # noqa: S608
+_FAILING_WORDS: Final = {
+    "sqlite": ("instr", "cross join"),
+    "postgresql": ("strpos", "join"),
+}
+_COUNT: Final = "select count(*) from ck_task where kind = :kind and key = :key"
+
+_HEADERS: Final = f"select id, substr(data, 1, {rows.HEADER_BYTES}) from ck_answer"  # noqa: S608
+# Failing steps come first, since they have a lower `expires`.
+_STEPS: Final = f"""{_HEADERS} where kind = :kind and key = :key
+and id >= :low and id < :high order by expires, id limit :limit"""
+_STEPS_OF_MANY: Final = f"""
+select n, step.* from unnest(:kinds::text[], :keys::text[], :lows::text[], :highs::text[])
+  with ordinality as task (of_kind, of_key, low, high, n), lateral ({_HEADERS}
+  where kind = of_kind and key = of_key and id >= low and id < high
+  order by expires, id limit :limit) step"""  # noqa: S608
+
+
+class TaskFilter(NamedTuple):
+    """A filter for tasks.
+
+    Attributes:
+        kind: The kind of their entities; None for any.
+        key: The key of their entity; None for any.
+        id: The id of their record; None for any.
+        only_failed: Whether they must have a step that is retried.
+        only_active: Whether to leave out those that are parked.
+    """
+
+    kind: str | None
+    key: str | None
+    id: int | None = None
+    only_failed: bool = False
+    only_active: bool = False
+
+
+def select(
+    which: TaskFilter,
+    last: tuple[str, str, int],
+    limit: int,
+    show_error: ShowError,
+    transaction: Transaction,
+) -> list[dict[str, Any]]:
+    """Return the tasks after a kind, key and id, each with the `step` that holds it up."""
+    records = _records(which, last, limit, transaction)
+    tasks = []
+    for record, found in zip(records, _open_steps(records, transaction), strict=True):
+        steps = _parsed(found)
+        first = min(steps, key=lambda s: (s.state != "retrying", s.order), default=None)
+        tasks.append(
+            _task(record, steps) | {"step": first and _step(first, show_error)}
+        )
+    return tasks
+
+
+def steps_of(
+    kind: str, key: str, show_error: ShowError, transaction: Transaction
+) -> Rows:
+    """Return those of an entity's first tasks that have steps, and the number of its tasks.
+
+    The `steps` of a task are the failing ones, the waiting ones and then the latest.
+    """
+    records = _records(TaskFilter(kind, key), ("", "", 0), MAX_ROWS, transaction)
+    if (count := len(records)) == MAX_ROWS:
+        [(count,)] = transaction.execute(_COUNT, kind=kind, key=key)
+    tasks, room = [], MAX_STEPS
+    for record in records:
+        is_whole = room > 0
+        low, high = (rows.id_range if is_whole else rows.open_range)(record[2])
+        values = {"kind": kind, "key": key, "low": low, "high": high}
+        limit = 2 * MAX_STEPS if is_whole else MAX_ROWS  # a step may have two rows
+        steps = _parsed(transaction.execute(_STEPS, **values, limit=limit))
+        room -= len(steps)
+        steps.sort(key=lambda s: (s.state == "retrying", s.is_open, s.order))
+        latest = sorted(steps[-MAX_ROWS:], key=lambda step: step.order)
+        if latest or not is_whole:
+            listed = [_step(each, show_error) for each in latest]
+            more = len(steps) - len(latest) if is_whole else None
+            tasks.append(_task(record, steps) | {"steps": listed, "more": more})
+    return tasks, count
+
+
+def _records(
+    which: TaskFilter, last: tuple[str, str, int], limit: int, transaction: Transaction
+) -> list[Row]:
+    if not exists(transaction, "task"):
+        return []
+    # An index serves an equal prefix, followed by a comparison of the remaining columns.
+    columns = "kind", "key", "id"
+    equal = tuple(value for value in which[:3] if value is not None)
+    if equal < last[: len(equal)]:
+        return []
+    conditions = [f"{name} = :{name}" for name in columns[: len(equal)]]
+    if equal == last[: len(equal)]:
+        if not (rest := columns[len(equal) :]):
+            return []
+        conditions.append(f"({', '.join(rest)}) > (:{', :'.join(rest)})")
+    values = dict(zip(columns, (*equal, *last[len(equal) :]), strict=True))
+    where = " and ".join(conditions)
+    if which.only_failed:
+        query = _NEXT_FAILING.format(*_FAILING_WORDS[transaction.dialect.engine], where)
+    else:
+        query = _NEXT_TASKS.format(
+            where + f" and state <> '{rows.PARKED}'" * which.only_active
+        )
+    return transaction.execute_by_index(query, **values, limit=limit)
+
+
+def _open_steps(records: Sequence[Row], transaction: Transaction) -> list[list[Row]]:
+    """Return the first open steps of each task. On PostgreSQL that is one round trip."""
+    ranges = [(kind, key, *rows.open_range(id_)) for kind, key, id_, *_ in records]
+    if transaction.dialect.engine == "sqlite" or not ranges:
+        return [
+            transaction.execute(
+                _STEPS, kind=kind, key=key, low=low, high=high, limit=MAX_ROWS
+            )
+            for kind, key, low, high in ranges
+        ]
+    names = "kinds", "keys", "lows", "highs"
+    arrays = dict(zip(names, zip(*ranges, strict=True), strict=True))
+    found: list[list[Row]] = [[] for _ in ranges]
+    for number, *step in transaction.execute(_STEPS_OF_MANY, **arrays, limit=MAX_ROWS):
+        found[number - 1].append(tuple(step))
+    return found
+
+
+class _StoredStep(NamedTuple):
+    """A row of a step. Its `header` is None if that is damaged."""
+
+    name: str
+    is_open: bool
+    header: rows.Step | None
+
+    @property
+    def state(self) -> str:
+        if self.header is None:
+            return "damaged"
+        if self.header.status == rows.OPEN:
+            return "retrying" if self.header.is_failing else "waiting"
+        return _FINISHED[self.header.status]
+
+    @property
+    def order(self) -> tuple[int, str]:
+        return self.header.began if self.header else 0, self.name
+
+
+_FINISHED: Final = {
+    rows.DONE: "done",
+    rows.REJECTED: "rejected",
+    rows.FAILED: "failed",
+    rows.TIMED_OUT: "timed_out",
+}
+
+
+def _parsed(found: Sequence[Row]) -> list[_StoredStep]:
+    """Return the steps in rows, without those that their task has stopped waiting for."""
+    steps: dict[str, _StoredStep] = {}
+    for id_, data in found:
+        (_, name, is_open), header = rows.parse_id(id_), None
+        with suppress(DecodeError):  # it is listed as damaged
+            header = rows.parse_step(data)
+        is_cancelled = header is not None and header.status == rows.CANCELLED
+        if not is_cancelled and (is_open or name not in steps):
+            steps[name] = _StoredStep(name, is_open, header)
+    return list(steps.values())
+
+
+def _task(record: Row, steps: Sequence[_StoredStep]) -> dict[str, Any]:
+    kind, key, id_, name, task_key, stored, attempt = record
+    states, is_parked = {step.state for step in steps}, stored == rows.PARKED
+    if stored != RUNNING and not is_parked:
+        state = stored.replace(" ", "_")
+    elif "retrying" in states:
+        state = "retrying"
+    else:
+        state = "waiting" if is_parked or "waiting" in states else "running"
+    return {
+        "kind": kind,
+        "key": key,
+        "id": id_,
+        "name": rows.task_name(name),
+        "task_key": text_of(task_key, MAX_NAME),
+        "state": state,
+        "parked": is_parked,
+        "attempt": attempt,
+    }
+
+
+def _step(stored: _StoredStep, show_error: ShowError) -> dict[str, Any]:
+    step = stored.header or rows.Step("", "", 0, 0, 0, 0, 0, "", "", b"")
+    message = step.error_message and show_error(step.error_message)
+    return {
+        "name": without_passwords(stored.name),
+        "verb": step.verb or None,
+        "state": stored.state,
+        "began": _time(step.began),
+        "seconds": None if stored.is_open else round(step.took / SECOND, 3),
+        "failures": step.tries,
+        "deadline": _time(step.deadline * stored.is_open),
+        "next_try": _time(step.retry * stored.is_open),
+        "error": ": ".join(filter(None, [step.error_type, message])) or None,
+    }
+
+
+def _time(moment: int) -> str | None:
+    """Return a moment as text; None for 0, and for one after the year 9999."""
+    with suppress(OverflowError, ValueError):
+        return as_text(moment) if moment else None
+    return None

@@ -1,0 +1,343 @@
+"""The command `tasks`, and steps in `show` and `entity`, against a node in this process."""
+
+import json
+from dataclasses import dataclass
+from functools import partial
+
+import pytest
+import trio
+
+from clusterkit import Config, DurableEntity, Middleware, call, task
+from clusterkit.cli.entity import check
+from clusterkit.entities.durable.tasks import step_runner
+from clusterkit.errors import Rejected
+from clusterkit.inspection import task_list
+from clusterkit.node.commands import tasks as command
+from clusterkit.store import step_rows
+from clusterkit.store.step_rows import Step, step_id
+from tests.hostile_text import HOSTILE, assert_is_only_text
+from tests.marks import some_long
+
+ENGINES = some_long(["sqlite", "postgres"], "postgres")
+both = pytest.mark.parametrize("engine", ENGINES)
+OUTAGE = []
+
+
+@dataclass
+class Facts:
+    approved: bool = False
+    outcome: str = ""
+
+
+async def reserve() -> str:
+    return "the secret receipt"
+
+
+async def charge(key: str) -> None:
+    if OUTAGE and key.startswith("bad"):
+        raise ConnectionError(OUTAGE[0])
+
+
+class Order(DurableEntity[Facts], kind="order"):
+    @call
+    async def place(self, name: str = "approval"):
+        await self.checkout.start(name)
+
+    @call
+    async def nap(self):
+        await self.idle_away.start()
+
+    @call
+    def outcome(self):
+        return self.state.outcome
+
+    @task(durable=True, grace=0.05)
+    async def checkout(self, run, name: str):
+        await run.step("reserve", reserve)
+        await run.step("charge", charge, self.key)
+        await run.until(name, lambda: self.state.approved, timeout=86_400)
+        return "shipped"
+
+    @checkout.ended
+    def ended(self, run):
+        self.state.outcome = run.result or run.outcome
+
+    @task(durable=True, grace=0.05)
+    async def idle_away(self, run):
+        await trio.sleep_forever()
+
+
+class Renamed(DurableEntity[Facts], kind="order"):
+    @task(durable=True)
+    async def checkout(self, run, name: str, more: int):
+        pass
+
+
+class Guard(Middleware):
+    refused = None
+
+    def incoming(self, message):
+        if self.refused in (
+            message.actor,
+            message.event,
+            message.kwargs.get("target", 0),
+        ):
+            raise Rejected("not for outsiders")
+
+
+@pytest.fixture
+def engine():
+    return "sqlite"
+
+
+@pytest.fixture
+def config():
+    return {}
+
+
+@pytest.fixture
+def guard():
+    return Guard()
+
+
+@pytest.fixture
+async def foo(start_node, request, engine, guard, config, monkeypatch):
+    monkeypatch.setattr(check, "_checked", set())
+    monkeypatch.setattr(command, "BATCH", 2)
+    monkeypatch.setattr(step_runner, "retry_pause", lambda *_: 3600.0)
+    OUTAGE[:] = ["no route to postgresql://me:sesame@db/shop"]
+    async with start_node(
+        "foo",
+        entities=[Order],
+        store=request.getfixturevalue(f"{engine}_url"),
+        middleware=[guard],
+        config=Config(drain_timeout=0.2, **config),
+    ) as node:
+        yield node
+
+
+async def eventually(ask, holds=bool):
+    with trio.fail_after(20):
+        while not holds(found := await ask()):
+            await trio.sleep(0.01)
+    return found
+
+
+async def stored_tasks(node):
+    every = task_list.TaskFilter(None, None)
+    work = partial(task_list.select, every, ("", "", 0), 100, str)
+    return await node.store.database().read_in_background(work)
+
+
+async def place(node, *keys, name="approval"):
+    """Start checkouts, and wait until each waits or has failed."""
+    for key in keys:
+        await node.entity(Order, key).call(Order.place, name)
+    await eventually(
+        partial(stored_tasks, node),
+        lambda found: {t["key"] for t in found if t["step"]} >= set(keys),
+    )
+
+
+async def park(node, key):
+    """End an entity as its idle time would."""
+    activation = node._runtime.registry.get(f"order/{key}")
+    with trio.fail_after(20):
+        while not activation.is_idle():
+            await trio.sleep(0.02)
+    activation.close("idle")
+    await eventually(
+        partial(stored_tasks, node),
+        lambda found: (
+            all(t["parked"] for t in found if t["key"] == key)
+            and not activation.is_running
+        ),
+    )
+
+
+async def outcome(node, key):
+    """Return the outcome once the task has ended, which no call has brought about."""
+    await eventually(
+        partial(stored_tasks, node), lambda found: all(t["key"] != key for t in found)
+    )
+    return await node.entity(Order, key).call(Order.outcome)
+
+
+def states(data):
+    return {each["key"]: each["state"] for each in data["tasks"]}
+
+
+@both
+async def test_it_lists_filters_and_pages(foo, at_foo):
+    assert (await at_foo("tasks", terminal=True)).out == "no tasks\n"
+    await place(foo, "a", "bad1", "bad2", "c")
+    await foo.entity(Order, "b").call(Order.nap)
+    failing = {"bad1": "retrying", "bad2": "retrying"}
+    every = {"a": "waiting", "b": "running", **failing, "c": "waiting"}
+    for options, expected in {
+        (): every,
+        ("--of", "order"): every,
+        ("--active",): every,
+        ("--failed",): failing,
+        ("--failed", "--of", "order/bad2"): {"bad2": "retrying"},
+        ("--failed", "--of", "order/a"): {},
+        ("--of", "other"): {},
+    }.items():
+        found, after = [], ()
+        while True:
+            data = (await at_foo("tasks", *options, "--limit", 1, *after)).data
+            found += states(data).items()
+            if data["after"] is None:
+                break
+            after = "--after", data["after"]
+        assert found == list(expected.items()), options
+    step = (await at_foo("tasks", "--of", "order/bad1")).data["tasks"][0]["step"]
+    assert step["next_try"] > step["began"]
+    assert (step["name"], step["failures"]) == ("charge", 1)
+    assert step["error"].startswith("ConnectionError: no route to postgresql://me:**")
+    assert "until approval" in (await at_foo("tasks", terminal=True)).out
+
+
+@both
+async def test_retry_and_cancel_reach_running_tasks(foo, at_foo, caplog):
+    await place(foo, "a", "bad1", "bad2", "bad3")
+    OUTAGE.clear()
+    done = await at_foo("tasks", "retry", "--of", "order", terminal=True)
+    assert (done.status, done.out) == (0, "3 tasks are tried again\n")
+    await eventually(
+        partial(stored_tasks, foo),
+        lambda found: {t["state"] for t in found} == {"waiting"},
+    )
+    assert (await at_foo("tasks", "cancel", "--of", "order/a")).data["changed"] == 1
+    assert await outcome(foo, "a") == "cancelled"
+    assert (caplog.text.count("task_retried"), caplog.text.count("task_cancelled")) == (
+        3,
+        1,
+    )
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("engine", ["sqlite", "postgres"])
+async def test_operators_reach_parked_tasks(foo, at_foo, tmp_path):
+    keys = "bad", "cancel", "edit", "import"
+    await place(foo, *keys, "running")
+    for key in keys:
+        await park(foo, key)
+    assert states((await at_foo("tasks", "--active")).data) == {"running": "waiting"}
+    assert states((await at_foo("tasks", "--failed")).data) == {"bad": "retrying"}
+    report = (await at_foo("show", "order/edit")).data
+    assert (report["status"], report["steps"][0]["parked"]) == ("not running", True)
+    checked = await at_foo("entity", "check", "order", f"{__name__}:Order")
+    assert checked.data["tasks"] == 5
+    checked = await at_foo("entity", "check", "order", f"{__name__}:Renamed")
+    assert checked.json["data"]["failed"] == 5
+
+    OUTAGE.clear()
+    assert (await at_foo("tasks", "retry", "--of", "order/bad")).data["changed"] == 1
+    await eventually(
+        partial(stored_tasks, foo), lambda found: found[0]["state"] == "waiting"
+    )
+    assert (await at_foo("tasks", "cancel", "--of", "order/cancel")).status == 0
+    assert await outcome(foo, "cancel") == "cancelled"
+    file, state = tmp_path / "state", {"approved": True, "outcome": ""}
+    for key in ("edit", "running"):
+        shown = (await at_foo("entity", "show", f"order/{key}")).data
+        file.write_text(json.dumps(shown | {"state": state}))
+        assert (await at_foo("entity", "edit", f"order/{key}", file)).status == 0
+        assert await outcome(foo, key) == "shipped"
+    file.write_text(json.dumps({"key": "import", "version": 1, "state": state}))
+    assert (await at_foo("entity", "import", "order", file, "--overwrite")).status == 0
+    assert await outcome(foo, "import") == "shipped"
+
+
+async def test_a_change_that_is_not_made_is_an_error(foo, at_foo):
+    await place(foo, "a")
+    await foo.entity(Order, "a").call(Order.nap)
+    first, second = (each["id"] for each in await stored_tasks(foo))
+    for words, text in {
+        "retry": "say which tasks",
+        "cancel --of order": "needs --of, with an entity",
+        "--id 1": "needs --of, with an entity",
+        "--failed --active": "either",
+        "--after order/a/x": "names no page",
+        f"--after order/a/{2**63}": "names no page",
+        "--limit 1001": "1 to 1000",
+        "retry --of order --limit 1": "does not apply",
+        "cancel --of order/a --failed": "does not apply",
+        "cancel --of order/a": "several tasks",
+        "cancel --of order/b": "has no durable task",
+        f"cancel --of order/a --id {second + 1}": "has no task",
+        "retry --of order/a": "is failing",
+        f"retry --of order/a --id {first}": "nothing to retry",
+    }.items():
+        ran = await at_foo("tasks", *words.split())
+        assert ran.status != 0
+        assert text in ran.json["error"]["message"], words
+    assert (
+        await at_foo("tasks", "cancel", "--of", "order/a", "--id", second)
+    ).status == 0
+    await eventually(
+        partial(stored_tasks, foo), lambda found: [t["id"] for t in found] == [first]
+    )
+
+
+async def test_middleware_guards_each_action(foo, at_foo, guard):
+    await place(foo, "bad1", "bad2")
+    guard.refused = "order/bad1"
+    data = (await at_foo("tasks")).data
+    assert list(states(data)) == ["bad2"]
+    assert data["refused"] == [{"kind": "order", "error": "not for outsiders"}]
+    for action in ("list", "retry", "cancel"):
+        assert (await at_foo("tasks", action, "--of", "order/bad1")).status == 1
+    partly = await at_foo("tasks", "retry", "--of", "order")
+    assert partly.status == 1
+    assert "tried again: 1; 1 not" in partly.json["error"]["message"]
+    for guard.refused in ("order", "inspect:cancel_tasks", "call"):
+        assert (await at_foo("tasks", "cancel", "--of", "order/bad2")).status == 1
+    assert [each["state"] for each in await stored_tasks(foo)] == ["retrying"] * 2
+
+
+@pytest.mark.parametrize("config", [{}, {"show_values": False}])
+async def test_steps_are_shown_without_results_and_secrets(foo, at_foo, config):
+    OUTAGE[0] += HOSTILE
+    await place(foo, "bad")
+    [checkout] = (await at_foo("show", "order/bad")).data["steps"]
+    steps = [(s["name"], s["state"], s["failures"]) for s in checkout["steps"]]
+    assert steps == [("reserve", "done", 0), ("charge", "retrying", 1)]
+    for words in (["show", "order/bad"], ["tasks"]):
+        for terminal in (True, False):
+            text = (await at_foo(*words, terminal=terminal)).out
+            assert "ConnectionError" in text
+            assert ("no route" in text) == (not config)
+            assert "sesame" not in text
+            assert "receipt" not in text
+            assert_is_only_text(text)
+
+
+@both
+async def test_show_is_bounded(foo, at_foo, monkeypatch):
+    monkeypatch.setattr(task_list, "MAX_STEPS", 30)
+    await place(foo, "a")
+    await foo.entity(Order, "a").call(Order.nap)
+    first = (await stored_tasks(foo))[0]
+    done = {
+        step_id(first["id"], f"n{n}", is_open=False): Step(
+            step_rows.DONE, "step", 2**52 + n
+        ).encode()
+        for n in range(40)
+    }
+    done[step_id(first["id"], "broken", is_open=True)] = b"?"
+
+    def insert(transaction):
+        for id_, data in done.items():
+            row = "insert into ck_answer values ('order', 'a', :id, :never, :data)"
+            transaction.execute(row, id=id_, never=step_rows.NEVER, data=data)
+
+    await foo.store.database().transact(insert)
+    checkout, later = (await at_foo("show", "order/a")).data["steps"]
+    latest = [f"n{n}" for n in range(22, 40)]
+    assert [s["name"] for s in checkout["steps"]] == ["broken", "approval", *latest]
+    assert (checkout["more"], later["more"]) == (24, None)
+    text = (await at_foo("show", "order/a", terminal=True)).out
+    assert "… 24 more" in text
+    assert "damaged" in text

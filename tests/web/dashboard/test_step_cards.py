@@ -1,0 +1,33 @@
+"""The steps on the page of an entity."""
+
+import trio
+
+from clusterkit.testing import simulated
+from clusterkit.web.dashboard.renderer import compiled_templates
+from tests.cli.test_tasks import OUTAGE, Order
+from tests.web.dashboard.clusters import MARKUP
+from tests.web.dashboard.test_kind_page import Page
+
+
+@simulated(seeds=[0])
+async def test_only_operators_see_where_a_task_is(sim):
+    compiled_templates()
+    OUTAGE[:] = [f"private {MARKUP}"]
+    host = await sim.start("host", store="app.db", entities=[Order])
+    for key in ("bad", "good"):
+        await host.entity(Order, key).call(Order.place, MARKUP)
+    await trio.sleep(5)
+    page = Page(host)
+
+    async def card(key):
+        cards = await page.cards(entities="order", key=key)  # `Page` refuses markup
+        return next(text for name, text in cards.items() if name.startswith("steps"))
+
+    bad, good = await card("bad"), await card("good")
+    assert f"step charge retrying ConnectionError: private {MARKUP}" in bad
+    assert "failed tries · next try" in bad
+    assert f"until {MARKUP} waiting" in good
+    assert "times out" in good
+    assert "step reserve done" in good
+    assert "receipt" not in good
+    assert "private" not in await page.html({}, entities="order", key="bad")
