@@ -57,7 +57,8 @@ from clusterkit.actors.subscription import (
     Update as Update,
 )
 from clusterkit.actors.supervisor import Supervisor as Supervisor
-from clusterkit.actors.tasks import TaskRun as TaskRun, task as task
+from clusterkit.actors.task_run import TaskRun as TaskRun
+from clusterkit.actors.tasks import task as task
 from clusterkit.client.client import ClusterClient as ClusterClient
 from clusterkit.client.creation import create_client as create_client
 from clusterkit.clock import now as now

@@ -12,8 +12,6 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, cast as typed
 
-import trio
-
 from clusterkit.actors.durable import later_refused, state_codec
 from clusterkit.actors.entity import REMIND
 from clusterkit.actors.runner import call_method, run_method
@@ -23,6 +21,7 @@ from clusterkit.entities.activation import Activation
 from clusterkit.entities.durable import creation, outcome, reminders
 from clusterkit.entities.durable.answers.call_attempt import unwrap
 from clusterkit.entities.durable.answers.deduplication_cache import DeduplicationCache
+from clusterkit.entities.durable.edit_turn import EditTurn
 from clusterkit.entities.durable.late_restart import restart_after_crash
 from clusterkit.entities.durable.logs import Logs, load_logs
 from clusterkit.entities.durable.mailbox import DurableMailbox
@@ -40,11 +39,13 @@ from clusterkit.entities.saving.stored_value import StoredValue
 from clusterkit.errors import BadArguments, DecodeError, NewerState, NotSaved
 from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.runtime.process.dispatch import is_wanted
-from clusterkit.runtime.process.loop import CALLBACK, INFO
+from clusterkit.runtime.process.loop import INFO
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+
+    import trio
 
     from clusterkit.actors.durable import DurableBackend, DurableEntity
     from clusterkit.actors.entity import Entity, Reminder
@@ -137,7 +138,7 @@ class DurableActivation(Activation):
         """Return whether a task keeps the entity from going idle."""
         if self.withheld is not None:
             return super().has_tasks()
-        return (tasks := self.tasks) is not None and tasks.keeps_entity()
+        return (tasks := self.tasks) is not None and tasks.parking.keeps_entity()
 
     # Start.
 
@@ -276,7 +277,7 @@ class DurableActivation(Activation):
 
     def _wake_conditions(self, turn: Turn) -> None:
         if (tasks := self.tasks) is not None:
-            tasks.steps.wake_for(turn)
+            tasks.parking.wake_for(turn)
 
     def _leave(self, turn: Turn) -> None:
         turn.has_ended, self.turn, self.mailbox.on_post = True, None, None
@@ -388,7 +389,7 @@ class DurableActivation(Activation):
 
     async def edit_row(self, edit: RowEdit) -> tuple[int, int] | None:
         """Commit an edit as a turn, ahead of the queued messages."""
-        return await _EditTurn(self, edit).run()
+        return await EditTurn(self, edit).run()
 
     # What `DurableEntity` uses.
 
@@ -527,72 +528,6 @@ class DurableActivation(Activation):
             del self.kept
         if self.is_loaded:
             del self.answers
-
-
-class _EditTurn:
-    """Replaces the state of a running entity between two messages, for an operator.
-
-    The entity takes no message until the commit. Then its run ends, since `init` may have
-    derived attributes from the old state. Messages and durable tasks wait for the next run.
-    The run goes on if only the encoding of the row changes, as with `entity rewrite`.
-    """
-
-    def __init__(self, activation: DurableActivation, edit: RowEdit) -> None:
-        self._activation, self._edit = activation, edit
-        self._has_begun = self._is_given_up = False
-        self._done = trio.Event()
-        self._revisions: tuple[int, int] | None = None
-        self._error: Exception | None = None
-
-    async def run(self) -> tuple[int, int] | None:
-        """Let the entity's task make the edit, and wait for it in the request's task."""
-        activation, callback = self._activation, [CALLBACK, self._run_in_entity]
-        activation.mailbox.put_first(callback)
-        try:
-            await self._edit.wait_for(
-                lambda: self._has_begun or not activation.is_running
-            )
-            if self._has_begun:
-                await self._done.wait()
-        finally:
-            self._is_given_up = True
-            activation.mailbox.withdraw_internal(callback)
-        if self._error is not None:
-            raise self._error
-        return self._revisions
-
-    async def _run_in_entity(self) -> None:
-        self._has_begun = True
-        try:
-            await self._commit()
-        except Exception as error:  # noqa: BLE001 - it fails the request, not the entity
-            self._error = error
-        finally:
-            self._done.set()
-
-    async def _commit(self) -> None:
-        activation, gate = self._activation, self._activation.gate
-        await gate.wait_until_empty()
-        store = activation.host.store
-        revision, old = await store.load_encoded(activation.kind.name, activation.key)
-        if gate.failure is not None or self._is_given_up:
-            return
-        if (row := self._edit.change(revision, old)) is None:
-            self._revisions = revision, revision
-            return
-        before, activation.kept = activation.kept.row, activation.state_of(row)
-        with self._edit.logged():
-            turn = activation.begin()
-            turn.changes_value, turn.value = True, row
-            activation.end(turn)
-            await gate.wait_until_empty()
-            if (failure := activation.gate.failure) is not None:
-                raise failure
-        self._revisions = revision, gate.version
-        if activation.kept.row != before:
-            activation.close("shutdown")
-        if activation.runtime.feeds is not None:  # before the events of the next turn
-            activation.runtime.feeds.outdated(activation.name)
 
 
 class _GatedCaller(Caller):

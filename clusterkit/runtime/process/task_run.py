@@ -19,7 +19,8 @@ import trio
 
 from clusterkit.actors.runner import run_method
 from clusterkit.actors.secrecy import as_logged
-from clusterkit.actors.tasks import TaskRun, current_run, current_task_turn, label
+from clusterkit.actors.task_run import TaskRun, label
+from clusterkit.actors.tasks import current_run, current_task_turn
 from clusterkit.actors.time_limits import coroutine_line
 from clusterkit.errors import ConfigError
 from clusterkit.logs import log
@@ -32,7 +33,8 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
     from contextlib import AbstractAsyncContextManager
 
-    from clusterkit.actors.tasks import StepBackend, TaskSpec
+    from clusterkit.actors.task_run import StepBackend
+    from clusterkit.actors.tasks import TaskSpec
     from clusterkit.runtime.process.task_turn import TaskTurn
     from clusterkit.runtime.process.tasks import Tasks
     from clusterkit.runtime.process.timers import Timer
@@ -90,6 +92,11 @@ class Run(TaskRun):
     def label(self) -> str:
         """The name of the task with its key, for errors and logs."""
         return label(self.name, self.key)
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether it only waits in stored steps, so that a restart costs it nothing."""
+        return self.steps is not None and self.steps.is_waiting
 
     def turn(self) -> AbstractAsyncContextManager[None]:
         """Return a block that excludes the handlers; see `TaskRun.turn`."""

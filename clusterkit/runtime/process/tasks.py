@@ -15,11 +15,11 @@ import trio
 
 from clusterkit.actors.callables import result_of
 from clusterkit.actors.runner import run_method
+from clusterkit.actors.task_run import label
 from clusterkit.actors.tasks import (
     TaskStatistics,
     current_run,
     current_task_turn,
-    label,
 )
 from clusterkit.errors import TaskRunning
 from clusterkit.logs import log
@@ -30,7 +30,7 @@ from clusterkit.runtime.process.task_run import Run
 from clusterkit.runtime.process.task_turn import TaskTurn
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
     from contextlib import AbstractAsyncContextManager
 
     from clusterkit.actors.server import GenServer
@@ -57,6 +57,7 @@ class Tasks:
         self.open_turn: TaskTurn | None = None
         self.crash: BaseException | None = None
         self.is_closed = False
+        self._activity: trio.Event | None = None
         # The runs by name and key, until their hooks begin.
         self._latest: dict[str, dict[str, Run]] = {}
 
@@ -194,6 +195,7 @@ class Tasks:
             ends = self.process.runtime.registry.task_ends
             ends[type(self.server).__name__, run.name, outcome] += 1
         run.finished.set()
+        self.note_activity()
 
     def abandon(self, run: Run, error: TimeoutError) -> None:
         """Give up a task that ignores its cancellation; crash the actor unless it is ending."""
@@ -234,17 +236,34 @@ class Tasks:
 
     # The end of the actor.
 
-    def in_grace(self, since: float) -> list[Run]:
-        """Return the runs whose `grace` is not over, for a move or shutdown begun at `since`."""
+    def working(self, deadline: Callable[[Run], float]) -> list[Run]:
+        """Return the runs that do more than wait in steps, and whose deadline is ahead."""
         now = self.process.runtime.now()
-        return [run for run in self.runs if since + run.spec.grace > now]
+        return [r for r in self.runs if deadline(r) > now and not r.is_waiting]
+
+    async def wait_for_work(self, deadline: Callable[[Run], float]) -> None:
+        """Wait until `working` returns no run."""
+        while runs := self.working(deadline):
+            for run in runs:
+                with trio.move_on_at(deadline(run)):
+                    while run in self.runs and not run.is_waiting:
+                        if self._activity is None:
+                            self._activity = trio.Event()
+                        await self._activity.wait()
+
+    def note_activity(self) -> None:
+        """Tell `wait_for_work` that a run has finished, or has begun to wait."""
+        if (activity := self._activity) is not None:
+            self._activity = None
+            activity.set()
+
+    def in_grace(self, since: float) -> list[Run]:
+        """Return the runs that hold up a move or shutdown which has begun at `since`."""
+        return self.working(lambda run: since + run.spec.grace)
 
     async def wait_for_grace(self, since: float) -> None:
-        """Wait until each task has finished, or its `grace` from `since` is over."""
-        while runs := self.in_grace(since):
-            for run in runs:
-                with trio.move_on_at(since + run.spec.grace):
-                    await run.finished.wait()
+        """Wait until `in_grace` returns no run."""
+        await self.wait_for_work(lambda run: since + run.spec.grace)
 
     async def close(self, reason: str) -> str:
         """Cancel the tasks without their hooks, and wait for them.

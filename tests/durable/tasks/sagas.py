@@ -14,7 +14,9 @@ from clusterkit.store.step_rows import parse_id, parse_step
 from clusterkit.testing import simulated
 
 once = simulated(seeds=[0])
-on_both_loops = pytest.mark.parametrize("loop", ["trio", "asyncio"])
+on_both_loops = pytest.mark.parametrize(
+    "loop", [pytest.param("trio", marks=pytest.mark.long), "asyncio"]
+)
 
 STORE = "app.db"
 IDLE = 4

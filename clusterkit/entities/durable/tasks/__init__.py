@@ -10,5 +10,5 @@ keeps a shutdown from using up attempts.
 
 `step_runner` carries out the steps and waits of a run, and `stored_steps` writes them with
 the entity's commits. A task that only waits is parked in the store when its entity goes
-idle. A change of the state wakes it, and so does its alarm (`alarms`, `repairs`).
+idle (`parking`). A change of the state wakes it, and so does its alarm (`alarms`, `repairs`).
 """

@@ -16,18 +16,17 @@ import logging
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-import trio
-
 from clusterkit.actors.runner import run_method
 from clusterkit.actors.tasks import ATTEMPTS
 from clusterkit.entities.durable import outcome
 from clusterkit.entities.durable.answers.call_attempt import message_id
+from clusterkit.entities.durable.tasks.parking import Parking
 from clusterkit.entities.durable.tasks.statements import (
     ALARM_DELETED,
     DELETED,
     STEPS_DELETED,
 )
-from clusterkit.entities.durable.tasks.step_runner import SECOND, StepRunner, runner_of
+from clusterkit.entities.durable.tasks.step_runner import StepRunner
 from clusterkit.entities.durable.tasks.stored_steps import StoredSteps
 from clusterkit.entities.durable.tasks.task_record import (
     CANCELLED,
@@ -35,13 +34,14 @@ from clusterkit.entities.durable.tasks.task_record import (
     TaskProgress,
     TaskRecord,
     attempt_of,
+    gave_up,
     progress_of,
     rows_for,
 )
 from clusterkit.entities.durable.tasks.task_turn import DurableTaskTurn
 from clusterkit.entities.durable.turn import Turn
 from clusterkit.entities.retry_pause import LONGEST_PAUSE
-from clusterkit.errors import DecodeError, Stale, TaskGaveUp, TaskRunning
+from clusterkit.errors import DecodeError, Stale, TaskRunning
 from clusterkit.logs import log
 from clusterkit.runtime.process.loop import CALLBACK
 from clusterkit.runtime.process.task_run import Run
@@ -67,10 +67,6 @@ MAX_QUEUED: Final = 1000
 """Maximum number of records with the same task name and key. The queue can grow,
 because each hook takes a commit of its own, while many starts share one."""
 
-DAY: Final = 86_400 * SECOND
-"""A parked task wakes within this time. So it notices a change of its conditions by a deploy,
-and a change of its state by an older host."""
-
 
 class DurableTasks(Tasks):
     """The tasks of one activation. It also supplies their rows to each commit.
@@ -80,6 +76,7 @@ class DurableTasks(Tasks):
         records: All task records, by id.
         records_of_runs: The record of each run that is not finished.
         steps: The stored steps of the tasks.
+        parking: Parks and wakes the tasks that wait.
         unknown_ids: The ids of the stored records for which the class has no task.
     """
 
@@ -89,11 +86,10 @@ class DurableTasks(Tasks):
         self._queues: dict[str, dict[str, list[TaskRecord]]] = {}  # by name and key
         self.records: dict[int, TaskRecord] = {}
         self.steps = StoredSteps()
+        self.parking = Parking(activation)
         self.records_of_runs: dict[Run, TaskRecord] = {}
         self._changes: dict[Turn, dict[TaskRecord, TaskProgress | None]] = {}
         self.unknown_ids: list[int] = []
-        self._parking: dict[TaskRecord, int] = {}  # when the first wait of each ends
-        self._activity: trio.Event | None = None
         self._last_id = 0
         self._is_closing = False
         # The version that was loaded, while the tasks are left to another host.
@@ -108,15 +104,9 @@ class DurableTasks(Tasks):
         """Return whether a task was started, and its end is not committed."""
         return any(self._queues.values())
 
-    def keeps_entity(self) -> bool:
-        """Return whether there is a task that is not parked, and cannot be parked now."""
-        return not all(
-            record.is_parked or _may_park(record) for record in self.records.values()
-        )
-
     def is_working(self) -> bool:
         """Return whether a task works, or awaits its commit or hook; not one that has crashed."""
-        runs = (run for run in self.runs if not _is_waiting(run))
+        runs = (run for run in self.runs if not run.is_waiting)
         return any(not run.is_cut and not run.is_reported for run in runs) or any(
             not m.spec.durable and m.run is None and m.is_running
             for m in self._records()
@@ -168,7 +158,7 @@ class DurableTasks(Tasks):
         record = TaskRecord(spec, key, self._last_id, arguments)
         self._add(record)
         turn.after_undo(partial(self._drop, record))
-        self._change(turn, record, TaskProgress(is_new=spec.attempts < ATTEMPTS))
+        self.change(turn, record, TaskProgress(is_new=spec.attempts < ATTEMPTS))
         self._open_next(turn, queue or [record])
 
     async def cancel(self, spec: TaskSpec, key: str) -> None:
@@ -181,8 +171,8 @@ class DurableTasks(Tasks):
         """Let a turn cancel a task; return whether it was running."""
         if record.progress is None or not record.is_running:
             return False
-        self._change(turn, record, record.progress.cancelled())
-        self._open_next(turn, self._queue_of(record.spec, record.key))
+        self.change(turn, record, record.progress.cancelled())
+        self.open_attempt(turn, record)
         return True
 
     def turn(self, run: Run) -> DurableTaskTurn:
@@ -193,7 +183,7 @@ class DurableTasks(Tasks):
         """Remove all tasks with the commit of a turn. Their hooks do not run."""
         for record in self._records():
             if record.progress is not None:
-                self._change(turn, record, None)
+                self.change(turn, record, None)
         for unknown_id in self.unknown_ids:
             turn.add(DELETED, (unknown_id,))
             turn.add(STEPS_DELETED, id_range(unknown_id))
@@ -203,7 +193,7 @@ class DurableTasks(Tasks):
         """Move the starts of the tasks that are not durable from one turn to another."""
         changes = self._changes.get(old, {})
         for record in [record for record in changes if not record.spec.durable]:
-            self._change(new, record, changes.pop(record))
+            self.change(new, record, changes.pop(record))
 
     def forget(self, turn: Turn) -> None:
         """Forget the tasks that a turn has started, since it will never be committed."""
@@ -225,9 +215,10 @@ class DurableTasks(Tasks):
         if not queue:
             del self._queues[record.spec.name][record.key]
 
-    def _change(
+    def change(
         self, turn: Turn, record: TaskRecord, progress: TaskProgress | None
     ) -> None:
+        """Let a turn give a record new progress, or remove it with None."""
         if turn not in self._changes:
             self._changes[turn] = {}
             turn.after_undo(partial(self._changes.pop, turn))
@@ -248,12 +239,6 @@ class DurableTasks(Tasks):
         removed = {record for record, progress in changes.items() if progress is None}
         return rows_for(changes) | self.steps.take_rows(removed)
 
-    def rename(self, turn: Turn, record: TaskRecord) -> None:
-        """Let a turn write a record with the name for a task that has steps."""
-        record.has_steps = True
-        # A copy, or it would be taken for the progress that a shutdown has released.
-        self._change(turn, record, record.progress and record.progress._replace())
-
     def _confirm(self, turn: Turn) -> None:
         """Start and cancel tasks, now that the changes of a turn are committed."""
         changes = self._changes.pop(turn)
@@ -272,6 +257,10 @@ class DurableTasks(Tasks):
 
     # Attempts.
 
+    def open_attempt(self, turn: Turn, record: TaskRecord) -> None:
+        """Open the next attempt in a record's queue, unless it has to wait."""
+        self._open_next(turn, self._queue_of(record.spec, record.key))
+
     def _open_next(self, turn: Turn, queue: Sequence[TaskRecord]) -> None:
         """Open the next attempt of a queue in a turn, unless it has to wait."""
         for record in queue:
@@ -283,7 +272,7 @@ class DurableTasks(Tasks):
                 return
             opened = progress.resumed(record.spec.attempts)
             if opened is None:
-                self._change(turn, record, None)
+                self.change(turn, record, None)
                 turn.after_commit(partial(self._report_lost, record, "has not ended"))
                 continue
             record.has_failed |= progress.is_paused
@@ -291,7 +280,7 @@ class DurableTasks(Tasks):
             if pause and opened.state == progress.state:
                 turn.after_commit(partial(self._pause, record, progress, pause))
             else:
-                self._change(turn, record, opened)
+                self.change(turn, record, opened)
                 record.is_attempted = True
             return
 
@@ -306,16 +295,7 @@ class DurableTasks(Tasks):
         """Open the attempt that has waited after a failure."""
         if record.progress is not None and not record.progress.is_open:
             record.progress = record.progress._replace(is_paused=False)
-            self._open_next(turn, self._queue_of(record.spec, record.key))
-
-    def unpark(self, turn: Turn, record: TaskRecord) -> bool:
-        """Let a task begin again after the commit of a turn; return whether it was parked."""
-        if record.progress is None or not record.is_parked:
-            return False
-        record.is_woken = True
-        self._change(turn, record, record.progress.unparked())
-        self._open_next(turn, self._queue_of(record.spec, record.key))
-        return True
+            self.open_attempt(turn, record)
 
     def _queue_turn(self, change: Callable[..., None], *args: object) -> None:
         """Call a function with a turn of its own, between two messages."""
@@ -398,7 +378,7 @@ class DurableTasks(Tasks):
                 record.is_woken = False
                 return run
         else:
-            error = _gave_up(record, progress)
+            error = gave_up(record, progress)
         failing = spec._replace(function=_raise)
         return self.launch(failing, record.key, (error,), {}, attempt)
 
@@ -423,7 +403,7 @@ class DurableTasks(Tasks):
         progress = None if self._is_closing else record.progress
         if progress and progress.is_new and progress is not record.released_at_shutdown:
             turn = Turn(self.activation)
-            self._change(turn, record, progress._replace(is_new=False))
+            self.change(turn, record, progress._replace(is_new=False))
             self.activation.gate.add(turn)
 
     def note_progress(self, turn: Turn, record: TaskRecord) -> None:
@@ -440,7 +420,7 @@ class DurableTasks(Tasks):
             failures = self._failures(record, before)
             progress = before._replace(unfinished=1, deaths=0, failures=failures)
             if progress != before:
-                self._change(turn, record, progress)
+                self.change(turn, record, progress)
 
     def _age(self, record: TaskRecord) -> float:
         return self.activation.runtime.now() - record.run.began if record.run else 0.0
@@ -453,7 +433,7 @@ class DurableTasks(Tasks):
         """Count a crash against the attempts of a task, in the turn that was undone."""
         if record.progress is not None:
             progress = record.progress.crashed()
-            self._change(turn, record, progress)
+            self.change(turn, record, progress)
             if progress is None:
                 turn.after_commit(partial(self._report_lost, record, "has crashed"))
 
@@ -471,7 +451,7 @@ class DurableTasks(Tasks):
         if spec.durable:
             name = self.activation.name
             turn.message_id = partial(message_id, "task", name, record.id)
-        self._change(turn, record, None)
+        self.change(turn, record, None)
         if spec.hook is not None:
             hook = getattr(self.server, spec.hook)
             await outcome.run_info(turn, partial(run_method, self.server, hook, run))
@@ -490,13 +470,12 @@ class DurableTasks(Tasks):
         if record is not None and record.progress is not None:
             failures = self._failures(failed, progress)
             waiting = TaskProgress(failures=failures, is_new=record.progress.is_new)
-            self._change(turn, record, waiting.failed())
+            self.change(turn, record, waiting.failed())
 
     def finish(self, run: Run) -> None:
         """Forget a run, and let the next task of its queue begin."""
         super().finish(run)
         run.steps = None  # breaks a reference cycle
-        self.note_activity()
         if (record := self.records_of_runs.pop(run, None)) is not None:
             self._advance(record)
             if record.progress is not None:
@@ -507,43 +486,13 @@ class DurableTasks(Tasks):
         if (progress := record.progress) is not None:
             turn.after_commit(partial(setattr, record, "run", None))
             ended = progress.released(has_begun=True) if record.spec.durable else None
-            self._change(turn, record, ended)
-            self._open_next(turn, self._queue_of(record.spec, record.key))
+            self.change(turn, record, ended)
+            self.open_attempt(turn, record)
 
     def _report_lost(self, record: TaskRecord, what: str) -> None:
         self.activation.report_lost(
             f"its task {record.label} is dropped: it gave up, and then its hook {what}"
         )
-
-    # Waiting for tasks that work.
-
-    def working(self, deadline: Callable[[Run], float]) -> list[Run]:
-        """Return the runs that do more than wait in steps, and whose deadline is ahead."""
-        now = self.activation.runtime.now()
-        return [r for r in self.runs if deadline(r) > now and not _is_waiting(r)]
-
-    async def wait_for_work(self, deadline: Callable[[Run], float]) -> None:
-        """Wait until `working` returns no run."""
-        while runs := self.working(deadline):
-            for run in runs:
-                with trio.move_on_at(deadline(run)):
-                    while run in self.runs and not _is_waiting(run):
-                        self._activity = self._activity or trio.Event()
-                        await self._activity.wait()
-
-    def note_activity(self) -> None:
-        """Tell `wait_for_work` that a run has finished, or has begun to wait."""
-        if (activity := self._activity) is not None:
-            self._activity = None
-            activity.set()
-
-    def in_grace(self, since: float) -> list[Run]:
-        """Leave out the tasks that only wait, since a restart costs them nothing."""
-        return self.working(lambda run: since + run.spec.grace)
-
-    async def wait_for_grace(self, since: float) -> None:
-        """Wait until `in_grace` returns no run."""
-        await self.wait_for_work(lambda run: since + run.spec.grace)
 
     # Start and end of the entity.
 
@@ -572,6 +521,7 @@ class DurableTasks(Tasks):
             if record.is_running:
                 self._check_arguments(record)
         self.steps.load(self.records, steps)
+        self.parking.load()
         self._open_all(turn)
 
     def _check_arguments(self, record: TaskRecord) -> None:
@@ -586,12 +536,9 @@ class DurableTasks(Tasks):
     async def close(self, reason: str) -> str:
         """Stop the tasks without their hooks, and wait for them; see `Tasks.close`."""
         self._is_closing = True
-        changes = self.steps.changes
-        runners = filter(None, map(runner_of, self.runs)) if reason == "idle" else ()
-        parking = {one.record: one.due for one in runners if one.may_park}
+        if reason == "idle":
+            self.parking.select()
         reason = await super().close(reason)
-        if changes == self.steps.changes:  # or a last hook may have ended a wait
-            self._parking = parking
         crash = self.activation.crash
         return reason if crash is None else type(crash).__name__
 
@@ -608,30 +555,18 @@ class DurableTasks(Tasks):
             and record.progress.is_open
             and (
                 record.progress is not record.released_at_shutdown
-                or record in self._parking
+                or record in self.parking.selected
             )
         ]
         if left:
             turn = self.activation.begin()
             for record, progress in left:
-                if record in self._parking and record.is_running:
-                    self._park(turn, record, progress)
+                if record in self.parking.selected and record.is_running:
+                    self.parking.park(turn, record, progress)
                 else:
                     released = progress.released(has_begun=bool(record.run))
-                    self._change(turn, record, released)
+                    self.change(turn, record, released)
             self.activation.end(turn)
-
-    def _park(self, turn: Turn, record: TaskRecord, progress: TaskProgress) -> None:
-        now, rng = (
-            self.activation.durables.tables.now,
-            self.activation.runtime.kernel.rng,
-        )
-        # It is random, so that tasks which are parked together do not wake together.
-        latest = now() + round(DAY * rng.uniform(0.5, 1.0))
-        record.alarm = min(self._parking[record], latest)
-        self._change(turn, record, progress.parked())
-        alarms = self.recovery.alarms
-        turn.after_commit(lambda: alarms.expect((record.alarm - now()) / SECOND))
 
     def request_recovery(self) -> None:
         """Ask `TaskRecovery` to restart the entity if it may have records that are not parked.
@@ -655,24 +590,6 @@ class DurableTasks(Tasks):
             own = {attempt_of(m.id, m.confirmed) for m in records if m.confirmed}
             recovery.takeover.begin(name, own)
         recovery.restart(name)
-
-
-def _is_waiting(run: Run) -> bool:
-    return run.steps is not None and run.steps.is_waiting
-
-
-def _may_park(record: TaskRecord) -> bool:
-    return (runner := runner_of(record.run)) is not None and runner.may_park
-
-
-def _gave_up(record: TaskRecord, progress: TaskProgress) -> TaskGaveUp:
-    cause = "its host has died in each"
-    if progress.crashes:
-        cause = f"in {progress.crashes} its own turn or hook has crashed the entity"
-    return TaskGaveUp(
-        f"the task {record.label} has used up its {record.spec.attempts} attempts: {cause}; "
-        "remove the cause that the logs show, and start it again"
-    )
 
 
 async def _raise(_: object, __: object, error: Exception) -> None:

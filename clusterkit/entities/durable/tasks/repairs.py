@@ -77,7 +77,7 @@ def _act(turn: Turn, action: str, task: int) -> bool:
     if action == "alarm":
         if not record.is_parked:  # it may be left over from a restore of the store
             turn.add(ALARM_DELETED, (str(task),))
-        return tasks.unpark(turn, record)
+        return tasks.parking.unpark(turn, record)
     if action == "cancel":
         return tasks.cancel_record(turn, record)
     return action == "retry" and record.is_running and _retry(tasks, turn, record)
@@ -90,7 +90,7 @@ def _retry(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> bool:
     for name, step in failing.items():
         tasks.steps.save(turn, record, name, step._replace(retry=now))
     if failing:
-        tasks.unpark(turn, record)
+        tasks.parking.unpark(turn, record)
         if (runner := runner_of(record.run)) is not None:
             turn.after_commit(runner.wake)
     is_paused = record.progress is not None and record.progress.is_paused

@@ -171,7 +171,7 @@ class StepRunner:
                     if name not in self.record.steps:
                         await self._wait(name, changed)
                 finally:
-                    self.tasks.steps.watchers.pop(changed, None)
+                    self.tasks.parking.watchers.pop(changed, None)
             return await self._result(name, "until", condition)
 
     async def sleep(self, name: str, duration: object) -> None:
@@ -274,7 +274,7 @@ class StepRunner:
             ):
                 self._save(name, waiting, turn)
             if is_condition and name in self._open and name not in self.record.steps:
-                self.tasks.steps.watchers[changed] = None
+                self.tasks.parking.watchers[changed] = None
 
         if self._has_replayed:
             await self._check()

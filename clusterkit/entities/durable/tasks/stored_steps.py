@@ -1,16 +1,11 @@
-"""`StoredSteps`: the steps of one entity's tasks, and what wakes those that wait.
-
-A task that only waits is *parked* when its entity goes idle. Its method is cancelled, its
-record gets the state `PARKED`, and an alarm stands for its first deadline. It starts from its
-top again when the alarm is due, or when a turn changes what its conditions may read. That
-turn's own commit unparks it, so a host that dies cannot lose the wake-up.
-"""
+"""`StoredSteps`: loads the steps of one entity's tasks, and writes them with its commits."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
 from clusterkit.entities.durable.answers.statements import ANSWERED, FORGOTTEN
+from clusterkit.entities.durable.tasks.parking import tasks_of
 from clusterkit.entities.durable.tasks.statements import (
     STEPS,
     STEPS_DELETED,
@@ -18,7 +13,6 @@ from clusterkit.entities.durable.tasks.statements import (
 )
 from clusterkit.entities.durable.turn import Turn
 from clusterkit.errors import DecodeError
-from clusterkit.store.log_rows import MOVED
 from clusterkit.store.step_rows import (
     OPEN,
     Step,
@@ -31,33 +25,21 @@ from clusterkit.store.step_rows import (
 if TYPE_CHECKING:
     from collections.abc import Container, Mapping, Sequence
 
-    import trio
-
     from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.entities.durable.tables import Loaded
-    from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
     from clusterkit.entities.durable.tasks.task_record import TaskRecord
     from clusterkit.store.engine import Row
     from clusterkit.store.statements import CommitStatement
 
 
 class StoredSteps:
-    """Loads and writes the steps of one activation, and wakes its conditions.
-
-    Attributes:
-        watchers: The events that the next change sets; one for each condition in memory.
-        changes: How many turns have woken conditions.
-    """
+    """The steps of one activation that await their commit. Task records hold all steps."""
 
     def __init__(self) -> None:
-        self.watchers: dict[trio.Event, None] = {}
-        self.changes = 0
-        self._parked: list[TaskRecord] = []  # those with a condition
         self._unwritten: dict[TaskRecord, dict[str, Step | None]] = {}  # by row id
-        self._rewriting: Turn | None = None  # it writes the state without a change
 
     def __repr__(self) -> str:
-        return f"<StoredSteps watchers={len(self.watchers)} parked={len(self._parked)}>"
+        return f"<StoredSteps of {len(self._unwritten)} tasks>"
 
     def load(self, records: Mapping[int, TaskRecord], rows: Sequence[Row]) -> None:
         """Give task records their steps, from the rows of `STEPS`."""
@@ -71,15 +53,10 @@ class StoredSteps:
                 step = Step(OPEN if is_open else "damaged", "step", 0)
             (record.open_steps if is_open else record.steps)[name] = step
             record.result_bytes += len(step.result)
-        self._parked = [
-            record
-            for record in records.values()
-            if record.is_parked and any(map(_is_condition, record.open_steps.values()))
-        ]
 
     def save(self, turn: Turn, record: TaskRecord, name: str, step: Step) -> None:
         """Let the commit of a turn write a step. The turn must end next, without an undo."""
-        tasks = _tasks_of(turn)
+        tasks = tasks_of(turn.activation)
         rows = self._unwritten.setdefault(record, {})
         rows[step_id(record.id, name, is_open=step.is_open)] = step
         turn.size += len(step.result)
@@ -92,7 +69,9 @@ class StoredSteps:
             if record.open_steps.pop(name, None) is not None:
                 rows[step_id(record.id, name, is_open=True)] = None
         if not record.has_steps:
-            tasks.rename(turn, record)
+            record.has_steps = True  # its row gets another name
+            # A copy, or it would be taken for the progress that a shutdown has released.
+            tasks.change(turn, record, record.progress and record.progress._replace())
             self._store_state(turn)
         if record.progress is not None and record.progress.is_open:
             tasks.note_progress(turn, record)
@@ -105,7 +84,7 @@ class StoredSteps:
         """
         if not turn.changes_value:
             turn.changes_value, turn.value = True, turn.activation.kept.row
-            self._rewriting = turn
+            tasks_of(turn.activation).parking.rewriting = turn
 
     def take_rows(
         self, removed: Container[TaskRecord]
@@ -121,21 +100,6 @@ class StoredSteps:
                     rows[ANSWERED].append((row_id, step.expires, step.encode()))
         return rows
 
-    def wake_for(self, turn: Turn) -> None:
-        """Wake the conditions, if a turn that ends has changed the state or a log."""
-        rewriting, self._rewriting = self._rewriting, None
-        if not (turn.changes_value and turn is not rewriting) and not any(
-            statement is MOVED for statement, _ in turn.rows
-        ):
-            return
-        self.changes += 1
-        watchers, self.watchers = self.watchers, {}
-        for changed in watchers:
-            changed.set()
-        parked, self._parked = self._parked, []
-        for record in parked:
-            _tasks_of(turn).unpark(turn, record)
-
 
 def remove_orphans(activation: DurableActivation, loaded: Loaded) -> None:
     """Remove the loaded steps that have no task record. Release 0.2.0 deletes only that."""
@@ -145,13 +109,3 @@ def remove_orphans(activation: DurableActivation, loaded: Loaded) -> None:
         for task in sorted(orphans):
             turn.add(STEPS_DELETED, id_range(task))
         activation.gate.add(turn)
-
-
-def _is_condition(step: Step) -> bool:
-    return step.verb == "until" and step.status == OPEN
-
-
-def _tasks_of(turn: Turn) -> DurableTasks:
-    tasks = turn.activation.tasks
-    assert tasks is not None  # noqa: S101 - it owns this object
-    return tasks

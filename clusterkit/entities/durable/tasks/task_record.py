@@ -13,7 +13,8 @@ from contextvars import copy_context
 from struct import Struct
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from clusterkit.actors.tasks import ATTEMPTS, label
+from clusterkit.actors.task_run import label
+from clusterkit.actors.tasks import ATTEMPTS
 from clusterkit.entities.durable.tasks.statements import (
     ALARM_DELETED,
     ALARM_SET,
@@ -23,7 +24,7 @@ from clusterkit.entities.durable.tasks.statements import (
     UPDATED,
 )
 from clusterkit.entities.retry_pause import retry_pause
-from clusterkit.errors import DecodeError
+from clusterkit.errors import DecodeError, TaskGaveUp
 from clusterkit.store.step_rows import PARKED, WITH_STEPS, id_range
 from clusterkit.wire.state.rename_detector import RenameDetector, refuse_renamed_keys
 
@@ -274,6 +275,17 @@ class TaskRecord:
         if retired is not None:
             refuse_renamed_keys(self.spec.function, 2, items[0], items[1], retired)
         return items[0], items[1]
+
+
+def gave_up(record: TaskRecord, progress: TaskProgress) -> TaskGaveUp:
+    """Return the error for the hook of a task that has used up its attempts."""
+    cause = "its host has died in each"
+    if progress.crashes:
+        cause = f"in {progress.crashes} its own turn or hook has crashed the entity"
+    return TaskGaveUp(
+        f"the task {record.label} has used up its {record.spec.attempts} attempts: {cause}; "
+        "remove the cause that the logs show, and start it again"
+    )
 
 
 def rows_for(

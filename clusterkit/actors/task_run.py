@@ -1,0 +1,260 @@
+"""`TaskRun`: what a task and its hook know of their run, and how a task takes turns and steps.
+
+This module only declares. `runtime/process/task_run.py` has the subclass that a task gets.
+"""
+
+from __future__ import annotations
+
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Literal,
+    Protocol,
+    TypeVar,
+    TypeVarTuple,
+    overload,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Sequence
+    from contextlib import AbstractAsyncContextManager
+
+    from clusterkit.names import Duration
+
+T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
+
+
+class TaskRun:
+    """One run of a task, as the task and its `ended` hook get it.
+
+    A durable task starts from its top after a crash, a move or a long wait. With `step`,
+    `update`, `until` and `sleep` it skips the work that it has finished:
+
+        receipt = await run.step("charge", charge, cents)
+        if await run.until("approval", lambda: self.state.approved, timeout=3600):
+            await run.step("ship", ship, receipt)
+
+    Each of these is a *step*, and is stored under its name. A name counts once in a run, so
+    a loop puts its item into the name. Steps may run in any order, and at the same time.
+    After a deploy, an added step runs, a removed one is ignored, and a renamed one runs again.
+    A task has at most 10,000 steps and 16 MiB of results. The commit of its hook deletes them.
+
+    A task whose steps all wait does not keep its entity in memory. When the entity goes idle,
+    the task is *parked*: it is cancelled without its hook, and starts again when a wait ends.
+    Its `finally` blocks run then, but can begin no step. Work outside of steps is repeated at
+    each start. Such work in another branch of a waiting task is put off until the next start.
+
+    Attributes:
+        name: The name of the task's method.
+        key: The key in `self.work[key].start()`; "" without one.
+        attempt: 1 at first. It rises each time that a durable task starts again, except
+            after it was parked.
+        outcome: None while the task runs; then `done`, `cancelled` or `failed`.
+        result: What the task has returned, if it is `done`.
+        error: What it has raised, if it has `failed`.
+    """
+
+    def __init__(self, name: str, key: str = "", attempt: int = 1) -> None:
+        self.name = name
+        self.key = key
+        self.attempt = attempt
+        self.outcome: Literal["done", "cancelled", "failed"] | None = None
+        self.result: Any = None
+        self.error: BaseException | None = None
+
+    def __repr__(self) -> str:
+        return f"<TaskRun {label(self.name, self.key)} {self.outcome or 'running'}>"
+
+    def turn(self) -> AbstractAsyncContextManager[None]:
+        """Return a block in which the task may change the actor's state.
+
+            async with run.turn():
+                self.pages.append(page)
+
+        The block waits in the mailbox as a message does, and runs as a handler does: alone,
+        and to its end. An error that the block does not catch crashes the actor.
+
+        In a `DurableEntity`, the end of the block waits for its commit. If that fails, the
+        task is cancelled without its hook. `Rejected` does not crash a durable entity: it
+        undoes the block, and the task can catch it.
+
+        Outside of a turn a task cannot use `save`, or the `state` of a `DurableEntity`. It
+        can call its own actor there; in a turn that raises `CallingSelf`. A task never has
+        a `caller`.
+
+        Raises:
+            RuntimeError: The task has ended, or the code is in a turn or handler already.
+
+        Cancellation:
+            A task that was cancelled gets no further turn, not even in `finally`; its hook
+            does that work. `cancel` lets an open block end first. A timeout that cuts the
+            block short crashes the actor, since its state may be half changed.
+        """
+        raise RuntimeError(
+            f"no actor runs the task {label(self.name, self.key)}, so it has no turns"
+        )
+
+    async def step(
+        self,
+        name: str,
+        function: Callable[[*Ts], Awaitable[T]],
+        /,
+        *args: *Ts,
+        tries: int | None = None,
+    ) -> T:
+        """Call an async function until it succeeds, and store its result.
+
+        The function runs beside the handlers, so it cannot use `self.state`. Its result is
+        stored like a state, by its return annotation, and even the first run gets a copy.
+        If a later release cannot decode that, the task waits and logs `step_unreadable`.
+
+        An exception is a failed try, and logs `step_retried`. The pauses between tries double
+        from a second to an hour. A final failure is stored, and raised at each later start.
+        If the class has `__clusterkit_secret__`, the texts of errors are not stored.
+
+        Args:
+            name: Up to 256 bytes.
+            function: It needs a return annotation, so it cannot be a lambda.
+            args: Its arguments. They are not stored.
+            tries: How many tries may fail. Give a number only if you catch `StepFailed`.
+                The death of a host uses up none.
+
+        Raises:
+            Rejected: The function has raised this. It is not tried again.
+            StepFailed: Its last try has failed, it has raised `ConfigError`, or its result
+                cannot be stored.
+            ConfigError: The task is not durable, has used the name, or has too many steps;
+                this code is in a step or a turn; or the annotation is missing or cannot be
+                stored. The function has not run.
+
+        Guarantees:
+            The function runs at least once. It runs again if its host stops before the commit,
+            or during a partition. In it, `self.message_id` is the same for all tries of this
+            step; pass that to services as an idempotency key.
+
+        Cancellation:
+            Cancels the function. That is not stored, so a later start runs it again. Put
+            timeouts inside the function.
+        """
+        result: T = await self._step_runner().step(name, function, args, tries)
+        return result
+
+    @overload
+    async def update(
+        self, name: str, function: Callable[[*Ts], Awaitable[T]], /, *args: *Ts
+    ) -> T: ...
+    @overload
+    async def update(
+        self, name: str, function: Callable[[*Ts], T], /, *args: *Ts
+    ) -> T: ...
+    async def update(
+        self, name: str, function: Callable[[*Ts], Any], /, *args: *Ts
+    ) -> Any:
+        """Call a function in a turn, and store its result with the commit of that turn.
+
+        If it raises, or its result cannot be stored, the turn is undone and tried again as a
+        `step` is, without a limit. The entity does not crash.
+
+        Args:
+            name: As for `step`.
+            function: Plain or async. Without a return annotation, it must return plain JSON.
+            args: Its arguments.
+
+        Raises:
+            Rejected: The function has raised this. The turn is undone, and not tried again.
+            ConfigError: The name or the place is wrong, as for `step`.
+
+        Guarantees:
+            Its changes, posts, events and log entries take effect once.
+
+        Cancellation:
+            Undoes the turn, unless the function has returned.
+        """
+        return await self._step_runner().update(name, function, args)
+
+    @overload
+    async def until(self, name: str, condition: Callable[[], T | None], /) -> T: ...
+    @overload
+    async def until(
+        self,
+        name: str,
+        condition: Callable[[], T | None],
+        /,
+        *,
+        timeout: Duration | None,
+    ) -> T | None: ...
+    async def until(
+        self, name: str, condition: Any, /, *, timeout: Duration | None = None
+    ) -> Any:
+        """Wait until a condition returns a true value; store and return that value.
+
+        The condition runs in a turn of its own: at first, and after each change of the state
+        or a log. It can miss what holds for only a few turns, so keep the fact in the state.
+        It may consume the fact, as by `pop`. A turn with a false value is undone, also one
+        with `0` or `""`. An error is a failed try, as in `update`, and puts the timeout off.
+
+        Args:
+            name: As for `step`.
+            condition: A plain function. Without a return annotation, it must return plain JSON.
+            timeout: Seconds, or a `timedelta`, after which the result is None. The deadline is
+                stored, and follows the store's clock.
+
+        Raises:
+            Rejected: The condition has raised this.
+            ConfigError: The name or the place is wrong, as for `step`.
+
+        Cancellation:
+            Ends the wait. A later start keeps the deadline.
+        """
+        return await self._step_runner().until(name, condition, timeout)
+
+    async def sleep(self, name: str, duration: Duration, /) -> None:
+        """Wait for some time. The deadline is stored, and follows the store's clock.
+
+        Args:
+            name: As for `step`.
+            duration: Seconds, or a `timedelta`. With 0 or less, it does not wait.
+
+        Raises:
+            ConfigError: The name or the place is wrong, as for `step`.
+
+        Cancellation:
+            Ends the wait. A later start keeps the deadline.
+        """
+        await self._step_runner().sleep(name, duration)
+
+    def _step_runner(self) -> StepBackend:
+        raise RuntimeError(
+            f"no actor runs the task {label(self.name, self.key)}, so it has no steps"
+        )
+
+
+class StepBackend(Protocol):
+    """What runs the steps of a durable task; `StepRunner` implements and explains it."""
+
+    async def step(
+        self, name: str, function: Any, args: Sequence[Any], tries: object
+    ) -> Any:
+        """See `TaskRun.step`."""
+
+    async def update(self, name: str, function: Any, args: Sequence[Any]) -> Any:
+        """See `TaskRun.update`."""
+
+    async def until(self, name: str, condition: Any, timeout: object) -> Any:
+        """See `TaskRun.until`."""
+
+    async def sleep(self, name: str, duration: object) -> None:
+        """See `TaskRun.sleep`."""
+
+    def refuse(self) -> None:
+        """End all waits, since the run is over."""
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the task only waits."""
+
+
+def label(name: str, key: str) -> str:
+    """Return the name of a task with its key, for errors and logs."""
+    return f"{name}[{key!r:.100}]" if key else name
