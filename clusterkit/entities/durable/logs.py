@@ -150,7 +150,12 @@ class Logs:
             if row[1] == head.generation and row[2] in numbers
         ]
         if missing := len(numbers) - len(rows):
-            request = request._replace(before=numbers[0] + missing, limit=missing)
+            # Both ends are given, since the store may not have the last trim yet.
+            request = request._replace(
+                after=None if after is None else numbers[0] - 1,
+                before=numbers[0] + missing,
+                limit=missing,
+            )
             read = partial(activation.durables.tables.read_log, request)
             stored = await turn.ask_store(what, read)
             is_cut = after is not None and len(stored) < missing
