@@ -13,6 +13,7 @@ from typing import (
     Any,
     Final,
     Generic,
+    Never,
     Self,
     TypeVar,
     cast as typed,
@@ -167,6 +168,12 @@ class Log(Generic[T]):
                 "subclass of DurableEntity"
             )
         return BoundLog(entity, self.name)
+
+    def __set__(self, entity: object, value: Never, /) -> None:
+        raise AttributeError(
+            f"{type(entity).__name__}.{self.name} is a Log, and cannot be assigned; "
+            "change it with append and trim"
+        )
 
     @cached_property
     def _codec(self) -> EntryCodec:
