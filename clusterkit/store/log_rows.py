@@ -4,7 +4,7 @@ A *head* is a row of `ck_log`. It names the first and the last entry that can be
 deletion or a trim changes only heads, and notes the hidden entries in `ck_log_removal`
 for the `log_cleaner`. A log that begins again after a deletion has a new *generation*, so
 its entries do not collide with those that wait for their removal.
-A head counts only while it has an anchor; see `anchors`.
+A head no longer counts when release 0.2.0 has removed its anchor; see `anchors`.
 """
 
 # ruff: noqa: S608 - statements are put together from constants
@@ -22,6 +22,7 @@ from clusterkit.store.statements import (
     CommitStatement,
     LoadSubquery,
     given_ctids,
+    matching_ctids,
     to_json,
 )
 
@@ -77,7 +78,11 @@ select {wall}, kind, key, name, generation, first, last"""
 _INSERT_HEAD: Final = f"insert into ck_log (kind, key, {', '.join(_HEAD)})"
 _INSERT_ANCHOR: Final = f"""
 insert into ck_reminder (kind, key, name, due, every, stamp, retry)
-select kind || '{ANCHOR_KIND}', key || {ANCHOR_KEY}, cast(generation as text), 0, {ANCHOR}, 0, 0"""
+select kind || '{ANCHOR_KIND}', key || suffix, cast(generation as text), 0, {ANCHOR}, 0, 0
+from (select '' as suffix union all select {ANCHOR_KEY}) suffixes cross join"""
+_IS_CONTROL: Final = (
+    f"found.kind = given.kind || '{ANCHOR_KIND}' and found.key = given.key"
+)
 
 HEADS: Final = LoadSubquery(
     _HEAD,
@@ -86,7 +91,7 @@ HEADS: Final = LoadSubquery(
 )
 """The heads of an entity. `declared` lists the logs that its class had at the last write."""
 
-# SQLite runs the statements in the order of their names, so the two of a deletion are first.
+# SQLite runs the statements in the order of their names, so those of a deletion are first.
 ABANDONED: Final = CommitStatement(
     "log_abandoned",
     {"unused": int},
@@ -99,7 +104,16 @@ CLEARED: Final = CommitStatement(
     f"delete from ck_log where {given_ctids('ck_log')}",
     sqlite="delete from ck_log where (kind, key) in (select kind, key from given)",
 )
-"""Together they hide all logs that an entity had before this commit."""
+UNANCHORED: Final = CommitStatement(
+    "log_control_rows",
+    {"unused": int},
+    f"delete from ck_reminder where {matching_ctids('ck_reminder', _IS_CONTROL)}",
+    sqlite=f"""delete from ck_reminder where (kind, key, name) in (
+    select found.kind, found.key, found.name from given cross join ck_reminder found
+    where {_IS_CONTROL})""",
+)
+DELETION: Final = (ABANDONED, CLEARED, UNANCHORED)
+"""They hide all logs that an entity had before this commit. Anchors go with its reminders."""
 
 APPENDED: Final = CommitStatement(
     "log_entries",
@@ -120,9 +134,9 @@ MOVED: Final = CommitStatement(
 """Writes a head."""
 
 ANCHORED: Final = CommitStatement(
-    "log_started", {"generation": int}, f"{_INSERT_ANCHOR} from given"
+    "log_started", {"generation": int}, f"{_INSERT_ANCHOR} given"
 )
-"""Writes the anchor of a new head."""
+"""Writes the anchor and the control row of a new head."""
 
 TRIMMED: Final = CommitStatement("log_trimmed", _RANGE, f"{_QUEUE} from given")
 """Notes a range of entries for removal."""
@@ -208,12 +222,12 @@ def add_head(
     *,
     declared: str = "",
 ) -> None:
-    """Write the head of a new generation, and its anchor."""
+    """Write the head of a new generation, its anchor and its control row."""
     log = {"kind": kind, "key": key, "name": name, **head._asdict()}
     insert = f"{_INSERT_HEAD} values (:kind, :key, :{', :'.join(_HEAD)})"
     transaction.execute(insert, **log, declared=declared or name)
     transaction.execute(
-        f"{_INSERT_ANCHOR} from ck_log where {_OF_KEY} and generation = :generation",
+        f"{_INSERT_ANCHOR} ck_log where {_OF_KEY} and generation = :generation",
         **log,
     )
 
@@ -240,7 +254,7 @@ def discard_head(log: Row, transaction: Transaction) -> int:
     lengths = transaction.execute(f"delete {head} returning last - first + 1", **values)
     transaction.execute(
         f"""delete from ck_reminder where kind = :kind || '{ANCHOR_KIND}'
-        and key = :key || {ANCHOR_KEY} and name = cast(:generation as text)""",
+        and key in (:key, :key || {ANCHOR_KEY}) and name = cast(:generation as text)""",
         **values,
     )
     return sum(length for (length,) in lengths)

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from clusterkit.errors import StoreError, StoreReadOnly
 from clusterkit.store import view
-from clusterkit.store.anchors import ENABLE_ANCHORS
 from clusterkit.store.dialect import DURABLE_TABLES, LOG_TABLES, TABLES, TASK_TABLES
 
 if TYPE_CHECKING:
@@ -307,8 +306,6 @@ def prepare_addition(addition: Addition, transaction: Transaction, store: str) -
             f"release reads format {addition.version}; upgrade clusterkit on this node"
         )
     _check_rights(transaction, addition.tables)
-    if addition is LOGS:
-        transaction.execute(ENABLE_ANCHORS)
 
 
 def add_view(transaction: Transaction, *, with_logs: bool = False) -> bool:

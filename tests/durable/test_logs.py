@@ -183,15 +183,15 @@ async def test_each_deletion_removes_the_entries_also_after_a_crash(sim, cls, wa
         await sim.crash("a")
         await started(sim, cls)
     await trio.sleep(log_cleaner.INTERVAL + 5 if (cls, way) == (Plain, "delete") else 5)
-    tables = "ck_log", "ck_log_entry", "ck_log_removal", "ck_reminder where key <> ''"
+    tables = "ck_log", "ck_log_entry", "ck_log_removal", "ck_reminder"
     assert not any(sim.store(STORE).execute(f"select 1 from {t}") for t in tables)
 
 
 @once
-async def test_a_lost_anchor_is_a_deletion_unless_all_reminders_are_lost(sim):
+async def test_a_lost_anchor_is_a_deletion_unless_the_control_row_is_lost(sim):
     node, ref = await started(sim)
     await ref.call(Journal.add, "a")
-    sim.store(STORE).execute("delete from ck_reminder where kind = 'diary/next'")
+    sim.store(STORE).execute("delete from ck_reminder where key <> 'k'")
     node, ref = await deployed(sim, Journal)
     assert await ref.call(Journal.do, "b") == [(1, "b")]
     await node.store.log_cleaner().clean(sweeps=True)

@@ -46,8 +46,8 @@ async def finish_deletion(turn: Turn) -> None:
     activation.deleting = turn
     turn.add(CLEARED, (activation.name,))
     if has_logs:
-        turn.add(log_rows.ABANDONED, (0,))
-        turn.add(log_rows.CLEARED, (0,))
+        for statement in log_rows.DELETION:
+            turn.add(statement, (0,))
         turn.after_commit(activation.durables.log_cleaner.wake)
     turn.after_commit(partial(_after_commit, activation, turn, sorted(rows)))
 

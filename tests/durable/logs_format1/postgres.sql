@@ -24,9 +24,9 @@ CREATE FUNCTION kept_logs.ck_log_values() RETURNS TABLE(kind text, key text, log
   select kind, key, name as log, number, at, data
   from "kept_logs".ck_log join "kept_logs".ck_log_entry using (kind, key, name, generation)
   where number between first and last and ((select 1 from "kept_logs".ck_reminder anchor where anchor.kind = "kept_logs".ck_log.kind || '/next'
-      and anchor.key = "kept_logs".ck_log.key || chr(10) || chr(10)
-      and anchor.name = cast("kept_logs".ck_log.generation as text)) is not null
-    or (select 1 from "kept_logs".ck_reminder where kind = '_log/next' and key = '' and name = '') is null) $$;
+      and anchor.name = cast("kept_logs".ck_log.generation as text) and anchor.key = "kept_logs".ck_log.key || chr(10) || chr(10)) is not null
+    or (select 1 from "kept_logs".ck_reminder anchor where anchor.kind = "kept_logs".ck_log.kind || '/next'
+      and anchor.name = cast("kept_logs".ck_log.generation as text) and anchor.key = "kept_logs".ck_log.key) is null) $$;
 CREATE FUNCTION kept_logs.ck_position(stored jsonb, key text, fields text[], widths integer[]) RETURNS bytea
     LANGUAGE plpgsql IMMUTABLE COST 1000
     AS $_$
@@ -181,60 +181,64 @@ CREATE TABLE kept_logs.ck_state (
     stamp bigint NOT NULL,
     value bytea
 );
-INSERT INTO kept_logs.ck_answer VALUES ('shop', 'ann', 'cd13d0d37bf5de3a929921a7e', 1798321800000000, '\x92028102c406930300920102');
-INSERT INTO kept_logs.ck_answer VALUES ('shop', 'trimmed', 'cd13d0d37bf5de3a929921a7e', 1798321800000000, '\x92078107c404930300c0');
-INSERT INTO kept_logs.ck_answer VALUES ('shop', 'emptied', 'cd13d0d37bf5de3a929921a7e', 1798321800000000, '\x92088108c404930300c0');
-INSERT INTO kept_logs.ck_answer VALUES ('shop', 'gone', 'cd13d0d37bf5de3a929921a7e', 1798321800000000, '\x92098109c404930300c0');
-INSERT INTO kept_logs.ck_answer VALUES ('shop', 'reborn', 'cd13d0d37bf5de3a929921a7e', 1798321800000000, '\x920b810bc4059303009101');
-INSERT INTO kept_logs.ck_format VALUES (1, '0fd49361d3645bc34f1d29756021e5b4');
-INSERT INTO kept_logs.ck_log VALUES ('shop', 'ann', 'orders', 639340872132905009, 1, 1, 'notes orders');
-INSERT INTO kept_logs.ck_log VALUES ('shop', 'ann', 'notes', 2603125391271631541, 1, 2, 'notes orders');
-INSERT INTO kept_logs.ck_log VALUES ('shop', 'trimmed', 'notes', 2383542205330035974, 3, 3, 'notes orders');
-INSERT INTO kept_logs.ck_log VALUES ('shop', 'emptied', 'notes', 4448498356362636978, 4, 3, 'notes orders');
-INSERT INTO kept_logs.ck_log VALUES ('shop', 'reborn', 'notes', 865731322106638258, 1, 1, 'notes orders');
-INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'ann', 'orders', 639340872132905009, 1, 1798321032985093, '\x7b2276657273696f6e223a312c227374617465223a7b226c696e6573223a5b7b227072696365223a22312e3130222c2273697a65223a2273227d5d2c2274657874223a22d0bad0bbd18ed187205c22efbfbd30303030efbfbd64383030efbfbd6666666430303030222c22726177223a224150383d222c226964223a2230303030303030302d303030302d303030302d303030302d303030303030303030303037222c22706c61636564223a22323032362d30372d30315431303a30303a30302e3030303030305a5b4575726f70652f4265726c696e5d222c2274696d6573223a5b22323032342d30322d3239222c2230383a33303a30302e303030303030222c22505439302e35303030303053225d2c2274616773223a5b2261222c2262225d2c2262795f6e756d626572223a7b2231223a22496e66696e697479222c2232223a302e317d2c2262795f70616972223a5b5b5b312c325d2c6e756c6c5d5d2c226c6174657374223a7b226d61786c656e223a332c226974656d73223a5b315d7d7d7d');
-INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'ann', 'notes', 2603125391271631541, 1, 1798321032998657, '\x7b2276657273696f6e223a312c227374617465223a226f6e65227d');
-INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'ann', 'notes', 2603125391271631541, 2, 1798321032998679, '\x7b2276657273696f6e223a312c227374617465223a22d0bad0bbd18ed187227d');
-INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'trimmed', 'notes', 2383542205330035974, 1, 1798321033025004, '\x7b2276657273696f6e223a312c227374617465223a226f6e65227d');
-INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'trimmed', 'notes', 2383542205330035974, 2, 1798321033025032, '\x7b2276657273696f6e223a312c227374617465223a2274776f227d');
-INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'trimmed', 'notes', 2383542205330035974, 3, 1798321033025048, '\x7b2276657273696f6e223a312c227374617465223a227468726565227d');
-INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'emptied', 'notes', 4448498356362636978, 1, 1798321033035480, '\x7b2276657273696f6e223a312c227374617465223a226f6e65227d');
-INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'emptied', 'notes', 4448498356362636978, 2, 1798321033035510, '\x7b2276657273696f6e223a312c227374617465223a2274776f227d');
-INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'emptied', 'notes', 4448498356362636978, 3, 1798321033035526, '\x7b2276657273696f6e223a312c227374617465223a227468726565227d');
-INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'gone', 'notes', 3757966183319836225, 1, 1798321033046409, '\x7b2276657273696f6e223a312c227374617465223a226f6e65227d');
-INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'gone', 'notes', 3757966183319836225, 2, 1798321033046438, '\x7b2276657273696f6e223a312c227374617465223a2274776f227d');
-INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'gone', 'notes', 3757966183319836225, 3, 1798321033046455, '\x7b2276657273696f6e223a312c227374617465223a227468726565227d');
-INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'reborn', 'notes', 1970950654506679278, 1, 1798321033059191, '\x7b2276657273696f6e223a312c227374617465223a226f6e65227d');
-INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'reborn', 'notes', 1970950654506679278, 2, 1798321033059225, '\x7b2276657273696f6e223a312c227374617465223a2274776f227d');
-INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'reborn', 'notes', 1970950654506679278, 3, 1798321033059243, '\x7b2276657273696f6e223a312c227374617465223a227468726565227d');
-INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'reborn', 'notes', 865731322106638258, 1, 1798321033128644, '\x7b2276657273696f6e223a312c227374617465223a22616e6577227d');
-INSERT INTO kept_logs.ck_log_removal VALUES (1, 0, 'shop', 'trimmed', 'notes', 2383542205330035974, 1, 2);
-INSERT INTO kept_logs.ck_log_removal VALUES (2, 0, 'shop', 'emptied', 'notes', 4448498356362636978, 1, 3);
-INSERT INTO kept_logs.ck_log_removal VALUES (3, 0, 'shop', 'gone', 'notes', 3757966183319836225, 1, 3);
-INSERT INTO kept_logs.ck_log_removal VALUES (4, 0, 'shop', 'reborn', 'notes', 1970950654506679278, 1, 3);
-INSERT INTO kept_logs.ck_reminder VALUES ('_log/next', '', '', 0, -1, 0, 0);
+INSERT INTO kept_logs.ck_answer VALUES ('shop', 'ann', 'ca4a4cc3113f7ad909d247353', 1798326300000000, '\x92028102c406930300920102');
+INSERT INTO kept_logs.ck_answer VALUES ('shop', 'trimmed', 'ca4a4cc3113f7ad909d247353', 1798326300000000, '\x92078107c404930300c0');
+INSERT INTO kept_logs.ck_answer VALUES ('shop', 'emptied', 'ca4a4cc3113f7ad909d247353', 1798326300000000, '\x92088108c404930300c0');
+INSERT INTO kept_logs.ck_answer VALUES ('shop', 'gone', 'ca4a4cc3113f7ad909d247353', 1798326300000000, '\x92098109c404930300c0');
+INSERT INTO kept_logs.ck_answer VALUES ('shop', 'reborn', 'ca4a4cc3113f7ad909d247353', 1798326300000000, '\x920b810bc4059303009101');
+INSERT INTO kept_logs.ck_format VALUES (1, 'd173a120a75c81098ff452da1d3874b8');
+INSERT INTO kept_logs.ck_log VALUES ('shop', 'ann', 'orders', 4513058408795555320, 1, 1, 'notes orders');
+INSERT INTO kept_logs.ck_log VALUES ('shop', 'ann', 'notes', 2089164968338428136, 1, 2, 'notes orders');
+INSERT INTO kept_logs.ck_log VALUES ('shop', 'trimmed', 'notes', 251216022611125915, 3, 3, 'notes orders');
+INSERT INTO kept_logs.ck_log VALUES ('shop', 'emptied', 'notes', 1084784069200002266, 4, 3, 'notes orders');
+INSERT INTO kept_logs.ck_log VALUES ('shop', 'reborn', 'notes', 2994707029323829503, 1, 1, 'notes orders');
+INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'ann', 'orders', 4513058408795555320, 1, 1798325526655640, '\x7b2276657273696f6e223a312c227374617465223a7b226c696e6573223a5b7b227072696365223a22312e3130222c2273697a65223a2273227d5d2c2274657874223a22d0bad0bbd18ed187205c22efbfbd30303030efbfbd64383030efbfbd6666666430303030222c22726177223a224150383d222c226964223a2230303030303030302d303030302d303030302d303030302d303030303030303030303037222c22706c61636564223a22323032362d30372d30315431303a30303a30302e3030303030305a5b4575726f70652f4265726c696e5d222c2274696d6573223a5b22323032342d30322d3239222c2230383a33303a30302e303030303030222c22505439302e35303030303053225d2c2274616773223a5b2261222c2262225d2c2262795f6e756d626572223a7b2231223a22496e66696e697479222c2232223a302e317d2c2262795f70616972223a5b5b5b312c325d2c6e756c6c5d5d2c226c6174657374223a7b226d61786c656e223a332c226974656d73223a5b315d7d7d7d');
+INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'ann', 'notes', 2089164968338428136, 1, 1798325526663776, '\x7b2276657273696f6e223a312c227374617465223a226f6e65227d');
+INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'ann', 'notes', 2089164968338428136, 2, 1798325526663804, '\x7b2276657273696f6e223a312c227374617465223a22d0bad0bbd18ed187227d');
+INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'trimmed', 'notes', 251216022611125915, 1, 1798325526675519, '\x7b2276657273696f6e223a312c227374617465223a226f6e65227d');
+INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'trimmed', 'notes', 251216022611125915, 2, 1798325526675540, '\x7b2276657273696f6e223a312c227374617465223a2274776f227d');
+INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'trimmed', 'notes', 251216022611125915, 3, 1798325526675554, '\x7b2276657273696f6e223a312c227374617465223a227468726565227d');
+INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'emptied', 'notes', 1084784069200002266, 1, 1798325526681088, '\x7b2276657273696f6e223a312c227374617465223a226f6e65227d');
+INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'emptied', 'notes', 1084784069200002266, 2, 1798325526681140, '\x7b2276657273696f6e223a312c227374617465223a2274776f227d');
+INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'emptied', 'notes', 1084784069200002266, 3, 1798325526681154, '\x7b2276657273696f6e223a312c227374617465223a227468726565227d');
+INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'gone', 'notes', 4307637993601862667, 1, 1798325526685739, '\x7b2276657273696f6e223a312c227374617465223a226f6e65227d');
+INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'gone', 'notes', 4307637993601862667, 2, 1798325526685760, '\x7b2276657273696f6e223a312c227374617465223a2274776f227d');
+INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'gone', 'notes', 4307637993601862667, 3, 1798325526685773, '\x7b2276657273696f6e223a312c227374617465223a227468726565227d');
+INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'reborn', 'notes', 853670251103267528, 1, 1798325526690520, '\x7b2276657273696f6e223a312c227374617465223a226f6e65227d');
+INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'reborn', 'notes', 853670251103267528, 2, 1798325526690541, '\x7b2276657273696f6e223a312c227374617465223a2274776f227d');
+INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'reborn', 'notes', 853670251103267528, 3, 1798325526690554, '\x7b2276657273696f6e223a312c227374617465223a227468726565227d');
+INSERT INTO kept_logs.ck_log_entry VALUES ('shop', 'reborn', 'notes', 2994707029323829503, 1, 1798325526723796, '\x7b2276657273696f6e223a312c227374617465223a22616e6577227d');
+INSERT INTO kept_logs.ck_log_removal VALUES (1, 0, 'shop', 'trimmed', 'notes', 251216022611125915, 1, 2);
+INSERT INTO kept_logs.ck_log_removal VALUES (2, 0, 'shop', 'emptied', 'notes', 1084784069200002266, 1, 3);
+INSERT INTO kept_logs.ck_log_removal VALUES (3, 0, 'shop', 'gone', 'notes', 4307637993601862667, 1, 3);
+INSERT INTO kept_logs.ck_log_removal VALUES (4, 0, 'shop', 'reborn', 'notes', 853670251103267528, 1, 3);
+INSERT INTO kept_logs.ck_reminder VALUES ('shop/next', 'ann', '4513058408795555320', 0, -1, 0, 0);
 INSERT INTO kept_logs.ck_reminder VALUES ('shop/next', 'ann
 
-', '639340872132905009', 0, -1, 0, 0);
+', '4513058408795555320', 0, -1, 0, 0);
+INSERT INTO kept_logs.ck_reminder VALUES ('shop/next', 'ann', '2089164968338428136', 0, -1, 0, 0);
 INSERT INTO kept_logs.ck_reminder VALUES ('shop/next', 'ann
 
-', '2603125391271631541', 0, -1, 0, 0);
+', '2089164968338428136', 0, -1, 0, 0);
+INSERT INTO kept_logs.ck_reminder VALUES ('shop/next', 'trimmed', '251216022611125915', 0, -1, 0, 0);
 INSERT INTO kept_logs.ck_reminder VALUES ('shop/next', 'trimmed
 
-', '2383542205330035974', 0, -1, 0, 0);
+', '251216022611125915', 0, -1, 0, 0);
+INSERT INTO kept_logs.ck_reminder VALUES ('shop/next', 'emptied', '1084784069200002266', 0, -1, 0, 0);
 INSERT INTO kept_logs.ck_reminder VALUES ('shop/next', 'emptied
 
-', '4448498356362636978', 0, -1, 0, 0);
+', '1084784069200002266', 0, -1, 0, 0);
+INSERT INTO kept_logs.ck_reminder VALUES ('shop/next', 'reborn', '2994707029323829503', 0, -1, 0, 0);
 INSERT INTO kept_logs.ck_reminder VALUES ('shop/next', 'reborn
 
-', '865731322106638258', 0, -1, 0, 0);
+', '2994707029323829503', 0, -1, 0, 0);
 INSERT INTO kept_logs.ck_state VALUES ('_format', 'durable', 1, 0, '\x31');
 INSERT INTO kept_logs.ck_state VALUES ('_format', 'logs', 1, 0, '\x31');
-INSERT INTO kept_logs.ck_state VALUES ('shop', 'ann', 1798321033013356, 501810189437235860, '\x7b2276657273696f6e223a312c227374617465223a307d');
-INSERT INTO kept_logs.ck_state VALUES ('shop', 'trimmed', 1798321033074134, 2389945313759868019, '\x7b2276657273696f6e223a312c227374617465223a307d');
-INSERT INTO kept_logs.ck_state VALUES ('shop', 'emptied', 1798321033079116, 1013889944112100888, '\x7b2276657273696f6e223a312c227374617465223a307d');
-INSERT INTO kept_logs.ck_state VALUES ('shop', 'gone', 1798321033097546, 7616117069369291202, NULL);
-INSERT INTO kept_logs.ck_state VALUES ('shop', 'reborn', 1798321033141718, 1768821927293181697, '\x7b2276657273696f6e223a312c227374617465223a307d');
+INSERT INTO kept_logs.ck_state VALUES ('shop', 'ann', 1798325526671114, 2457999561211000011, '\x7b2276657273696f6e223a312c227374617465223a307d');
+INSERT INTO kept_logs.ck_state VALUES ('shop', 'trimmed', 1798325526696848, 2445794435309328568, '\x7b2276657273696f6e223a312c227374617465223a307d');
+INSERT INTO kept_logs.ck_state VALUES ('shop', 'emptied', 1798325526699506, 1719777442707382082, '\x7b2276657273696f6e223a312c227374617465223a307d');
+INSERT INTO kept_logs.ck_state VALUES ('shop', 'gone', 1798325526710591, 4849169358206871687, NULL);
+INSERT INTO kept_logs.ck_state VALUES ('shop', 'reborn', 1798325526729379, 1057582773642626025, '\x7b2276657273696f6e223a312c227374617465223a307d');
 SELECT pg_catalog.setval('kept_logs.ck_log_removal_id_seq', 4, true);
 SELECT pg_catalog.setval('kept_logs.ck_post_id_seq', 1, false);
 ALTER TABLE ONLY kept_logs.ck_answer
