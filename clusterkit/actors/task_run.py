@@ -111,7 +111,7 @@ class TaskRun:
 
         An exception is a failed try, and logs `step_retried`. The pauses between tries double
         from a second to an hour. A final failure is stored, and raised at each later start.
-        If the class has `__clusterkit_secret__`, the texts of errors are not stored.
+        If the class has `__clusterkit_secret__`, errors keep only their class and `code`.
 
         Args:
             name: Up to 256 bytes.

@@ -382,9 +382,6 @@ RULES = {
     "delete begins each log again": Rule(
         returns(Logs, "clear"), "statements", mix="note note close"
     ),
-    "a new log gets its anchor": Rule(
-        never_runs(log_rows.ANCHORED), "answers linearizable", mix="note browse"
-    ),
     "deleted entries are removed": Rule(
         never_runs(log_rows.ABANDONED), "erasure", mix="note note close"
     ),

@@ -53,6 +53,12 @@ class Saga:
                 await self.work.cancel()
 
             @call
+            async def cancel_and_reject(self):
+                await self.work.cancel()
+                await saga.sleep(2)
+                raise clusterkit.Rejected
+
+            @call
             def add(self, item):
                 self.state.items.append(item)
 

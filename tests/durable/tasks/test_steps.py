@@ -13,7 +13,7 @@ import trio
 from clusterkit import GenServer, Rejected, StepFailed, TaskRun, call, task
 from clusterkit.entities.durable.tasks import step_runner
 from clusterkit.entities.durable.tasks.step_try import current_work
-from clusterkit.errors import ConfigError, DecodeError
+from clusterkit.errors import ConfigError, DecodeError, TaskGaveUp
 from clusterkit.store.database import Database
 from clusterkit.store.step_rows import FAILING, HEADER_BYTES, Step, parse_step
 from clusterkit.wire.state import result
@@ -375,7 +375,10 @@ async def test_a_secret_class_stores_and_logs_no_text_of_an_error(sim, caplog):
     errors = []
 
     async def fail(cls) -> None:
-        raise cls("hunter2")
+        error = cls("hunter2")
+        error.password = "hunter2"
+        error.add_note("hunter2")
+        raise error
 
     async def script(order, run):
         for cls in (OSError, OutOfStock):
@@ -538,3 +541,40 @@ def test_the_longest_header_of_a_step_can_be_read_without_its_result():
     for damaged in (b"", b"{}", b"[]", b'["done","step","1"]'):
         with pytest.raises(DecodeError, match="damaged"):
             parse_step(damaged)
+
+
+@on_both_loops
+@once
+async def test_a_cancel_that_is_undone_ends_no_task(sim, loop):
+    async def slow() -> int:
+        await saga.sleep(1)
+        return 7
+
+    saga = Saga(lambda _, run: run.step("slow", slow), loop)
+    await saga.start(sim)
+    await trio.sleep(0.5)
+    with pytest.raises(Rejected):
+        await saga.call("cancel_and_reject")
+    run = await saga.end()
+    assert (run.outcome, run.result) == ("done", 7)
+
+
+@once
+async def test_a_wait_that_each_start_gives_up_is_no_progress(sim):
+    async def fatal() -> None:
+        saga.calls.append("fatal")
+        await trio.sleep_forever()
+
+    async def script(order, run):
+        with trio.move_on_after(0.2):
+            await run.sleep("given up", 100_000)
+        await run.step("fatal", fatal)
+
+    saga = Saga(script, attempts=2)
+    await saga.start(sim)
+    for n in range(1, 8):
+        while len(saga.calls) < n and not saga.ends:
+            await trio.sleep(0.5)
+        if not saga.ends:
+            await saga.kill()
+    assert [type(run.error) for run in saga.ends] == [TaskGaveUp]

@@ -30,7 +30,6 @@ from clusterkit.errors import (
     EncodeError,
     Rejected,
     StepFailed,
-    attributes_of,
     rebuilt,
 )
 from clusterkit.names import to_seconds
@@ -104,9 +103,10 @@ class StepRunner:
         self._count = len(record.steps.keys() | record.open_steps.keys())
         self._open: set[str] = set()  # the verbs that have not returned
         self._waiting: set[str] = set()  # those of them that pause, sleep or watch
-        self._blocked: dict[str, trio.Event] = {}  # those that do not even check now
+        self._blocked: dict[str, trio.Event] = {}  # those that are blocked in `_wait`
         self._commits: dict[trio.Event, None] = {}
         self._changed_at = 0
+        self._is_refused = False  # whether `begin_turn` has found the task ended
         self._has_replayed = bool(self._count)  # since the last check of the revision
 
     def __repr__(self) -> str:
@@ -265,13 +265,12 @@ class StepRunner:
                 return None if is_condition and not value else codec.encode(value)
 
         def conclude(turn: Turn, outcome: bytes | Exception | None) -> None:
+            waiting = step._replace(retry=0)
             if outcome is not None:
                 self._conclude(name, step, outcome, turn)
             elif 0 < step.deadline <= self._now():
-                self._save(name, step._replace(status=TIMED_OUT, retry=0), turn)
-            elif (waiting := step._replace(retry=0)) != self.record.open_steps.get(
-                name
-            ):
+                self._save(name, waiting._replace(status=TIMED_OUT), turn)
+            elif waiting != self.record.open_steps.get(name):
                 self._save(name, waiting, turn)
             if is_condition and name in self._open and name not in self.record.steps:
                 self.tasks.parking.watchers[changed] = None
@@ -298,7 +297,7 @@ class StepRunner:
         step = self._with_error(step, error)
         if isinstance(error, Rejected):
             if self._is_secret:
-                error = rebuilt(type(error), (), attributes_of(error))
+                error = rebuilt(type(error), (), {"code": error.code})
             fault = encode_error(self._runtime, self._runtime.here, error)
             step = step._replace(status=REJECTED, result=fault)
         elif is_final:
@@ -374,7 +373,8 @@ class StepRunner:
         return not self.run.is_cancelled and self.run.outcome is None
 
     def _require_alive(self) -> None:
-        if not self._is_alive or not self.record.is_running:
+        # Not `record.is_running`: the turn that has cancelled the task may yet be undone.
+        if not self._is_alive or self._is_refused:
             raise NoTurn
 
     def begin_turn(self, settled: trio.Event) -> Turn | None:
@@ -386,6 +386,7 @@ class StepRunner:
             settled.set()
 
         if self.run not in self.tasks.records_of_runs or not self.record.is_running:
+            self._is_refused = True
             settled.set()
             return None
         turn = self.tasks.begin_turn(self.run.name)

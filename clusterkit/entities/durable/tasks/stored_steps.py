@@ -73,7 +73,8 @@ class StoredSteps:
             # A copy, or it would be taken for the progress that a shutdown has released.
             tasks.change(turn, record, record.progress and record.progress._replace())
             self._store_state(turn)
-        if record.progress is not None and record.progress.is_open:
+        # An open step is no progress: each start may store it again.
+        if not step.is_open and record.progress and record.progress.is_open:
             tasks.note_progress(turn, record)
 
     def _store_state(self, turn: Turn) -> None:
