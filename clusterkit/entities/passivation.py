@@ -73,7 +73,7 @@ class Passivation:
         if now < self._next_search:
             return False
         active = [a for kind in self.kinds for a in kind.activations.values()]
-        idle = [activation for activation in active if _update_usage(activation, now)]
+        idle = [activation for activation in active if update_usage(activation, now)]
         wanted = int(len(active) * EVICTION_SHARE) + 1
         if len(idle) < wanted:
             self._next_search = now + len(active) * SEARCH_PAUSE
@@ -85,14 +85,14 @@ class Passivation:
 async def _sweep_once(kind: Kind) -> None:
     now = trio.current_time()
     for index, activation in enumerate(list(kind.activations.values()), 1):
-        if _update_usage(activation, now) and now - activation.used_at >= kind.idle:
+        if update_usage(activation, now) and now - activation.used_at >= kind.idle:
             activation.close("idle")
         if index % YIELD_EVERY == 0:
             await trio.lowlevel.checkpoint()
             now = trio.current_time()
 
 
-def _update_usage(activation: Activation, now: float) -> bool:
+def update_usage(activation: Activation, now: float) -> bool:
     """Note if an entity was used since the last check; return whether it is idle."""
     is_idle = activation.is_idle()
     # `counted` is the count at the last check, plus the internal messages since.

@@ -7,14 +7,20 @@ missed: a skip that finds no quiet moment is a sleep.
 
 from __future__ import annotations
 
-from math import inf
-from typing import TYPE_CHECKING, Final
+from itertools import chain
+from math import ceil, inf
+from typing import TYPE_CHECKING, Final, cast as typed
 
 import trio
+
+from clusterkit.entities.durable.tasks.step_runner import SETTLED
+from clusterkit.entities.passivation import update_usage
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
+    from clusterkit.entities.durable.activation import DurableActivation
+    from clusterkit.runtime.process.task_run import Run
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.testing.runner import Simulation
 
@@ -24,7 +30,7 @@ loads its value and sets a reminder."""
 
 PATIENCE: Final = 60.0
 """Virtual seconds after which the trace says what a skip waits for. At its end it then
-stops waiting. A task of this age holds it up no longer."""
+stops waiting. A task that has worked for this long holds it up no longer."""
 
 _FIRST_CHECK: Final = 0.01
 _LONGEST_CHECK: Final = 0.5
@@ -34,6 +40,7 @@ async def skip(
     simulation: Simulation,
     seconds: float,
     waits: Callable[[], Iterable[tuple[object, float]]],
+    runtimes: Callable[[], Iterable[Runtime]],
     jump: Callable[[float], None],
 ) -> None:
     """Carry out `ClusterSimulation.skip`.
@@ -42,22 +49,87 @@ async def skip(
         simulation: Has the wall clock and the trace.
         seconds: How far to move that clock.
         waits: Returns what may have work, each with the seconds until then.
+        runtimes: Returns those of the nodes that are not paused.
         jump: Moves all wall clocks by seconds.
     """
     end = simulation.wall() + seconds
+    waited: dict[Run, float] = {}
+
+    def all_waits() -> Iterator[tuple[object, float]]:
+        return chain(waits(), *(_busy_tasks(one, waited) for one in runtimes()))
+
     while True:
-        wait = await _quiet(simulation, waits, end)
+        wait = await _quiet(simulation, all_waits, end)
         left = end - simulation.wall()
         if left <= 0:
             return
-        jump(min(wait, left) + 1e-6)  # the store's clock rounds to microseconds
+        # The store's clock rounds to microseconds.
+        _jump_or_park(min(wait, left) + 1e-6, _idle_times(runtimes()), jump)
 
 
-def young_tasks(runtime: Runtime) -> Iterator[tuple[object, float]]:
-    """Yield the tasks of a node that a skip waits for. Older ones may never end."""
+def _busy_tasks(
+    runtime: Runtime, waited: dict[Run, float]
+) -> Iterator[tuple[object, float]]:
+    """Yield the tasks of a node that a skip waits for. Older ones may never end.
+
+    The age of a task counts from when it last waited in a step; `waited` keeps these times.
+    """
+    now = runtime.now()
     for tasks in runtime.registry.tasks.values():
-        if any(task.age < PATIENCE for task in tasks.statistics()):
-            yield tasks, 0.0
+        for run in tasks.runs:
+            if run.is_waiting:
+                waited[run] = now
+            elif now - waited.get(run, run.began) < PATIENCE:
+                yield tasks, 0.0
+    for run in [run for run in waited if run.tasks.process.runtime is runtime]:
+        entity = _entity_of(run)
+        if entity.state == "closing" or entity.gate.is_busy:  # it may store an alarm
+            yield entity, 0.0
+        elif run.finished.is_set() or not entity.is_running:
+            del waited[run]
+
+
+def _entity_of(run: Run) -> DurableActivation:
+    """Return the entity of a task that has steps."""
+    return typed("DurableActivation", run.tasks.process)
+
+
+def _idle_times(runtimes: Iterable[Runtime]) -> dict[DurableActivation, float]:
+    """Return the entities with a waiting task, each with the seconds until it goes idle."""
+    idle_in = {}
+    for runtime in runtimes:
+        now, every = runtime.now(), runtime.registry.tasks.values()
+        for entity in (
+            _entity_of(r) for one in every for r in one.runs if r.is_waiting
+        ):
+            update_usage(entity, now)
+            idle_in[entity] = entity.used_at + entity.kind.idle - now
+    return idle_in
+
+
+def _jump_or_park(
+    seconds: float,
+    idle_in: dict[DurableActivation, float],
+    jump: Callable[[float], None],
+) -> None:
+    """Jump by some seconds, or only until one of these entities goes idle; then close it."""
+    jumped = 0.0
+    for entity in sorted(idle_in, key=idle_in.__getitem__):
+        # Whole seconds let many entities share a stop.
+        stop = ceil(min(max(idle_in[entity], SETTLED), seconds)) + 1e-6
+        if stop >= seconds:
+            break
+        if stop > jumped:
+            jump(stop - jumped)
+            jumped = stop
+        if entity.is_idle():
+            seconds = stop
+    if seconds > jumped:
+        jump(seconds - jumped)
+    for entity, wait in idle_in.items():
+        entity.used_at -= seconds
+        if wait <= seconds and entity.is_idle():
+            entity.close("idle")
 
 
 async def _quiet(

@@ -223,14 +223,16 @@ class ClusterSimulation(Simulation):
 
             await sim.skip(timedelta(days=30))
 
-        The clocks stop at each time of a reminder, a job or the next try of a post, until
-        that has run. They also wait for a task, during its first minute. `clusterkit.now`
-        and the stores follow them, so kept answers expire.
+        The clocks stop at each time of a reminder, a job, a task's stored sleep or timeout,
+        or the next try of a post or step, until that has run. They also wait for a task
+        that works, for up to a minute. `clusterkit.now` and the stores follow them, so kept
+        answers expire.
         What a paused node or an outage of the store holds up comes late, afterwards.
 
         The clock of trio and asyncio does not jump. At each stop it moves by the time that
         the work takes, plus a twentieth of a second. So sleeps, timers, leases and `idle`
-        hardly notice a skip.
+        hardly notice a skip. Only an entity with a task that waits in a step counts skipped
+        time as idle, so that task is parked as in real time.
 
         Each stop costs time, however far apart the stops are. For tens of thousands of
         stops, raise the `limit` of `simulated`.
@@ -251,7 +253,7 @@ class ClusterSimulation(Simulation):
                 f"{duration!r:.100}; set_clock can set a clock back"
             )
         self.trace(f"the clocks skip {seconds:.10g} s")
-        await clock_skip.skip(self, seconds, self._waits, self._jump)
+        await clock_skip.skip(self, seconds, self._waits, self._runtimes, self._jump)
 
     async def stop(self, host: str) -> None:
         """Shut a node down as SIGTERM does, and wait until it has ended.
@@ -455,9 +457,11 @@ class ClusterSimulation(Simulation):
         for engine in self._engines:
             if engine.host.name not in paused:
                 yield from engine.waits()
-        for host, node in self.nodes.items():
-            if host not in paused:
-                yield from clock_skip.young_tasks(node._runtime)  # noqa: SLF001
+
+    def _runtimes(self) -> Iterator[Runtime]:
+        for process in self._processes.values():
+            if process.node is not None and not process.is_paused:
+                yield process.node._runtime  # noqa: SLF001
 
     def _read_clock(self, host: str) -> float:
         """Return the time for `clusterkit.now` on a node; never the same twice in a row.
