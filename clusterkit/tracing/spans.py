@@ -22,6 +22,7 @@ from clusterkit.actors.secrecy import is_secret
 from clusterkit.config import VERSION
 from clusterkit.errors import ClusterError, Moved, NoSuchActor, NoSuchHandler, Rejected
 from clusterkit.net.kernel import Kernel
+from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.runtime.faults import describe, text_of, to_fault, traceback_of
 from clusterkit.runtime.middleware.outcome import (
     UNKNOWN,
@@ -34,10 +35,11 @@ from clusterkit.text.tracebacks import MAX_TRACEBACK
 from clusterkit.tracing import log_records, propagation
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from clusterkit.actors.middleware import Message
     from clusterkit.client.client import ClusterClient
+    from clusterkit.entities.durable.tasks.step_try import StepTry
     from clusterkit.node.node import ClusterNode
 
 MAX_NAMES: Final = 512
@@ -84,10 +86,15 @@ class Tracing(Middleware):
       With `cancelled` or `redirected`, neither is. A call is redirected if its entity is on
       another node, and the next try has its own span.
 
-    The span of a secret handler has the type and the frames of an error, but not its text.
-    A sender cannot know which handlers are secret. So no span has the text of an error that
-    may quote a handler, such as `RemoteFault`, `Rejected` or `ActorDown`, or of an error
-    that one of these has caused.
+    Each try of `run.step` or `run.update` has a span, too, such as `step Order.checkout`.
+    Its attributes are `clusterkit.node`, `clusterkit.actor`, `clusterkit.task`,
+    `clusterkit.step` (the name), `clusterkit.try` (from 1), `clusterkit.outcome` and
+    `error.type`. It ends before the commit of the result.
+
+    The span of a secret handler or task has the type and the frames of an error, but not its
+    text. A sender cannot know which handlers are secret. So no span has the text of an error
+    that may quote a handler, such as `RemoteFault`, `Rejected` or `ActorDown`, or of an
+    error that one of these has caused.
 
     `OTEL_PROPAGATORS` or `set_global_textmap` decides what a message carries:
 
@@ -136,7 +143,7 @@ class Tracing(Middleware):
             if _is_redirect(message, error):
                 outcome = "redirected"
             elif outcome != "cancelled":
-                set_error(span, message, error)
+                set_error(span, error, hides=_is_secret(message))
             if isinstance(error, NoSuchHandler):
                 span.update_name(f"{message.kind} {UNKNOWN}")
                 span.set_attributes(_method(message, is_known=False))
@@ -184,6 +191,42 @@ class Tracing(Middleware):
         finally:
             context.detach(token)
 
+    def _clusterkit_begin_try(
+        self, step: StepTry
+    ) -> Callable[[BaseException | None], None]:
+        """Begin the span of a step's try; return the function that ends it."""
+        run, activation = step.runner.run, step.runner.tasks.activation
+        cls = type(run.tasks.server)
+        span = self._tracer.start_span(
+            _bounded(f"{step.verb} {cls.__name__}.{run.name}", self._handlers),
+            attributes={
+                "clusterkit.node": activation.runtime.name,
+                "clusterkit.actor": text_of(activation.name, MAX_TEXT),
+                "clusterkit.task": text_of(run.label, MAX_TEXT),
+                "clusterkit.step": text_of(step.name, MAX_TEXT),
+                "clusterkit.try": step.number,
+            },
+        )
+        token = context.attach(trace.set_span_in_context(span))
+
+        def end(error: BaseException | None) -> None:
+            context.detach(token)
+            if error is not None:
+                span.set_attribute(_OUTCOME, outcome := _outcome_of_try(error))
+                if outcome == "error":
+                    set_error(span, error, hides=is_secret(cls, run.name))
+                    add_traceback(span, error, hides=is_secret(cls, run.name))
+            span.end()
+
+        return end
+
+
+def _outcome_of_try(error: BaseException) -> str:
+    if not isinstance(error, Exception):
+        return "cancelled"
+    [first, *others] = leaves(error)
+    return "rejected" if isinstance(first, Rejected) and not others else "error"
+
 
 def _end_handling(
     span: trace.Span, message: Message, error: BaseException | None
@@ -195,8 +238,8 @@ def _end_handling(
         span.set_attribute(_OUTCOME, outcome)
         if outcome == "error":
             log_records.attach_ids(error, span)
-            set_error(span, message, error)
-            add_traceback(span, message, error)
+            set_error(span, error, hides=_is_secret(message))
+            add_traceback(span, error, hides=_is_secret(message))
     span.end()
 
 
@@ -270,7 +313,7 @@ class _TaskRoots(trio.abc.Instrument):
 _INSTRUMENT: Final = _TaskRoots()
 
 
-def set_error(span: Span, message: Message, error: BaseException) -> None:
+def set_error(span: Span, error: BaseException, *, hides: bool) -> None:
     """Set the status of a span, without the error text of a secret handler.
 
     Only the node of a handler knows whether it is secret. So the text of a handler's error
@@ -279,17 +322,18 @@ def set_error(span: Span, message: Message, error: BaseException) -> None:
     name = type(error).__name__
     span.set_attribute("error.type", name)
     span.set_status(
-        StatusCode.ERROR, name if _may_be_secret(message, error) else describe(error)
+        StatusCode.ERROR,
+        name if hides or _may_quote_a_handler(error) else describe(error),
     )
 
 
-def add_traceback(span: Span, message: Message, error: BaseException) -> None:
+def add_traceback(span: Span, error: BaseException, *, hides: bool) -> None:
     """Add the traceback. `record_exception` has no limits, and trusts `str(error)`."""
     if not span.is_recording():
         return
     name = type(error).__name__
     details = {"exception.type": name}
-    if _may_be_secret(message, error):
+    if hides or _may_quote_a_handler(error):
         frames = "".join([*format_tb(error.__traceback__), name])
         details["exception.stacktrace"] = text_of(frames, MAX_TRACEBACK)
     else:
@@ -298,9 +342,11 @@ def add_traceback(span: Span, message: Message, error: BaseException) -> None:
     span.add_event("exception", details)
 
 
-def _may_be_secret(message: Message, error: BaseException) -> bool:
-    if message.type is not None and is_secret(message.type, message.event):
-        return True
+def _is_secret(message: Message) -> bool:
+    return message.type is not None and is_secret(message.type, message.event)
+
+
+def _may_quote_a_handler(error: BaseException) -> bool:
     causes: list[BaseException | None] = [error]
     seen = set()
     while causes:

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import logging
+from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Final, Self
 
 from clusterkit.actors.tasks import current_run
 from clusterkit.entities.durable.answers.call_attempt import message_id
+from clusterkit.runtime.faults import describe
 
 if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
     from types import TracebackType
 
     from clusterkit.entities.durable.activation import DurableActivation
@@ -20,6 +24,9 @@ _current: Final[ContextVar[StepTry | None]] = ContextVar("step", default=None)
 
 class StepTry:
     """The block in which the function of a step, an update or a condition runs.
+
+    `Tracing` sees each try but those of conditions. Its method `_clusterkit_begin_try` gets
+    this object, and returns a function that gets the try's error or None.
 
     Attributes:
         runner: The steps of its task.
@@ -38,6 +45,7 @@ class StepTry:
         self.verb = verb
         self.number = number
         self.is_open = False
+        self._ends: list[Callable[[BaseException | None], None]] = []
 
     def __repr__(self) -> str:
         return f"<StepTry {self.number} of {self.name!r}>"
@@ -45,6 +53,11 @@ class StepTry:
     def __enter__(self) -> Self:
         self.is_open = True
         _current.set(self)
+        if self.verb != "until":
+            for middleware in self.runner.tasks.activation.runtime.middleware.installed:
+                if begin := getattr(middleware, "_clusterkit_begin_try", None):
+                    with self._logging_errors():
+                        self._ends.append(begin(self))
         return self
 
     def __exit__(
@@ -55,6 +68,24 @@ class StepTry:
     ) -> None:
         self.is_open = False
         _current.set(None)
+        while self._ends:
+            with self._logging_errors():
+                self._ends.pop()(error)
+
+    @contextmanager
+    def _logging_errors(self) -> Iterator[None]:
+        """Keep an error of a tracer from failing the try, which would repeat its effect."""
+        try:
+            yield
+        except Exception as error:  # noqa: BLE001 - it is logged
+            tasks = self.runner.tasks
+            tasks.recovery.report(
+                "middleware_failed",
+                level=logging.ERROR,
+                actor=tasks.activation.name,
+                handler=self.runner.run.name,
+                error=describe(error),
+            )
 
     @property
     def message_id(self) -> str:
