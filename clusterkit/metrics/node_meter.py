@@ -14,6 +14,7 @@ from clusterkit.metrics.handler_meter import HandlerMeter
 from clusterkit.metrics.link_meter import LinkMeter
 from clusterkit.metrics.series import OTHER
 from clusterkit.node.commands.ring_shares import shares
+from clusterkit.store.step_rows import DONE, FAILED, REJECTED, TIMED_OUT
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -31,6 +32,13 @@ MAX_TASKS: Final = 256
 """The most tasks that get series of their own."""
 
 TASK_OUTCOMES: Final = ("done", "cancelled", "failed", "cut")
+
+STEP_OUTCOMES: Final = {
+    DONE: "done",
+    REJECTED: "rejected",
+    FAILED: "failed",
+    TIMED_OUT: "timed_out",
+}
 
 
 class NodeMeter:
@@ -122,6 +130,8 @@ class NodeMeter:
                 yield "entity_newer_rows", (row.kind,), is_behind
                 for name, value in host.durables.posts.samples(row.kind):
                     yield name, (row.kind,), value
+                if recovery := host.durables.task_recoveries.get(row.kind):
+                    yield from _step_samples(host.kinds[row.kind], recovery.step_counts)
 
     def _store(self) -> Iterator[Sample]:
         try:
@@ -179,6 +189,16 @@ class _TaskMeter:
             labels = OTHER, OTHER
         self._known[labels] = None
         return labels
+
+
+def _step_samples(kind: Kind, counts: Counter[tuple[str, ...]]) -> Iterator[Sample]:
+    """Yield the counters of steps for each durable task of a kind. All begin at 0."""
+    for task in (name for name, s in kind.cls._clusterkit_tasks.items() if s.durable):
+        for status, outcome in STEP_OUTCOMES.items():
+            ends = counts["step_ends_total", task, status]
+            yield "step_ends_total", (kind.name, task, outcome), ends
+        for metric in ("step_retries_total", "step_stuck_retries_total"):
+            yield metric, (kind.name, task), counts[metric, task]
 
 
 def _feed_samples(runtime: Runtime) -> Iterator[Sample]:

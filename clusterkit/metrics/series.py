@@ -18,6 +18,12 @@ COUNTERS: Final = {
     "actor_restarts_total": ("class", "Restarts of actors."),
     "actors_given_up_total": ("class", "Actors that were not restarted after a crash."),
     "task_ends_total": ("class task outcome", "Tasks that have ended."),
+    "step_ends_total": ("kind task outcome", "Steps and waits that have finished."),
+    "step_retries_total": ("kind task", "Failed tries of steps that are tried again."),
+    "step_stuck_retries_total": (
+        "kind task",
+        "Failed tries of a step from its tenth on, or with an unreadable result.",
+    ),
     "messages_dropped_total": ("reason", "Messages accepted and then dropped."),
     "messages_refused_total": ("reason", "Messages refused for lack of room."),
     "casts_undelivered_total": ("", "Casts sent that may not have arrived."),

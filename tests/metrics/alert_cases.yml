@@ -196,3 +196,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: clusterkit, kind: cart}
             exp_annotations: {summary: "No host can read some rows of cart; deploy the newer release."}
+  - interval: 1m
+    input_series:
+      - series: clusterkit_step_stuck_retries_total{job="clusterkit", node="a", kind="order", task="pay"}
+        values: 0x20 1x59 2x90
+    alert_rule_test:
+      - {alertname: ClusterkitStepFailing, eval_time: 20m}
+      - alertname: ClusterkitStepFailing
+        eval_time: 80m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: clusterkit, kind: order, task: pay}
+            exp_annotations: {summary: "A step of order.pay keeps failing; see cluster-cli tasks."}
+      - {alertname: ClusterkitStepFailing, eval_time: 160m}

@@ -17,6 +17,7 @@ import trio
 from clusterkit import web
 from clusterkit.metrics import series
 from tests.durable.posts.test_posts import Log
+from tests.durable.tasks.sagas import Saga
 from tests.integration.nodes import running
 from tests.sim.carts import Cart, cart
 from tests.tasks.writers import Plain
@@ -174,6 +175,7 @@ async def test_every_query_has_a_result(tmp_path):
     lint = [program("promtool"), "check", "metrics"]
     # Only a class with tasks has their series.
     kinds = {"cart": Cart, "log": Log, "writer": partial(Plain, [])}
+    kinds["order"] = Saga(None).cls
     async with (
         running("a", entities=kinds, store=tmp_path / "s.db") as a,
         running("b", seeds=[a.address]) as b,

@@ -109,6 +109,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A post to {{ $labels.kind }} on {{ $labels.node }} has waited for five minutes."
+      # The tries of a step are up to an hour apart.
+      - alert: ClusterkitStepFailing
+        expr: sum by (job, kind, task) (increase(clusterkit_step_stuck_retries_total[75m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A step of {{ $labels.kind }}.{{ $labels.task }} keeps failing; see cluster-cli tasks."
       - alert: ClusterkitStoreDown
         expr: clusterkit_store_up == 0
         for: 1m

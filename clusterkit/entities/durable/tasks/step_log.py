@@ -1,9 +1,12 @@
-"""What the log says about steps. A failed try is expected, so it takes one short line."""
+"""What the log and the metrics say about steps.
+
+A failed try is expected, so it takes one short line.
+"""
 
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from clusterkit.actors.time_limits import raising_line
 from clusterkit.store.step_rows import FAILED
@@ -12,11 +15,15 @@ if TYPE_CHECKING:
     from clusterkit.entities.durable.tasks.step_runner import StepRunner
     from clusterkit.store.step_rows import Step
 
+STUCK_TRIES: Final = 10
+"""Failed tries from which a step counts as stuck. Their pauses take 4 to 9 minutes."""
+
 
 def report_step(
     runner: StepRunner, name: str, step: Step, error: BaseException | None
 ) -> None:
     """Report that a step's row is committed; `error` is that of the try before it."""
+    _count(runner, name, step, has_failed=error is not None)
     if error is None or not (step.is_open or step.status == FAILED):
         return
     event, level, remedy = "step_failed", logging.WARNING, None
@@ -37,3 +44,14 @@ def report_step(
         at=raising_line(error),
         remedy=remedy,
     )
+
+
+def _count(runner: StepRunner, name: str, step: Step, *, has_failed: bool) -> None:
+    counts, task = runner.tasks.recovery.step_counts, runner.record.spec.name
+    if not step.is_open:
+        counts["step_ends_total", task, step.status] += 1
+    elif has_failed:
+        counts["step_retries_total", task] += 1
+        is_unreadable = name in runner.record.steps
+        if is_unreadable or step.tries >= STUCK_TRIES:
+            counts["step_stuck_retries_total", task] += 1

@@ -11,6 +11,7 @@ which `alarms` wakes.
 from __future__ import annotations
 
 import logging
+from collections import Counter
 from contextlib import contextmanager
 from functools import partial
 from math import inf
@@ -114,6 +115,7 @@ class TaskRecovery:
         alarms: Wakes the parked tasks.
         timers: The timers of the tasks that wait in memory.
         takeover: Holds tasks back after another host has won a conflict of commits.
+        step_counts: What `step_log` has counted, by metric, task and further labels.
         unrecorded: By entity, the ids of the records whose attempts have ended on this
             host, although it could not commit that.
     """
@@ -128,6 +130,7 @@ class TaskRecovery:
         self._rows = PAGE  # expected in the next page
         self._wanted: dict[str, None] = {}
         self.unrecorded: dict[str, set[int]] = {}
+        self.step_counts: Counter[tuple[str, ...]] = Counter()
         self.alarms = AlarmScheduler(durables.host, kind.name)
         self.timers = RetryTimers(durables.host)
         self.takeover = Takeover(durables, kind, self._wanted.__contains__)
