@@ -126,17 +126,17 @@ class Hosts:
     async def read(self, arguments: dict[str, Any]) -> dict[str, Any]:
         """Return a page: a map with its `rows`."""
         runtime, pause = self._runtime, FIRST_PAUSE
-        one_try = runtime.config.call_timeout
         failure: ClusterError | None = None
         while (left := self._deadline - runtime.now()) > 0:
             try:
-                return await self._try(arguments, min(left, one_try))
+                return await self._try(arguments, left)
             except CallTimeout:
                 pass  # an earlier error tells more
             except (NodeDown, StoreDown) as error:
                 if runtime.kernel.ended or runtime.ending is not None:
                     raise
-                if failure is None or left >= one_try:  # a short try tells less
+                # A short try tells less.
+                if failure is None or left >= runtime.config.call_timeout:
                     failure = error
             await trio.sleep_until(min(self._deadline, runtime.now() + pause))
             pause = min(2 * pause, LONGEST_PAUSE)
