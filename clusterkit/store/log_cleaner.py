@@ -17,11 +17,12 @@ from clusterkit.errors import StoreError
 from clusterkit.logs import log
 from clusterkit.store.anchors import LIVE
 from clusterkit.store.log_rows import discard_head, is_usable
+from clusterkit.store.statements import given_ctids, to_json
 from clusterkit.store.sweep import STEP, TIMEOUT, Garbage, sweep_table
 
 if TYPE_CHECKING:
     from clusterkit.store.database import Database
-    from clusterkit.store.engine import Transaction
+    from clusterkit.store.engine import Row, Transaction
 
 logger = logging.getLogger("clusterkit.store")
 
@@ -37,22 +38,48 @@ PAUSE: Final = 4.0
 OVERDUE: Final = 600_000_000
 """Microseconds after which a removal is so late that the cleaner no longer pauses."""
 
-MAX_RANGES: Final = 50
+MAX_RANGES: Final = 250
 MAX_ENTRIES: Final = 250
 MAX_BYTES: Final = 256 * 1024
 """One transaction ends after so many ranges, entries or bytes."""
 
 _COLUMNS: Final = ("id", "kind", "key", "name", "generation", "first", "last")
+_IN_RANGE: Final = "found.number between given.first and given.last"
+_IS_HIDDEN: Final = f"""found.kind = given.kind and found.key = given.key
+  and found.name = given.name and found.generation = given.generation and {_IN_RANGE}"""
 _DUE: Final = f"""
-select {{wall}} - due, {", ".join(_COLUMNS)} from ck_log_removal
-where due <= (select {{wall}}) order by id limit {MAX_RANGES}"""
+select * from ck_log_removal where due <= (select {{wall}}) order by id limit {MAX_RANGES}"""
+
+# A range has a size only if it and those before it have few enough entries.
+_SIZED: Final = {
+    engine: f"""
+select {{wall}} - due, case when reach <= {MAX_ENTRIES} then (
+    select coalesce(sum(length(data)), 0) from ck_log_entry found where {_IS_HIDDEN}
+  ) end, {", ".join(_COLUMNS)}
+from (select *, sum({{least}}(last - first, {MAX_ENTRIES}) + 1) over (order by id) as reach
+  from ({_DUE} {lock}) oldest) given
+order by id"""
+    for engine, lock in (("sqlite", ""), ("postgresql", "for update skip locked"))
+}
+_REMOVE_IN_POSTGRES: Final = f"""
+with given as (delete from ck_log_removal where id = any (array(select unnest(:ids::bigint[])))
+  returning *)
+delete from ck_log_entry
+where {given_ctids("ck_log_entry", "name", "generation", also=_IN_RANGE)}"""
+_IS_LISTED: Final = "id in (select value from json_each(:ids))"
+_REMOVE_IN_SQLITE: Final = (
+    f"""delete from ck_log_entry where rowid in (select found.rowid
+    from ck_log_removal given cross join ck_log_entry found
+    where given.{_IS_LISTED} and {_IS_HIDDEN})""",
+    f"delete from ck_log_removal where {_IS_LISTED}",
+)
 _ENTRIES: Final = """from ck_log_entry where kind = :kind and key = :key and name = :name
   and generation = :generation and number between :first and :last"""
 _FITTING: Final = f"""
-select max(number), count(*), sum(size) from (
+select max(number) from (
   select number, size, sum(size) over (order by number) - size as used from (
-    select number, length(data) as size {_ENTRIES} order by number limit :entries) head
-) sized where used < :room"""
+    select number, length(data) as size {_ENTRIES} order by number limit {MAX_ENTRIES}) head
+) sized where used < {MAX_BYTES}"""
 
 
 class _Unanchored(Garbage):
@@ -133,24 +160,33 @@ def _leave_no_copy(transaction: Transaction) -> None:
 
 def _remove_some(transaction: Transaction) -> int | None:
     """Remove the oldest hidden entries; return how late that is, or None if none is left."""
-    execute, is_sqlite = (
-        transaction.execute_by_index,
-        transaction.dialect.engine == "sqlite",
-    )
-    ranges = execute(_DUE if is_sqlite else f"{_DUE} for update skip locked")
-    entries, room = MAX_ENTRIES, MAX_BYTES
-    for _, *row in ranges:
-        hidden = dict(zip(_COLUMNS, row, strict=True))
-        [(last, count, size)] = execute(_FITTING, **hidden, entries=entries, room=room)
-        if count:
-            execute(f"delete {_ENTRIES}", **hidden | {"last": last})
-            entries, room = entries - count, room - int(size)
-        if count and last < hidden["last"] and (entries <= 0 or room <= 0):
-            update = "update ck_log_removal set first = :first where id = :id"
-            execute(update, id=hidden["id"], first=last + 1)
-        else:
-            execute("delete from ck_log_removal where id = :id", id=hidden["id"])
-        if entries <= 0 or room <= 0:
+    execute, engine = transaction.execute_by_index, transaction.dialect.engine
+    ranges = execute(_SIZED[engine])
+    if not ranges:
+        return None
+    ids, room = [], MAX_BYTES
+    for _, size, range_id, *_ in ranges:
+        if size is None or (room := room - size) < 0:
             break
-    is_full = entries <= 0 or room <= 0 or len(ranges) == MAX_RANGES
-    return int(ranges[0][0]) if is_full else None
+        ids.append(range_id)
+    if not ids:
+        _remove_part(ranges[0][2:], transaction)
+    elif engine == "sqlite":
+        for statement in _REMOVE_IN_SQLITE:
+            execute(statement, ids=to_json(ids))
+    else:
+        execute(_REMOVE_IN_POSTGRES, ids=tuple(ids))
+    return None if len(ids) == len(ranges) < MAX_RANGES else int(ranges[0][0])
+
+
+def _remove_part(row: Row, transaction: Transaction) -> None:
+    """Remove the first entries of a range that is too large for one transaction."""
+    execute = transaction.execute_by_index
+    hidden = dict(zip(_COLUMNS, row, strict=True))
+    [(last,)] = execute(_FITTING, **hidden)
+    if last is not None:
+        execute(f"delete {_ENTRIES}", **hidden | {"last": last})
+    # The rest, even if it is empty, goes like any other range.
+    first = hidden["last"] if last is None else last + 1
+    update = "update ck_log_removal set first = :first where id = :id"
+    execute(update, id=hidden["id"], first=first)

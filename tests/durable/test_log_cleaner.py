@@ -1,0 +1,66 @@
+"""The cleaner removes many ranges with few statements, in transactions of a bounded size."""
+
+from functools import partial
+
+import pytest
+
+from clusterkit.store.engine import Transaction
+from clusterkit.store.log_cleaner import MAX_BYTES, MAX_ENTRIES, _remove_some
+from clusterkit.store.schema import LOGS, prepare_addition
+from tests.store.nodes import node_with
+
+NUMBERS = """with recursive numbers (n) as (
+  select 1 union all select n + 1 from numbers where n < :count)"""
+ENTRIES = f"""{NUMBERS} insert into ck_log_entry
+select 'chat', 'k', 'history', :generation, n, 0, :data from numbers"""
+RANGES = f"""{NUMBERS} insert into ck_log_removal (due, kind, key, name, generation, first, last)
+select 0, 'chat', 'k', 'history', 1, (n - 1) * :width + 1, n * :width from numbers"""
+
+
+def fill(url, ranges, width, size, transaction):
+    """Hide ranges of one log. Its last entry stays, as does another generation."""
+    prepare_addition(LOGS, transaction, url)
+    data = b"x" * size
+    transaction.execute(ENTRIES, count=ranges * width + 1, generation=1, data=data)
+    transaction.execute(ENTRIES, count=1, generation=2, data=data)
+    transaction.execute(RANGES, count=ranges, width=width)
+
+
+@pytest.mark.parametrize(
+    ("ranges", "width", "size"), [(600, 1, 10), (2, 300, 10), (2, 3, 100_000)]
+)
+async def test_a_transaction_is_bounded_in_statements_entries_and_bytes(
+    store_url, monkeypatch, ranges, width, size
+):
+    statements, execute = [], Transaction.execute_by_index
+
+    def recording(transaction, template, /, **parameters):
+        statements.append(template)
+        return execute(transaction, template, **parameters)
+
+    monkeypatch.setattr(Transaction, "execute_by_index", recording)
+    async with node_with(store_url) as node:
+        database = node.store.database()
+        await database.transact(partial(fill, store_url, ranges, width, size))
+        counts = [ranges * width + 2]
+        for _ in range(9):
+            statements.clear()
+            lateness = await database.transact(_remove_some)
+            assert len(statements) <= 4
+            counts += (await database.read("select count(*) from ck_log_entry"))[0]
+            assert counts[-2] - counts[-1] <= min(MAX_ENTRIES, MAX_BYTES // size + 1)
+            if lateness is None:
+                break
+        kept = "select generation, number from ck_log_entry order by generation"
+        assert await database.read(kept) == [(1, ranges * width + 1), (2, 1)]
+        assert await database.read("select id from ck_log_removal") == []
+
+
+async def test_a_long_range_without_entries_is_removed(store_url):
+    """An import that was given up leaves such a range."""
+    async with node_with(store_url) as node:
+        database = node.store.database()
+        await database.transact(lambda t: prepare_addition(LOGS, t, store_url))
+        await database.transact(lambda t: t.execute(RANGES, count=1, width=10**9))
+        await node.store.log_cleaner().clean(sweeps=False)
+        assert await database.read("select id from ck_log_removal") == []
