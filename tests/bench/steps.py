@@ -1,0 +1,178 @@
+"""Stored steps a second beside DBOS, and what a step costs the same PostgreSQL server.
+
+    python -m tests.bench.steps [--steps 1920] [--tasks 1 64] [--systems clusterkit dbos-threads]
+
+The tasks share the steps, each of which returns a small number at once. Each row has a new
+process and a new database, with fsync. After one task as a warm-up, the time, the commits
+and the WAL count from the start of the tasks to their end, so they include the removal of
+clusterkit's steps. Reads are the transactions that wrote nothing, in the whole process.
+The CPU time is that of the process, without the server.
+"""
+
+import argparse
+import asyncio  # noqa: TID251
+import json
+import subprocess
+import sys
+from contextlib import contextmanager
+from time import perf_counter, process_time
+
+import psycopg
+
+from clusterkit import Config, TaskRun, aio, call, task
+from tests.store.postgres import Postgres, find_programs
+
+WARM_UP = 10
+
+COUNTERS = """select pg_snapshot_xmax(pg_current_snapshot())::text::bigint,
+(pg_current_wal_insert_lsn() - '0/0')::bigint"""
+
+
+async def echo(number: int) -> int:
+    return number
+
+
+class Saga(aio.DurableEntity[int], kind="saga"):
+    ends: asyncio.Queue
+
+    @call
+    async def begin(self, steps: int) -> None:
+        await self.work.start(steps)
+
+    @call
+    def total(self) -> int:
+        return self.state
+
+    @task(durable=True)
+    async def work(self, run: TaskRun, steps: int) -> int:
+        return sum([await run.step(f"step {n}", echo, n) for n in range(steps)])
+
+    @work.ended
+    def ended(self, run: TaskRun) -> None:
+        self.state = run.result
+        self.ends.put_nowait(self.key)
+
+
+@contextmanager
+def measured(url):
+    """Print the seconds, the CPU time, the commits and the bytes of WAL of the block."""
+    with psycopg.connect(url, autocommit=True) as connection:
+        commits, wal = connection.execute(COUNTERS).fetchone()
+        began, used = perf_counter(), process_time()
+        yield
+        seconds, cpu = perf_counter() - began, process_time() - used
+        after = connection.execute(COUNTERS).fetchone()
+    print(json.dumps([seconds, cpu, after[0] - commits, after[1] - wal]))
+
+
+async def with_clusterkit(url, tasks, steps):
+    async def run(keys, steps):
+        refs = {key: node.entity(Saga, key) for key in keys}
+        await asyncio.gather(*(ref.call(Saga.begin, steps) for ref in refs.values()))
+        ended = [refs[await Saga.ends.get()] for _ in keys]
+        return await asyncio.gather(*(ref.call(Saga.total) for ref in ended))
+
+    Saga.ends = asyncio.Queue()
+    options = {"entities": [Saga], "store": url, "config": Config(store_timeout=60)}
+    async with aio.create_cluster("host", port=0, cookie="bench", **options) as node:
+        await run(["warm-up"], WARM_UP)
+        with measured(url):
+            return await run([str(number) for number in range(tasks)], steps)
+
+
+@contextmanager
+def launched_dbos(url):
+    """Yield DBOS with a workflow for threads, and one for asyncio."""
+    from dbos import DBOS
+
+    config = {"name": "steps", "enable_otlp": False, "log_level": "ERROR"}
+    DBOS(config=config | {"system_database_url": url.replace("://", "+psycopg://")})
+    async_step = DBOS.step()(echo)
+
+    @DBOS.step()
+    def step(number):
+        return number
+
+    @DBOS.workflow()
+    def work(steps):
+        return sum(step(n) for n in range(steps))
+
+    @DBOS.workflow()
+    async def async_work(steps):
+        return sum([await async_step(n) for n in range(steps)])
+
+    DBOS.launch()
+    yield DBOS, work, async_work
+    DBOS.destroy()
+
+
+def with_dbos_threads(url, tasks, steps):
+    with launched_dbos(url) as (dbos, work, _):
+        work(WARM_UP)
+        with measured(url):
+            handles = [dbos.start_workflow(work, steps) for _ in range(tasks)]
+            return [handle.get_result() for handle in handles]
+
+
+def with_dbos_asyncio(url, tasks, steps):
+    async def run():
+        await work(WARM_UP)
+        with measured(url):
+            return await asyncio.gather(*(work(steps) for _ in range(tasks)))
+
+    with launched_dbos(url) as (_, _, work):
+        return asyncio.run(run())
+
+
+SYSTEMS = {
+    "clusterkit": lambda *args: asyncio.run(with_clusterkit(*args)),
+    "dbos-threads": with_dbos_threads,
+    "dbos-asyncio": with_dbos_asyncio,
+}
+
+
+def measure(server, system, tasks, steps):
+    """Return the steps a second, and a step's ms of CPU, commits, reads and bytes of WAL."""
+    server.execute(f"create database {(name := server.fresh_name())}")
+    each = steps // tasks
+    words = ["--child", system, server.url(name), str(tasks), str(each)]
+    [(first, _)] = server.execute(COUNTERS)
+    output = subprocess.check_output([sys.executable, "-m", __spec__.name, *words])
+    seconds, cpu, commits, wal = json.loads(output.splitlines()[-1])
+    # A connection reports its transactions at the latest when it ends.
+    connected = f"select from pg_stat_activity where datname = '{name}'"
+    server.wait_for(f"select where not exists ({connected})")
+    [(last, _)] = server.execute(COUNTERS)
+    [(transactions,)] = server.execute(
+        f"select xact_commit + xact_rollback from pg_stat_database where datname = '{name}'"
+    )
+    steps, reads = each * tasks, transactions - (last - first)
+    costs = cpu * 1000 / steps, commits / steps, reads / (steps + WARM_UP), wal / steps
+    return steps / seconds, *costs
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser.add_argument("--steps", type=int, default=1920)
+    parser.add_argument("--tasks", type=int, nargs="+", default=[1, 64])
+    parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=[*SYSTEMS])
+    parser.add_argument("--child", nargs=4, help=argparse.SUPPRESS)
+    options = parser.parse_args()
+    if options.child:
+        system, url, *numbers = options.child
+        tasks, steps = map(int, numbers)
+        assert SYSTEMS[system](url, tasks, steps) == [sum(range(steps))] * tasks
+        return
+    print("| | tasks | steps a second | CPU of a step | commits | reads | WAL |")
+    print("|---|" + "--:|" * 6)
+    row = "| {} | {} | {:,.0f} | {:.2f} ms | {:.2f} | {:.2f} | {:,.0f} B |"
+    with Postgres(find_programs(), fsync=True) as server:
+        server.set("autovacuum", "off")  # its work would count for a later row
+        for tasks in options.tasks:
+            for system in options.systems:
+                figures = measure(server, system, tasks, options.steps)
+                print(row.format(system, tasks, *figures), flush=True)
+
+
+if __name__ == "__main__":
+    main()
