@@ -6,6 +6,7 @@ from functools import partial
 import pytest
 
 from clusterkit import DurableEntity, call
+from clusterkit.entities.durable.shared_objects import constants_of
 from clusterkit.errors import RemoteFault
 
 from .diaries import STORE, once
@@ -137,3 +138,16 @@ async def test_init_is_checked_as_any_turn(sim):
     ann, _ = await boxes(sim, Eager)
     with pytest.raises(RemoteFault, match="STARTER"):
         await ann.call(Mailbox.add, "work", timeout=2)
+
+
+def test_a_constant_whose_attributes_raise_does_not_stop_the_search():
+    class Lazy:
+        __slots__ = ()
+
+        def __getattr__(self, name):
+            raise RuntimeError(name)
+
+    class Holder:
+        lazy = Lazy()
+
+    assert id(Holder.lazy) in constants_of(Holder)

@@ -155,7 +155,10 @@ def _held_by(value: Any, path: str, entity_module: str) -> Iterable[tuple[str, A
     if cls is FunctionType:
         defaults = *(value.__defaults__ or ()), *(value.__kwdefaults__ or {}).values()
         return [(f"a default of {path}", each) for each in defaults]
-    names = getattr(value, "__dict__", {})
+    try:  # `getattr` would run a `__getattr__`, which may raise anything
+        names = object.__getattribute__(value, "__dict__")
+    except AttributeError:
+        names = {}
     held = [(f"{path}.{n}", item) for n, item in names.items() if n != "__builtins__"]
     if issubclass(cls, type):
         return [*held, (name, module), *((b.__name__, b) for b in value.__bases__)]
