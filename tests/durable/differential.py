@@ -47,6 +47,8 @@ FAILURES = {
     "share a constant deep down": "RemoteFault",
     "share a field": "RemoteFault",
 }
+STEPS = [" change", " copy", " echo", " nap", " refuse", "+signed"]
+"""How the ids of the rows of a waiting saga end."""
 MIX = {
     "write": 10,
     "read": 6,
@@ -57,6 +59,8 @@ MIX = {
     "send": 2,
     "begin": 1.5,
     "release": 1.5,
+    "order": 3,
+    "sign": 2,
     "assign_leaf": 1.5,
     "record": 6,
     "record_and_write": 3,
@@ -120,6 +124,7 @@ def program(seed, length):
             "send": [rng.choice(names), change()],
             "send_refused": [rng.choice(names)],
             "begin": [f"task {number}", change()],
+            "order": [f"saga {number}", change()],
             "assign_leaf": [rng.randrange(len(LEAVES))],
             "plan": [rng.choice("xy")],
             "unplan": [rng.choice("xy")],
@@ -129,7 +134,10 @@ def program(seed, length):
             "trim": [rng.randint(1, 4)],
         }
         name = rng.choice(names)
-        if verb == "fail" and name[0] != "plain" and model.folders[name].tasks:
+        if verb == "sign":
+            name = max(names, key=lambda name: len(model.folders[name].sagas))
+            args[verb] = [min(model.folders[name].sagas, default="no saga")]
+        if verb == "fail" and name[0] != "plain" and model.folders[name].task_keys:
             # The restart after a crash waits for the tasks, and would race the next step.
             args[verb][1] = "reject"
         getattr(model, verb)(name, *args.get(verb, ()))
@@ -152,10 +160,15 @@ class Folder:
     is_unsaved: bool = False
     reminders: set = field(default_factory=set)
     tasks: dict = field(default_factory=dict)
+    sagas: dict = field(default_factory=dict)
     answers: dict = field(default_factory=dict)
     set_aside: int = 0
     entries: dict = field(default_factory=dict)
     last_number: int = 0
+
+    @property
+    def task_keys(self):
+        return sorted([*self.tasks, *self.sagas])
 
 
 class Model:
@@ -172,7 +185,10 @@ class Model:
             "reminders": [
                 (*name, r) for name, f in folders for r in sorted(f.reminders)
             ],
-            "tasks": [(*name, t) for name, f in folders for t in sorted(f.tasks)],
+            "tasks": [(*name, t) for name, f in folders for t in f.task_keys],
+            "steps": sorted(
+                (*name, s) for name, f in folders for s in STEPS * len(f.sagas)
+            ),
             "entries": [(*name, n) for name, f in folders for n in f.entries],
             "posts": [(*n, SET_ASIDE) for n, f in folders for _ in range(f.set_aside)],
         }
@@ -241,7 +257,7 @@ class Model:
 
     def fail(self, name, change, how):
         folder = self._turn(name)
-        if FAILURES[how] == "RemoteFault" and not folder.tasks:
+        if FAILURES[how] == "RemoteFault" and not folder.task_keys:
             folder.is_running = False
         return FAILURES[how], self.read(name)
 
@@ -271,11 +287,22 @@ class Model:
             self.write(name, tasks.pop(task))
             self.write(name, ("append", f"{task} done"))
 
-    def record(self, name):
+    def order(self, name, saga, change):
+        folder = self._turn(name, revives=True)
+        self.write(name, change)
+        folder.sagas[saga] = describe(folder.state)
+
+    def sign(self, name, saga):
+        edits = self.write(name, ("tag", saga))
+        if contents := self.folders[name].sagas.pop(saga, None):
+            self.record(name, contents)
+        return edits
+
+    def record(self, name, contents=None):
         folder = self._turn(name)
         folder.is_stored = True
         folder.last_number += 1
-        folder.entries[folder.last_number] = describe(folder.state)
+        folder.entries[folder.last_number] = contents or describe(folder.state)
         return folder.last_number
 
     def record_and_write(self, name, change, bounds):
@@ -308,7 +335,7 @@ class Model:
         self._reset(name)
         folder.is_stored, folder.is_unsaved, folder.is_deleted = False, False, True
         folder.reminders, folder.tasks, folder.set_aside = set(), {}, 0
-        folder.entries, folder.last_number = {}, 0
+        folder.entries, folder.last_number, folder.sagas = {}, 0, {}
 
     def erase_and_post(self, name, change):
         self.erase(name)
@@ -330,7 +357,7 @@ class Model:
     def restart(self, _):
         for name, folder in self.folders.items():
             folder.is_running = False
-            if folder.tasks:
+            if folder.task_keys:
                 self._turn(name, revives=True)
 
 
@@ -410,8 +437,12 @@ class Player:
                 answer = await ref.idempotent(*args).call(cls.write, ("append", *args))
             case "assign_leaf":
                 answer = await ref.call(cls.assign_leaf, *args)
-                if name[0] != "plain":  # which may restart at any time; see `program`
+                # A plain one may restart at any time (see `program`), and each check of a
+                # saga's condition restores the state.
+                if name[0] != "plain" and not self.model.folders[name].sagas:
                     self.types = await ref.call(cls.types)
+            case "sign":
+                answer = await ref.call(cls.write, ("tag", *args))
             case "take":
                 await ref.call(cls.take, answer := ["given"])
             case "fail":
@@ -444,7 +475,7 @@ class Player:
                 await self.stack.aclose()
                 await self._open()
                 for other, folder in self.model.folders.items():
-                    if folder.tasks:  # it starts by itself; this waits for that
+                    if folder.task_keys:  # it starts by itself; this waits for that
                         await self._act("names", other)
                 answer = None
             case _:
@@ -473,6 +504,7 @@ class Player:
 
     async def _settle(self):
         """Wait for the posts, reminders and tasks that are due."""
+        steps = self.model.rows()["steps"]
 
         def is_quiet():
             rows = self._rows()
@@ -480,6 +512,7 @@ class Player:
                 all(due == SET_ASIDE for *_, due in rows["posts"])
                 and all(name != "soon" for *_, name in rows["reminders"])
                 and all(name not in self.released for *_, name in rows["tasks"])
+                and rows["steps"] == steps
             )
 
         with trio.move_on_after(30):  # then the rows tell what is left
@@ -497,6 +530,8 @@ class Player:
             "states": "select kind, key from {}state where value is not null",
             "reminders": "select kind, key, name from {}reminder where every <> -1",
             "tasks": "select kind, key, task_key from {}task",
+            "steps": "select kind, key, ltrim(id, 's0123456789') from {}answer "
+            "where id >= 's' and id < 't'",
             "posts": "select kind, key, due from {}post",
             "entries": "select kind, key, number from {}entity_log",
         }

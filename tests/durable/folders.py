@@ -1,5 +1,6 @@
 """Durable entities with awkward states, for the differential test."""
 
+from contextlib import suppress
 from dataclasses import dataclass, field, fields
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
@@ -266,10 +267,37 @@ class Handlers:
         self.change("append", f"{run.result} {run.outcome}")
 
     @call
+    async def order(self, name, change):
+        await self.saga[name].start(change)
+
+    @task(durable=True)
+    async def saga(self, run, change):
+        """Carry the contents through stored results, until a tag lets it record them."""
+
+        async def echo(contents) -> Contents:
+            return contents
+
+        def refuse():
+            self.change("append", "undone")
+            raise Rejected
+
+        await run.update("change", self.change, *change)
+        contents = await run.step("echo", echo, await run.update("copy", self.contents))
+        with suppress(Rejected):
+            await run.update("refuse", refuse)
+        await run.sleep("nap", 0.001)
+        await run.until("signed", lambda: run.key in self.state.tags)
+        await run.update("record", self.history.append, contents)
+
+    def contents(self) -> Contents:
+        """Return the contents. They share their lists with the state, which goes on."""
+        return Contents(
+            **{f.name: getattr(self.state, f.name) for f in fields(Contents)}
+        )
+
+    @call
     def record(self):
-        """Append the contents. They share their lists with the state, which goes on."""
-        contents = {one.name: getattr(self.state, one.name) for one in fields(Contents)}
-        return self.history.append(Contents(**contents))
+        return self.history.append(self.contents())
 
     @call
     async def record_and_write(self, change, bounds):

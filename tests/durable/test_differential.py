@@ -7,6 +7,7 @@ import pytest
 
 from clusterkit.entities.durable import creation, deletion, outcome
 from clusterkit.entities.durable.logs import Logs
+from clusterkit.entities.durable.tasks.stored_steps import StoredSteps
 from clusterkit.testing import ClusterSimulation
 from clusterkit.wire.state import objects
 
@@ -47,6 +48,10 @@ FAULTS = {
     "a key with only a log has no state": (
         (Logs, "_store_state", lambda *_: None),
         r"the store differs.*\n\['states'\]",
+    ),
+    "a restart forgets the steps": (
+        (StoredSteps, "load", lambda *_: None),
+        r"(?s)differs from the model.*'order'.*'restart'",
     ),
     "fields_set is lost": (
         (objects._Model, "read", objects.Object.read),
