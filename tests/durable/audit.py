@@ -90,6 +90,15 @@ class Request:
 
 
 @dataclass
+class Fault:
+    name: str
+    began: float
+    ended: float = inf
+    number: int | None = None
+    """The work that has killed a host."""
+
+
+@dataclass
 class Operation:
     """What a caller wants once. With an idempotency key it can have several requests."""
 

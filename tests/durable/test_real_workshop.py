@@ -11,9 +11,10 @@ import pytest
 import trio
 from trio.to_thread import run_sync
 
+from .audit import Fault
 from .hosts import Hosts, until_hosted_by
 from .workshop import UNFINISHED, Customers, FileLog, workshop_class
-from .workshop_audit import Audit, Fault
+from .workshop_audit import Audit
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 

@@ -126,15 +126,6 @@ class Run:
         )
 
 
-@dataclass
-class Fault:
-    name: str
-    began: float
-    ended: float = inf
-    number: int | None = None
-    """The work that has killed a host."""
-
-
 class Audit:
     """Compares the runs with the journals; `violations` has the result.
 

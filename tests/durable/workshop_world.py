@@ -19,9 +19,9 @@ import trio
 from clusterkit.errors import StoreError
 from clusterkit.testing import simulate
 
-from .audit import DONE, Violation
+from .audit import DONE, Fault, Violation
 from .workshop import MIX, UNFINISHED, Customers, Log, workshop_class
-from .workshop_audit import ORDERLY, RECOVERY, REPEATS, Audit, Fault
+from .workshop_audit import ORDERLY, RECOVERY, REPEATS, Audit
 from .world import CLIENTS, LATE, STORE, World, play_seeds
 
 FAULTS = tuple(sorted(set(REPEATS) - {"kill"}))
@@ -113,7 +113,7 @@ class WorkshopWorld(World):
     def __init__(self, sim, schedule):
         super().__init__(sim, schedule)
         self.tempo = schedule.tempo
-        self.log, self.faults, self.violations = Log(lambda: sim.now), [], []
+        self.log, self.violations = Log(lambda: sim.now), []
         self.log.kill = self.kill
         workshop = workshop_class(
             self.log,
@@ -157,9 +157,7 @@ class WorkshopWorld(World):
 
     async def fault(self, name):
         if name not in self.lasting:
-            self.faults.append(fault := Fault(name, self.sim.now))
             await super().fault(name)
-            fault.ended = self.sim.now
             self.check_tries()
 
     def check_tries(self):

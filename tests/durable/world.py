@@ -20,6 +20,8 @@ from clusterkit import Config, create_client
 from clusterkit.errors import ClusterError, NodeDown, StoreDown
 from clusterkit.testing.sim import PORT
 
+from .audit import Fault
+
 STORE = "bank.db"
 HOSTS = ("h0", "h1", "h2")
 CLIENTS = ("c0", "c1")
@@ -51,7 +53,7 @@ class World(ABC):
         self.config = Config(**settings)
         self.rng, self.numbers = sim.generator("faults"), count()
         self.store = sim.store(STORE)
-        self.story = []
+        self.story, self.faults = [], []
         self.version, self.versions = 1, {}
         self.free = []  # the hosts that no fault has taken
         self.stopping, self.lasting = set(), set()
@@ -183,7 +185,9 @@ class World(ABC):
         """Run a fault, unless one of its kind still lasts."""
         if name not in self.lasting:
             self.lasting.add(name)
+            self.faults.append(fault := Fault(name, self.sim.now))
             await getattr(self, name)()
+            fault.ended = self.sim.now
             self.lasting.remove(name)
 
     async def last(self, text, *seconds):

@@ -1,0 +1,134 @@
+"""The rules of stored steps, each with a patch that switches it off; see `rules`.
+
+To see which of 5 seeds fail without a rule:
+
+    python -m tests.durable.saga_rules 5 [NAME...]
+"""
+
+from __future__ import annotations
+
+import sys
+import time
+from dataclasses import replace
+from itertools import count
+from math import inf
+
+from clusterkit.entities.durable.answers.statements import ANSWERED
+from clusterkit.entities.durable.tasks import step_runner, step_try, task_record
+from clusterkit.entities.durable.tasks.alarms import AlarmScheduler
+from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
+from clusterkit.entities.durable.tasks.parking import Parking, tasks_of
+from clusterkit.entities.durable.tasks.step_runner import StepRunner
+from clusterkit.entities.durable.tasks.stored_steps import StoredSteps
+from clusterkit.store.step_rows import DONE, parse_step
+
+from . import saga_world
+from .rules import Rule, around, replaces, returns, returns_later
+
+
+class SagaRule(Rule):
+    """A rule that the sagas notice. Its mix has the commits that faults are aimed at."""
+
+    def play(self, seed):
+        usual = {"sagas": 1, "seconds": 0, "tempo": 0.2, "settled": 15}
+        schedule = saga_world.Schedule(
+            seed,
+            tuple(self.faults.split()),
+            tuple(self.mix.split()),
+            on_asyncio=seed % 2 == 1,
+            is_harsh=True,
+        )
+        schedule = replace(schedule, **usual | self.options)
+        violations, _, story = saga_world.play(schedule)
+        return violations, story
+
+
+@around(StoredSteps, "take_rows")
+def store_updates_with_the_next_commit(steps, take_rows, removed):
+    rows, earlier = take_rows(steps, removed), vars(steps).get("late", [])
+    steps.late = [row for row in rows[ANSWERED] if parse_step(row[2]).verb == "update"]
+    rows[ANSWERED] = earlier + [row for row in rows[ANSWERED] if row not in steps.late]
+    return rows
+
+
+@around(StoredSteps, "load")
+def load_no_failure(steps, load, records, rows):
+    kept = [
+        row for row in rows if (s := parse_step(row[1])).is_open or s.status == DONE
+    ]
+    load(steps, records, kept)
+
+
+@around(Parking, "unpark")
+def unpark_with_the_next_commit(parking, unpark, turn, record):
+    queue_turn = tasks_of(turn.activation)._queue_turn
+    turn.after_commit(lambda: queue_turn(lambda later: unpark(parking, later, record)))
+
+
+@around(DurableTasks, "close")
+def park_at_each_stop(tasks, close, reason):
+    tasks.parking.select()
+    return close(tasks, reason)
+
+
+def new_step_ids(patch):
+    patch.setattr(step_try, "message_id", lambda *_: str(next(numbers)))
+    numbers = count()
+
+
+def saga(seconds, /, **plan):
+    """Return the options for faults during some seconds, and for sagas with these fields."""
+    return {"seconds": seconds, "plan": {"timeout": None, **plan}}
+
+
+RULES = {
+    "steps are loaded with the state": SagaRule(
+        returns(StoredSteps, "load"), "repeat", options=saga(0, rest=4)
+    ),
+    "an alarm wakes a parked task": SagaRule(
+        returns(AlarmScheduler, "expect"), "progress", options=saga(0, rest=5)
+    ),
+    "a try begins with a check of the revision": SagaRule(
+        returns_later(StepRunner, "_check"), "repeat", "freeze", "updates", saga(0.5)
+    ),
+    "a slow check is repeated": SagaRule(
+        replaces(step_runner, "SLOW_CHECK", inf),
+        "repeat",
+        "freeze",
+        "updates",
+        saga(0.5),
+    ),
+    "a stored failure cancels the other branches before they try": SagaRule(
+        returns_later(StepRunner, "_check"),
+        "resumes",
+        options=saga(0, seconds=1.5, timeout=0.5, action="", rest=4) | {"settled": 30},
+    ),
+    "an update's commit has its result": SagaRule(
+        store_updates_with_the_next_commit, "once", "kill", "states", saga(1)
+    ),
+    "a final failure is stored": SagaRule(
+        load_no_failure, "resumes", options=saga(0, refusing="charge", rest=4)
+    ),
+    "a move parks no task": SagaRule(
+        park_at_each_stop,
+        "progress",
+        "move",
+        options=saga(3, gap=1.8) | {"sagas": 6, "tempo": 1},
+    ),
+    "the commit of a change unparks": SagaRule(
+        unpark_with_the_next_commit, "progress", "kill", "signals", saga(1, delay=5)
+    ),
+    "a step has one message id": SagaRule(
+        new_step_ids, "once", options=saga(0, failing="charge", failures=1)
+    ),
+    "the hook's commit deletes the steps": SagaRule(
+        replaces(task_record, "id_range", lambda _: ("s", "s")), "rows", options=saga(0)
+    ),
+}
+
+
+if __name__ == "__main__":
+    for name in sys.argv[2:] or RULES:
+        began = time.process_time()
+        missed = [s for s in range(int(sys.argv[1])) if RULES[name].is_missed(s)]
+        print(f"{name}: {missed} in {time.process_time() - began:.1f} s", flush=True)  # noqa: T201
