@@ -167,6 +167,7 @@ async def remind(
         kept, now = None, await turn.ask_store("a reminder", table.now)
     else:
         kept, now = await _current(turn, name)
+    # The stamp is a random id of this setting. `init` keeps an equal reminder as it is.
     stamp = activation.host.store.database().rng.getrandbits(STAMP_BITS)
     new = (ensured if activation.is_in_init else replaced)(timing, stamp, kept, now)
     if new != kept:
