@@ -108,7 +108,7 @@ class BlockingMasters(MastersFacade[Bridge]):
     """The masters of the cluster; see `Masters`."""
 
 
-class BlockingJoining(Facade[Bridge, C]):
+class BlockingJoinMixin(Facade[Bridge, C]):
     """The method `join`, which the channels of a node and of a client share."""
 
     @sets_up("channel", undo=lambda facade, pattern: facade.leave(pattern))
@@ -128,13 +128,13 @@ class BlockingJoining(Facade[Bridge, C]):
 
 
 @decorated(leave=undoes("channel"))
-class BlockingChannels(BlockingJoining[Channels], ChannelsFacade[Bridge]):
+class BlockingChannels(BlockingJoinMixin[Channels], ChannelsFacade[Bridge]):
     """Publish and subscribe among the members; see `Channels`."""
 
 
 @decorated(leave=undoes("channel"))
 class BlockingClientChannels(
-    BlockingJoining[ClientChannels], ClientChannelsFacade[Bridge]
+    BlockingJoinMixin[ClientChannels], ClientChannelsFacade[Bridge]
 ):
     """Publish and subscribe, for a client; see `ClientChannels`."""
 

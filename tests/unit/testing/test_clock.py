@@ -327,7 +327,7 @@ async def test_a_skip_ends_beside_a_job_that_hangs(sim):
     node = await sim.start("a", store="s.db")
     node.once("endless", lambda run: trio.Event().wait())
     await sim.skip(MOMENT)
-    assert any("the skip waits for <Runner of" in line for line in sim.lines)
+    assert any("the skip waits for <JobRunner of" in line for line in sim.lines)
 
 
 @simulated
