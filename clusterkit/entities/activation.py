@@ -164,6 +164,11 @@ class Activation(EntityProcess):
         """Return whether a write of this run has failed, so its state is invalid."""
         return self.stored is not None and self.stored.is_fenced  # may save no more
 
+    @property
+    def is_settled(self) -> bool:
+        """Whether no finished turn waits for the store. Here none ever does."""
+        return True
+
     async def wait_until_settled(self) -> None:
         """Wait until no finished turn waits for the store. Here none ever does."""
 

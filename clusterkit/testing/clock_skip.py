@@ -19,7 +19,7 @@ from clusterkit.entities.passivation import update_usage
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
-    from clusterkit.entities.durable.activation import DurableActivation
+    from clusterkit.entities.activation import Activation
     from clusterkit.runtime.process.task_run import Run
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.testing.runner import Simulation
@@ -83,18 +83,18 @@ def _busy_tasks(
                 yield tasks, 0.0
     for run in [run for run in waited if run.tasks.process.runtime is runtime]:
         entity = _entity_of(run)
-        if entity.state == "closing" or entity.gate.is_busy:  # it may store an alarm
+        if entity.state == "closing" or not entity.is_settled:  # it may store an alarm
             yield entity, 0.0
         elif run.finished.is_set() or not entity.is_running:
             del waited[run]
 
 
-def _entity_of(run: Run) -> DurableActivation:
+def _entity_of(run: Run) -> Activation:
     """Return the entity of a task that has steps."""
-    return typed("DurableActivation", run.tasks.process)
+    return typed("Activation", run.tasks.process)
 
 
-def _idle_times(runtimes: Iterable[Runtime]) -> dict[DurableActivation, float]:
+def _idle_times(runtimes: Iterable[Runtime]) -> dict[Activation, float]:
     """Return the entities with a waiting task, each with the seconds until it goes idle."""
     idle_in = {}
     for runtime in runtimes:
@@ -109,7 +109,7 @@ def _idle_times(runtimes: Iterable[Runtime]) -> dict[DurableActivation, float]:
 
 def _jump_or_park(
     seconds: float,
-    idle_in: dict[DurableActivation, float],
+    idle_in: dict[Activation, float],
     jump: Callable[[float], None],
 ) -> None:
     """Jump by some seconds, or only until one of these entities goes idle; then close it."""

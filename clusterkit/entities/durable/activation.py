@@ -349,6 +349,11 @@ class DurableActivation(Activation):
         """Return whether a commit or a version check of this run has failed."""
         return self.gate.failure is not None
 
+    @property
+    def is_settled(self) -> bool:
+        """Whether every finished turn is confirmed or has failed."""
+        return not self.gate.is_busy
+
     async def wait_until_settled(self) -> None:
         """Wait until every finished turn is confirmed or has failed."""
         await self.gate.wait_until_empty()
