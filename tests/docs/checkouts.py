@@ -112,7 +112,7 @@ def run_python(*words: str | Path, **env: str) -> subprocess.CompletedProcess[st
         env=os.environ | {"PYTHONPATH": str(ROOT)} | env,
         capture_output=True,
         text=True,
-        timeout=60,
+        timeout=300,  # mypy takes a minute without its cache
     )
 
 

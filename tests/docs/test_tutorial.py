@@ -40,6 +40,7 @@ def test_the_programs_of_the_readme_run(reader):
     reader.follow(programs)
 
 
+@pytest.mark.timeout(360)
 def test_the_tutorial_ends_with_typed_code_and_a_live_page(reader, tmp_path):
     if PROGRAM is None and not os.environ.get("CI"):
         pytest.skip("needs Chromium: apt-get install chromium")
