@@ -70,7 +70,7 @@ class Run(TaskRun):
         is_reported: Whether its hook has begun, or will not run.
         overdue: The error for a method that was cancelled and has not ended in time.
         stopped: Set when the method has ended, or is overdue.
-        finished: Set when the hook has ended, or there is none to run.
+        finished: Set after the hook. A run without a hook sets it at its end.
     """
 
     def __init__(self, tasks: Tasks, spec: TaskSpec, key: str, attempt: int) -> None:
