@@ -1,0 +1,7 @@
+"""Joins entities with an application's own SQL, on the application's own connections.
+
+`using` inserts a post in a transaction of the application, so the post commits or rolls
+back with it. `drivers` runs such a statement on each supported library.
+
+No module imports a driver before the application has done so, and none needs a node.
+"""
