@@ -93,6 +93,18 @@ def is_key(key: str) -> bool:
     )
 
 
+def key_text(key: Any) -> Any:
+    """Return the text of an `int` or a `UUID`, and any other value as it is, also a `bool`."""
+    if isinstance(key, str | bool):
+        return key
+    if isinstance(key, int):
+        return int.__repr__(key)
+    uuid = sys.modules.get("uuid")  # importing it would slow down `import clusterkit`
+    if uuid is not None and isinstance(key, uuid.UUID):
+        return str(uuid.UUID(int=key.int))  # a subclass may print itself differently
+    return key
+
+
 def entity_name(kind: object, key: object) -> str:
     """Return the name of an entity, `kind/key`.
 
@@ -100,8 +112,8 @@ def entity_name(kind: object, key: object) -> str:
         ConfigError: The kind or the key is not valid; the message says why.
     """
     prefix = check_name(kind, "kind") + "/"
-    if not isinstance(key, str):
-        raise ConfigError(f"a key must be text, not {key!r:.100}; write str(key)")
+    if not (isinstance(key, str) or isinstance(key := key_text(key), str)):
+        raise ConfigError(f"a key must be a str, an int or a UUID, not {key!r:.100}")
     if is_key(key):
         return prefix + key  # not formatted: a member of an enum would show its name
     if found := re.search(_NOT_IN_KEY, key[:MAX_KEY]):

@@ -8,6 +8,7 @@ import pytest
 
 import clusterkit.actors.entity  # noqa: F401 - registers the package's own class
 from clusterkit.wire.values import registration
+from clusterkit.wire.values.annotated_classes import AnnotatedClasses
 
 COLLECTED = pytest.StashKey()
 """The modules that were imported before the first test."""
@@ -26,6 +27,8 @@ def own_names(monkeypatch):
             if entry.cls.__module__.startswith("clusterkit.")
         }
         monkeypatch.setattr(registration, table, kept)
+    monkeypatch.setattr(registration, "_annotated", AnnotatedClasses())
+    monkeypatch.setattr(registration, "_annotated_entries", {})
     monkeypatch.setattr(registration, "derived", {})
 
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from clusterkit.actors.handler_errors import WrongMark, not_a_handler
 from clusterkit.actors.handlers import CallHandler, CastHandler, DecoratedMethod
 from clusterkit.errors import ConfigError
-from clusterkit.names import OWNER, check_timeout
+from clusterkit.names import OWNER, check_timeout, key_text
 from clusterkit.wire.turn import why_no_key
 
 if TYPE_CHECKING:
@@ -71,6 +71,7 @@ def checked_key(key: object, name: str, node: str | None) -> str:
         TypeError: The actor is not an entity.
     """
     _require_entity("idempotent", name, node)
+    key = key_text(key)
     if (why := why_no_key(key)) is not None:
         raise ConfigError(f"an idempotency key {why}")
     return str.__str__(key)  # a plain `str`, even if `key` is of a subclass

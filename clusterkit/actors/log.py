@@ -25,8 +25,9 @@ from clusterkit.actors.secrecy import is_secret
 from clusterkit.actors.server import NoProcess
 from clusterkit.errors import ConfigError, DecodeError
 from clusterkit.frozen import frozen
+from clusterkit.wire.values.annotated_classes import Annotation
 from clusterkit.wire.values.class_codecs import Conversion
-from clusterkit.wire.values.registration import register_conversion
+from clusterkit.wire.values.registration import register_annotation, register_conversion
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -152,6 +153,7 @@ class Log(Generic[T]):
     def __set_name__(self, owner: type, name: str) -> None:
         if not self.name:
             self._owner, self.name = owner, name
+            register_annotation(Annotation.of_class(self._entry_type, owner))
 
     @overload
     def __get__(self, entity: None, owner: type, /) -> Self: ...

@@ -108,7 +108,7 @@ def _is_actor_class(thing: object) -> bool:
     return isinstance(thing, type) and issubclass(thing, GenServer)
 
 
-def check_alone(ref: object, at: str | None, key: str | None) -> None:
+def check_alone(ref: object, at: str | None, key: object) -> None:
     """Raise a `ConfigError` if `at` or `key` came with the reference for a proxy."""
     if key is not None:
         raise ConfigError(f"{ref} is a reference already; leave out key={key!r}")

@@ -25,10 +25,11 @@ from clusterkit.actors.handlers import (
 )
 from clusterkit.actors.metadata import metadata_of
 from clusterkit.actors.runner import ON_TRIO, Runner
-from clusterkit.actors.tasks import TaskSpec, current_run, specs_of
+from clusterkit.actors.tasks import TaskMethod, TaskSpec, current_run, specs_of
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
 from clusterkit.wire import messages as m
+from clusterkit.wire.values.registration import register_annotations
 
 if TYPE_CHECKING:
     from typing import Self
@@ -259,6 +260,8 @@ class GenServer:
                     table[name] = cls._clusterkit_runner.adapt(member.handler)
                 elif name in table:
                     del table[name]  # overridden by something that is not a handler
+                if base is cls or not hasattr(base, "_clusterkit_handlers"):
+                    _register_annotations(member, base)
                 declared = member.handler if name in table else member
                 if isinstance(declared, Handler | Feed) and declared.is_read_only:
                     _require_durable(cls, name)
@@ -481,11 +484,22 @@ class GenServer:
         return _adding(self, event, is_call=False)
 
 
+def _register_annotations(member: object, owner: type) -> None:
+    """Let the classes travel that a handler, feed or task names."""
+    if isinstance(member, DecoratedMethod):
+        register_annotations(member.handler.function, owner)
+    elif isinstance(member, TaskMethod):
+        register_annotations(member.spec.function, owner)
+    elif isinstance(member, Feed):
+        register_annotations(member.function, owner)
+
+
 def _adding(server: GenServer, event: str, *, is_call: bool) -> Callable[[H], H]:
     event_name(event)
 
     def add(function: H) -> H:
         handler = Handler(function, event, is_call=is_call, bound=True)
+        register_annotations(function)
         own_handlers(server)[event] = server._clusterkit_runner.adapt(handler)  # noqa: SLF001
         if server._clusterkit_checks:  # noqa: SLF001
             from clusterkit.actors.typecheck.handlers import check_arguments  # noqa: PLC0415

@@ -27,12 +27,13 @@ from clusterkit.actors.handlers import LIFECYCLE
 from clusterkit.actors.task_run import TaskRun, label
 from clusterkit.errors import ConfigError
 from clusterkit.introspection import signature_of
-from clusterkit.names import to_seconds
+from clusterkit.names import key_text, to_seconds
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Mapping, Sequence
     from inspect import Signature
     from typing import Self
+    from uuid import UUID
 
     from clusterkit.actors.server import GenServer
     from clusterkit.names import Duration
@@ -176,12 +177,14 @@ class BoundTask(KeyedTask[P]):
 
     __iter__ = None  # Python would try `self[0]`
 
-    def __getitem__(self, key: str) -> KeyedTask[P]:
-        """Return the task under a key; tasks with different keys run at the same time."""
-        if not isinstance(key, str):
+    def __getitem__(self, key: str | int | UUID) -> KeyedTask[P]:
+        """Return the task under a key; tasks with different keys run at the same time.
+
+        An `int` or a `UUID` becomes its text.
+        """
+        if not isinstance(key := key_text(key), str):
             raise TypeError(
-                f"the key of a task must be a str, not {key!r:.100}; write "
-                f"self.{self._spec.name}[str(key)]"
+                f"the key of a task must be a str, an int or a UUID, not {key!r:.100}"
             )
         return KeyedTask(self._server, self._spec, key)
 

@@ -18,6 +18,7 @@ from clusterkit.node.search_methods import FindAll
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterable, Mapping
+    from uuid import UUID
 
     from clusterkit.actors.durable import DurableEntity
     from clusterkit.actors.handlers import CallHandler
@@ -55,7 +56,9 @@ class AioMessaging(MessagingFacade[Bridge, M], FindAll):
         self, cls: type[S], name: str, /, *, at: str | None = None
     ) -> ActorRef[S]: ...
     @overload
-    def ref(self, cls: type[K], name: str, /, *, key: str) -> ActorRef[K]: ...
+    def ref(
+        self, cls: type[K], name: str, /, *, key: str | int | UUID
+    ) -> ActorRef[K]: ...
     def ref(
         self,
         cls: type[S],
@@ -63,7 +66,7 @@ class AioMessaging(MessagingFacade[Bridge, M], FindAll):
         /,
         *,
         at: str | None = None,
-        key: str | None = None,
+        key: str | int | UUID | None = None,
     ) -> ActorRef[S]:
         """Return a typed reference to an actor; see `ClusterNode.ref`.
 
@@ -72,7 +75,7 @@ class AioMessaging(MessagingFacade[Bridge, M], FindAll):
         ref: Callable[..., ActorRef[S]] = self._target.ref  # any of its overloads
         return ref(cls, name, at=at, key=key)
 
-    def entity(self, cls: type[K], key: str, /) -> ActorRef[K]:
+    def entity(self, cls: type[K], key: str | int | UUID, /) -> ActorRef[K]:
         """Return a typed reference to an entity; see `ClusterNode.entity`."""
         return self._target.entity(cls, key)
 
@@ -81,7 +84,7 @@ class AioMessaging(MessagingFacade[Bridge, M], FindAll):
         self, cls: type[S], target: str | ActorRef[S], /, *, at: str | None = None
     ) -> S: ...
     @overload
-    def proxy(self, cls: type[K], target: str, /, *, key: str) -> K: ...
+    def proxy(self, cls: type[K], target: str, /, *, key: str | int | UUID) -> K: ...
     def proxy(
         self,
         cls: type[S],
@@ -89,7 +92,7 @@ class AioMessaging(MessagingFacade[Bridge, M], FindAll):
         /,
         *,
         at: str | None = None,
-        key: str | None = None,
+        key: str | int | UUID | None = None,
     ) -> S:
         """Return an object whose methods call an actor; see `ClusterNode.proxy`."""
         proxy: Callable[..., S] = self._target.proxy  # any of its overloads
@@ -195,7 +198,12 @@ class AioMessaging(MessagingFacade[Bridge, M], FindAll):
         return page
 
     async def erase(
-        self, kind: type[Entity] | str, key: str, /, *, timeout: Duration | None = None
+        self,
+        kind: type[Entity] | str,
+        key: str | int | UUID,
+        /,
+        *,
+        timeout: Duration | None = None,
     ) -> bool:
         """Erase an entity; return whether it had a state. See `ClusterNode.erase`."""
         erase = partial(self._target.erase, kind, key)

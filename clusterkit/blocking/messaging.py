@@ -22,6 +22,7 @@ from clusterkit.runtime.addressing import kind_and_key, name_and_node
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
+    from uuid import UUID
 
     from clusterkit.actors.durable import DurableEntity
     from clusterkit.actors.handlers import CallHandler
@@ -59,7 +60,9 @@ class BlockingMessaging(MessagingFacade[Bridge, M]):
         self, cls: type[S], name: str, /, *, at: str | None = None
     ) -> BlockingRef[S]: ...
     @overload
-    def ref(self, cls: type[K], name: str, /, *, key: str) -> BlockingRef[K]: ...
+    def ref(
+        self, cls: type[K], name: str, /, *, key: str | int | UUID
+    ) -> BlockingRef[K]: ...
     def ref(
         self,
         cls: type[S],
@@ -67,12 +70,12 @@ class BlockingMessaging(MessagingFacade[Bridge, M]):
         /,
         *,
         at: str | None = None,
-        key: str | None = None,
+        key: str | int | UUID | None = None,
     ) -> BlockingRef[S]:
         """Return a typed reference to an actor; see `ClusterNode.ref`."""
         return BlockingRef(self._bridge, *name_and_node(cls, name, at, key))
 
-    def entity(self, cls: type[K], key: str, /) -> BlockingRef[K]:
+    def entity(self, cls: type[K], key: str | int | UUID, /) -> BlockingRef[K]:
         """Return a typed reference to an entity; see `ClusterNode.entity`."""
         kind, key = kind_and_key(cls, key)
         return self.ref(cls, kind, key=key)
@@ -87,9 +90,17 @@ class BlockingMessaging(MessagingFacade[Bridge, M]):
         at: str | None = None,
     ) -> type[S]: ...
     @overload
-    def proxy(self, cls: type[K], target: str, /, *, key: str) -> type[K]: ...
     def proxy(
-        self, cls: Any, target: Any, /, *, at: str | None = None, key: str | None = None
+        self, cls: type[K], target: str, /, *, key: str | int | UUID
+    ) -> type[K]: ...
+    def proxy(
+        self,
+        cls: Any,
+        target: Any,
+        /,
+        *,
+        at: str | None = None,
+        key: str | int | UUID | None = None,
     ) -> Any:
         """Return an object whose methods call an actor and block; see `ClusterNode.proxy`.
 
@@ -249,7 +260,12 @@ class BlockingMessaging(MessagingFacade[Bridge, M]):
         return page
 
     def erase(
-        self, kind: type[Entity] | str, key: str, /, *, timeout: Duration | None = None
+        self,
+        kind: type[Entity] | str,
+        key: str | int | UUID,
+        /,
+        *,
+        timeout: Duration | None = None,
     ) -> bool:
         """Erase an entity; return whether it had a state. See `ClusterNode.erase`."""
         bridge, left = self._bridge.within(timeout, "durable_timeout")

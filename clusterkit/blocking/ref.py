@@ -35,6 +35,7 @@ from clusterkit.runtime.addressing import node_name
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from uuid import UUID
 
     from clusterkit.actors.durable import DurableEntity
     from clusterkit.actors.feeds import Feed
@@ -80,7 +81,9 @@ class BlockingRef(Generic[S_co]):
         """Return the same reference with another timeout; see `ActorRef.within`."""
         return BlockingRef(self._bridge, self.name, self._at, check_timeout(timeout))
 
-    def idempotent(self: BlockingRef[D], key: str) -> BlockingIdempotentRef[D]:
+    def idempotent(
+        self: BlockingRef[D], key: str | int | UUID
+    ) -> BlockingIdempotentRef[D]:
         """Return a reference with an idempotency key; see `ActorRef.idempotent`."""
         return BlockingIdempotentRef(self, checked_key(key, self.name, self._at))
 

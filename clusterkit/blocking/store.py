@@ -10,6 +10,7 @@ from clusterkit.bridge.store import ScanHandle, StoreFacade, TableFacade
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+    from uuid import UUID
 
 T = TypeVar("T")
 
@@ -35,7 +36,7 @@ class BlockingTable(TableFacade[Bridge]):
     def __iter__(self) -> Iterator[str]:
         return self.keys()
 
-    def __contains__(self, key: str) -> bool:
+    def __contains__(self, key: str | int | UUID) -> bool:
         return self.contains(key)
 
     def keys(self, prefix: str = "") -> Iterator[str]:

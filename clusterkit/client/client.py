@@ -5,9 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, TypeVar, overload
 
 from clusterkit.events import Event
+from clusterkit.names import key_text
 from clusterkit.node.messaging import Messaging
 
 if TYPE_CHECKING:
+    from uuid import UUID
+
     from clusterkit.client.channels import ClientChannels
     from clusterkit.client.contact import Contact
     from clusterkit.client.events import ClientEventBus
@@ -95,7 +98,9 @@ class ClusterClient(Messaging):
         """
         return self._view.ring
 
-    def owner(self, key: str | bytes, *, kind: str | None = None) -> NodeInfo:
+    def owner(
+        self, key: str | bytes | int | UUID, *, kind: str | None = None
+    ) -> NodeInfo:
         """Return the first living owner of a key; see `ClusterNode.owner`.
 
         Raises:
@@ -103,17 +108,19 @@ class ClusterClient(Messaging):
                 connected yet.
         """
         if kind is not None:
-            return self._runtime.router.host_of(kind, key)
+            return self._runtime.router.host_of(kind, key_text(key))
         return self.owners(key, 1)[0]
 
-    def owners(self, key: str | bytes, n: int | None = None) -> tuple[NodeInfo, ...]:
+    def owners(
+        self, key: str | bytes | int | UUID, n: int | None = None
+    ) -> tuple[NodeInfo, ...]:
         """Return the living owners of a key; see `ClusterNode.owners`.
 
         Raises:
             RingError: As for `owner`.
             ValueError: `n` is not an integer of at least 1.
         """
-        return self._view.owners(key, n)
+        return self._view.owners(key_text(key), n)
 
     @overload
     def events(self) -> Events[Event]: ...

@@ -27,6 +27,7 @@ from clusterkit.runtime.addressing import (
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine
+    from uuid import UUID
 
     from clusterkit.actors.handlers import CallHandler
     from clusterkit.actors.stream import OpenStream
@@ -69,7 +70,9 @@ class Messaging(Search, ABC):
         self, cls: type[S], name: str, /, *, at: str | None = None
     ) -> ActorRef[S]: ...
     @overload
-    def ref(self, cls: type[K], name: str, /, *, key: str) -> ActorRef[K]: ...
+    def ref(
+        self, cls: type[K], name: str, /, *, key: str | int | UUID
+    ) -> ActorRef[K]: ...
     def ref(
         self,
         cls: type[S],
@@ -77,7 +80,7 @@ class Messaging(Search, ABC):
         /,
         *,
         at: str | None = None,
-        key: str | None = None,
+        key: str | int | UUID | None = None,
     ) -> ActorRef[S]:
         """Return a typed reference to an actor, without contacting it.
 
@@ -85,8 +88,7 @@ class Messaging(Search, ABC):
             cls: The actor's class.
             name: The actor's name, or the kind of an entity.
             at: Its node, as `name` or `name@host:port`. By default this node.
-            key: The key of an `Entity`, instead of `at`: text of 1 to 128 bytes of UTF-8,
-                without control characters.
+            key: The key of an `Entity`, instead of `at`; see `entity`.
 
         Raises:
             ConfigError: `name`, `at` or `key` is invalid.
@@ -94,14 +96,15 @@ class Messaging(Search, ABC):
         name, at = name_and_node(cls, name, at, key)
         return ActorRef(self._runtime, name, self._node_name(at))
 
-    def entity(self, cls: type[K], key: str, /) -> ActorRef[K]:
+    def entity(self, cls: type[K], key: str | int | UUID, /) -> ActorRef[K]:
         """Return a typed reference to an entity, without contacting it.
 
             await node.entity(Cart, "alice").call(Cart.add, "tea")
 
         Args:
             cls: Its class, which names the kind: `class Cart(Entity, kind="cart")`.
-            key: Text of 1 to 128 bytes of UTF-8, without control characters.
+            key: Text of 1 to 128 bytes of UTF-8, without control characters. An `int` or
+                a `UUID` becomes its text, so `42` and `"42"` name the same entity.
 
         Raises:
             ConfigError: The class has no kind, or the key is invalid.
@@ -113,7 +116,7 @@ class Messaging(Search, ABC):
         self, cls: type[S], target: str | ActorRef[S], /, *, at: str | None = None
     ) -> S: ...
     @overload
-    def proxy(self, cls: type[K], target: str, /, *, key: str) -> K: ...
+    def proxy(self, cls: type[K], target: str, /, *, key: str | int | UUID) -> K: ...
     def proxy(
         self,
         cls: type[S],
@@ -121,7 +124,7 @@ class Messaging(Search, ABC):
         /,
         *,
         at: str | None = None,
-        key: str | None = None,
+        key: str | int | UUID | None = None,
     ) -> S:
         """Return an object whose methods call an actor, without contacting it.
 

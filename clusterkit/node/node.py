@@ -16,7 +16,7 @@ from clusterkit.cluster.reserved_names import IN_BACKGROUND, OWN
 from clusterkit.errors import ClusterError, ConfigError, RingError
 from clusterkit.events import Event
 from clusterkit.logs import log
-from clusterkit.names import Duration, NodeInfo, check_timeout
+from clusterkit.names import Duration, NodeInfo, check_timeout, key_text
 from clusterkit.node.grace import Grace
 from clusterkit.node.lock_and_job_methods import Coordination
 from clusterkit.node.messaging import Messaging
@@ -25,6 +25,7 @@ from clusterkit.node.shutdown import in_foreground, log_unsent, shut_down
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from uuid import UUID
 
     from clusterkit.actors.ref import ActorRef
     from clusterkit.cluster.cookies.keyring import Keyring
@@ -197,13 +198,15 @@ class ClusterNode(Messaging, Coordination):
         """
         return self.gossip.ring
 
-    def owner(self, key: str | bytes, *, kind: str | None = None) -> NodeInfo:
+    def owner(
+        self, key: str | bytes | int | UUID, *, kind: str | None = None
+    ) -> NodeInfo:
         """Return the first living owner of a key.
 
             counter = node.ref(Counter, "counter", at=node.owner("user:42").id)
 
         Args:
-            key: Any bytes; text is encoded as UTF-8.
+            key: Any bytes; text is encoded as UTF-8. An `int` or `UUID` becomes its text.
             kind: A kind of entities. Then only its hosts count, and of those none that
                 is offline or shuts down. The entity with this key runs there.
 
@@ -215,10 +218,12 @@ class ClusterNode(Messaging, Coordination):
             RingError: No member is alive, see `owners`; or the kind has no host.
         """
         if kind is not None:
-            return self._runtime.router.host_of(kind, key)
+            return self._runtime.router.host_of(kind, key_text(key))
         return self.owners(key, 1)[0]
 
-    def owners(self, key: str | bytes, n: int | None = None) -> tuple[NodeInfo, ...]:
+    def owners(
+        self, key: str | bytes | int | UUID, n: int | None = None
+    ) -> tuple[NodeInfo, ...]:
         """Return the living owners of a key, most preferred first.
 
         They are the nodes of `gossip.range`, except that members which are dead or have
@@ -226,7 +231,7 @@ class ClusterNode(Messaging, Coordination):
         be among them.
 
         Args:
-            key: Any bytes; text is encoded as UTF-8.
+            key: Any bytes; text is encoded as UTF-8. An `int` or `UUID` becomes its text.
             n: Number of nodes; None for the ring's `pfactor` + 1.
 
         Returns:
@@ -241,7 +246,7 @@ class ClusterNode(Messaging, Coordination):
             Members with the same view of the ring and its states return the same nodes.
             After a crash they may differ for some seconds; see `Members`.
         """
-        owners = self.ring.range_next(key, n, without=self._runtime.absent)
+        owners = self.ring.range_next(key_text(key), n, without=self._runtime.absent)
         if not owners or not self.gossip.name:
             raise RingError("this node is in no ring, or no member of it is alive")
         return owners

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+    from uuid import UUID
 
     from clusterkit.actors.durable import DurableEntity
     from clusterkit.actors.entity import Entity
@@ -244,7 +245,12 @@ class Search(FindAll):
         return await search.keys(self._runtime, kind, prefix, limit, after, timeout)
 
     async def erase(
-        self, kind: type[Entity] | str, key: str, /, *, timeout: Duration | None = None
+        self,
+        kind: type[Entity] | str,
+        key: str | int | UUID,
+        /,
+        *,
+        timeout: Duration | None = None,
     ) -> bool:
         """Erase an entity as `cluster-cli entity delete` does; return whether it had a state.
 

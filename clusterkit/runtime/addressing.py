@@ -13,6 +13,7 @@ from clusterkit.names import (
     NodeInfo,
     check_actor_name,
     entity_name,
+    key_text,
     split_target,
 )
 
@@ -36,7 +37,7 @@ def parse_target(kernel: Kernel, target: str) -> tuple[str, str]:
 
 
 def name_and_node(
-    cls: object, name: str, at: str | None, key: str | None
+    cls: object, name: str, at: str | None, key: object
 ) -> tuple[str, str | None]:
     """Return the name and the node for the arguments of `ClusterNode.ref`.
 
@@ -65,14 +66,17 @@ def kind_and_key(cls: object, key: object) -> tuple[str, str]:
     """Return the kind and the key for the arguments of `ClusterNode.entity`.
 
     Raises:
-        ConfigError: The class is not an `Entity` with a kind, or the key is not text.
+        ConfigError: The class is not an `Entity` with a kind, or the key has another
+            type than `str`, `int` or `UUID`.
     """
     if not (isinstance(cls, type) and issubclass(cls, Entity)):
         raise ConfigError(
             f"entity() takes a subclass of clusterkit.Entity and a key, not {cls!r:.100}"
         )
-    if not isinstance(key, str):
-        raise ConfigError(f"the key of {cls.__name__} must be a str, not {key!r:.100}")
+    if not (isinstance(key, str) or isinstance(key := key_text(key), str)):
+        raise ConfigError(
+            f"the key of {cls.__name__} must be a str, an int or a UUID, not {key!r:.100}"
+        )
     return kind_of(cls), key
 
 

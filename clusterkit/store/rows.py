@@ -18,6 +18,7 @@ import trio
 from clusterkit.actors.turn import earlier_turns
 from clusterkit.core.backoff import Backoff
 from clusterkit.errors import ConfigError, Stale, StoreDown, StoreError, StoreReadOnly
+from clusterkit.names import key_text
 from clusterkit.store.batch import BatchQueue
 from clusterkit.store.compare_and_set import (
     Save,
@@ -68,6 +69,11 @@ def check_text(text: object, what: str, most: int = MAX_KEY) -> str:
         raise ConfigError(f"{what} {text[:50]!r} has a NUL character; escape it")
     # psycopg would write the name of an enum's member, and SQLite its value.
     return text if type(text) is str else data.decode()
+
+
+def check_key(key: object) -> str:
+    """Return the text of a key, which may be an `int` or a `UUID`; see `check_text`."""
+    return check_text(key if type(key) is str else key_text(key), "key")
 
 
 class Rows:

@@ -13,7 +13,7 @@ from clusterkit.frozen import frozen
 from clusterkit.logs import LogThrottle, log
 from clusterkit.store.erasure import Erasure
 from clusterkit.store.log_cleaner import LogCleaner
-from clusterkit.store.rows import MAX_KIND, Rows, RowUpdates, check_text
+from clusterkit.store.rows import MAX_KIND, Rows, RowUpdates, check_key, check_text
 from clusterkit.store.scan import Scan
 from clusterkit.store.sweep import sweep_hourly
 from clusterkit.store.table import Table
@@ -23,6 +23,7 @@ from clusterkit.wire.values.stored_values import decode_stored, encode_stored
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
+    from uuid import UUID
 
     from clusterkit.store.database import Database
     from clusterkit.wire.codec import Codec
@@ -129,12 +130,13 @@ class Store:
         """Whether the node has a store."""
         return self._parts is not None
 
-    async def load(self, kind: str, key: str) -> tuple[int, Any]:
+    async def load(self, kind: str, key: str | int | UUID) -> tuple[int, Any]:
         """Return the version and the value of a key; (0, None) if it has no value.
 
         Args:
             kind: The namespace of the key: up to 255 bytes, not beginning with `_`.
-            key: Any text of up to 1,024 bytes without NUL.
+            key: Any text of up to 1,024 bytes without NUL. An `int` or a `UUID` becomes its
+                text.
 
         Raises:
             ConfigError: The node has no store, or the kind or key is not allowed.
@@ -148,10 +150,13 @@ class Store:
         Cancellation:
             Ends the wait.
         """
+        key = check_key(key)
         version, data = await self.load_encoded(_unreserved(kind), key)
         return version, None if data is None else self.decode(kind, key, data)
 
-    async def save(self, kind: str, key: str, version: int, value: Any) -> int:
+    async def save(
+        self, kind: str, key: str | int | UUID, version: int, value: Any
+    ) -> int:
         """Replace the value of a key, if nobody else has; return the new version.
 
         Args:
@@ -181,9 +186,9 @@ class Store:
         self._require()
         data = None if value is None else self.encode(value)
         await earlier_turns()
-        return await self.save_encoded(_unreserved(kind), key, version, data)
+        return await self.save_encoded(_unreserved(kind), check_key(key), version, data)
 
-    async def delete(self, kind: str, key: str) -> bool:
+    async def delete(self, kind: str, key: str | int | UUID) -> bool:
         """Delete the value of a key, whatever its version; return whether it had one.
 
         The value is not decoded. If the key is an entity's, its reminders, durable tasks,
@@ -207,7 +212,7 @@ class Store:
             The value may still be deleted, but not one that is saved later.
         """
         kind = check_text(_unreserved(kind), "kind", MAX_KIND)
-        return await self.erase(Erasure(kind, check_text(key, "key")))
+        return await self.erase(Erasure(kind, check_key(key)))
 
     def keys(self, kind: str, prefix: str = "") -> AsyncIterator[str]:
         """Iterate over the keys of a kind that have a value and begin with `prefix`.

@@ -12,12 +12,13 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from clusterkit.actors.turn import earlier_turns
 from clusterkit.errors import ConfigError, WrongType
-from clusterkit.store.rows import check_text
+from clusterkit.store.rows import check_key, check_text
 from clusterkit.store.scan import PAGE, Scan, after
 from clusterkit.wire.values.stored_values import encoded_entries
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Hashable
+    from uuid import UUID
 
     from clusterkit.store.engine import Transaction
     from clusterkit.store.store import Store
@@ -82,37 +83,37 @@ class Table:
     def __aiter__(self) -> AsyncIterator[str]:
         return self.keys()
 
-    async def get(self, key: str, default: Any = None) -> Any:
+    async def get(self, key: str | int | UUID, default: Any = None) -> Any:
         """Return the value of `key`, or `default` if it has none."""
         data = await self._load(key)
         return default if data is None else self._decode(key, data)
 
-    async def contains(self, key: str) -> bool:
+    async def contains(self, key: str | int | UUID) -> bool:
         """Return whether `key` has a value, even None."""
         return await self._load(key) is not None
 
-    async def set(self, key: str, value: Any) -> None:
+    async def set(self, key: str | int | UUID, value: Any) -> None:
         """Store `value` under `key`, in place of any other."""
         data = self._store.encode(value)
         await self._apply(key, lambda _: (data, None))
 
-    async def setdefault(self, key: str, value: Any) -> Any:
+    async def setdefault(self, key: str | int | UUID, value: Any) -> Any:
         """Store `value` if `key` has none; return the value that the key has then."""
         data = self._store.encode(value)
         return self._decode(key, await self._apply(key, lambda old: (old or data,) * 2))
 
-    async def delete(self, key: str) -> bool:
+    async def delete(self, key: str | int | UUID) -> bool:
         """Delete `key`; return whether it had a value, which is not decoded."""
         return await self._apply(key, lambda old: (None, old is not None))
 
-    async def pop(self, key: str, default: Any = None) -> Any:
+    async def pop(self, key: str | int | UUID, default: Any = None) -> Any:
         """Delete `key`; return its value, or `default` if it had none."""
         return await self._apply(
             key, lambda old: (None, default if old is None else self._decode(key, old))
         )
 
     async def update(
-        self, key: str, function: Callable[[Any], T], default: Any = None
+        self, key: str | int | UUID, function: Callable[[Any], T], default: Any = None
     ) -> T:
         """Replace a value by what a function makes of it; return the new value.
 
@@ -143,23 +144,23 @@ class Table:
 
         return await self._apply(key, change)
 
-    async def add(self, key: str, member: Hashable) -> bool:
+    async def add(self, key: str | int | UUID, member: Hashable) -> bool:
         """Add `member` to the set under `key`; return whether it is new."""
         return await self._resize("add", key, _SET, lambda old: old | {member})
 
-    async def discard(self, key: str, member: Hashable) -> bool:
+    async def discard(self, key: str | int | UUID, member: Hashable) -> bool:
         """Remove `member` from the set under `key`; return whether it was there.
 
         The key is deleted with its last member.
         """
         return await self._resize("discard", key, _SET, lambda old: old - {member})
 
-    async def is_member(self, key: str, member: Hashable) -> bool:
+    async def is_member(self, key: str | int | UUID, member: Hashable) -> bool:
         """Return whether the set under `key` has `member`."""
         return member in self._container("is_member", key, _SET, await self._load(key))
 
     async def get_field(
-        self, key: str, field: str | bytes | int, default: Any = None
+        self, key: str | int | UUID, field: str | bytes | int, default: Any = None
     ) -> Any:
         """Return `field` of the hash under `key`, or `default` if there is none."""
         fields = self._container("get_field", key, _HASH, await self._load(key))
@@ -167,13 +168,17 @@ class Table:
             return default
         return self._decode(key, self._store.encode(fields[field]))
 
-    async def set_field(self, key: str, field: str | bytes | int, value: Any) -> bool:
+    async def set_field(
+        self, key: str | int | UUID, field: str | bytes | int, value: Any
+    ) -> bool:
         """Set `field` of the hash under `key` to `value`; return whether it is new."""
         return await self._resize(
             "set_field", key, _HASH, lambda old: old | {field: value}
         )
 
-    async def delete_field(self, key: str, field: str | bytes | int) -> bool:
+    async def delete_field(
+        self, key: str | int | UUID, field: str | bytes | int
+    ) -> bool:
         """Remove `field` from the hash under `key`; return whether it was there.
 
         The key is deleted with its last field.
@@ -226,19 +231,21 @@ class Table:
         )
         return [key for (key,) in rows]
 
-    async def _load(self, key: str) -> bytes | None:
-        _, data = await self._store.load_encoded(self._kind, key)
+    async def _load(self, key: str | int | UUID) -> bytes | None:
+        _, data = await self._store.load_encoded(self._kind, check_key(key))
         return data
 
     async def _apply(
-        self, key: str, change: Callable[[bytes | None], tuple[bytes | None, T]]
+        self,
+        key: str | int | UUID,
+        change: Callable[[bytes | None], tuple[bytes | None, T]],
     ) -> T:
-        return await self._store.updates().apply(self._kind, key, change)
+        return await self._store.updates().apply(self._kind, check_key(key), change)
 
     async def _resize(
         self,
         operation: str,
-        key: str,
+        key: str | int | UUID,
         types: tuple[type, ...],
         changed: Callable[[Any], Any],
     ) -> bool:
@@ -252,7 +259,11 @@ class Table:
         return await self._apply(key, change)
 
     def _container(
-        self, operation: str, key: str, types: tuple[type, ...], data: bytes | None
+        self,
+        operation: str,
+        key: str | int | UUID,
+        types: tuple[type, ...],
+        data: bytes | None,
     ) -> Any:
         if data is None:
             return types[0]()
@@ -268,8 +279,8 @@ class Table:
             )
         return value
 
-    def _decode(self, key: str, data: bytes) -> Any:
-        return self._store.decode(f"table {self.name!r}, key", key, data)
+    def _decode(self, key: str | int | UUID, data: bytes) -> Any:
+        return self._store.decode(f"table {self.name!r}, key", check_key(key), data)
 
     def _item(self, key: str, data: bytes) -> tuple[str, Any]:
         return key, self._decode(key, data)

@@ -54,6 +54,7 @@ if TYPE_CHECKING:
         Iterator,
         Mapping,
     )
+    from uuid import UUID
 
     from clusterkit.actors.entity import Entity
     from clusterkit.actors.ref import ActorRef
@@ -175,7 +176,7 @@ class ClusterSimulation(Simulation):
         return await self._begin(host, process)
 
     async def entity(
-        self, cls: Callable[[], K], key: str = "test", /, **options: Any
+        self, cls: Callable[[], K], key: str | int | UUID = "test", /, **options: Any
     ) -> ActorRef[K]:
         """Return a reference to an entity; start a host with a store if it has none.
 

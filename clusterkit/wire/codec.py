@@ -54,6 +54,7 @@ from clusterkit.wire.values.class_codecs import MISSING, OptionalValue, Reader
 from clusterkit.wire.values.compiled_instances import pack_instance, unpack_instance
 from clusterkit.wire.values.encoding_hints import (
     named_values,
+    no_event,
     paths_in,
     plain_member,
     remedy,
@@ -137,7 +138,7 @@ class Codec:
             self._build[ext.REF] = make_ref
         self._packing: set[int] = set()  # the id() of instances
         self._in_optional = self._in_error = self._has_optional = False
-        self._sends_optional = True
+        self._sends_optional, self._registered_only = True, False
         self._depth = self._levels = 0  # of decoding, and of packing
         self._use_native = is_on("native_validation")
         self._use_compiled = is_on("compiled_codec")
@@ -178,7 +179,7 @@ class Codec:
             kwargs: Any = None
             if kind <= CAST:
                 if type(record[EVENT]) is not str:
-                    raise TypeError(_no_event(record[EVENT]))
+                    raise TypeError(no_event(record[EVENT]))
                 values, kwargs = record[ARGS], record[KWARGS]
             else:
                 values = (record[VALUE],) if kind == REPLY else record
@@ -351,10 +352,7 @@ class Codec:
         return found is not None
 
     def _to_ext(self, value: Any) -> Any:  # noqa: PLR0911 - one for each kind
-        """Return what msgpack can pack for a type that it does not know.
-
-        This is its `default` hook.
-        """
+        """Return what msgpack can pack for an unknown type; its `default` hook."""
         row = ext.ENCODERS.get(type(value))
         if row is not None:
             code, parts = row[0], row[1](value)
@@ -362,18 +360,21 @@ class Codec:
                 return _extension((code, ext.join_set(map(self._pack_inside, parts))))
             return _extension((code, self._pack_inside(parts)))
         is_stored = self.reader.findings is not None
-        if (
-            self._use_compiled
-            and self._sends_optional
-            and not (is_stored or self._in_optional)
-        ):
+        # A value that cannot be encoded is left out if it is optional, and is text in an error.
+        # Every receiver reads that, also one without numpy or of an older release.
+        has_fallback = self._in_optional or self._in_error
+        is_usual = self._sends_optional and not (is_stored or has_fallback)
+        if self._use_compiled and is_usual:
             packed = pack_instance(value, self._depth_left or MAX_DEPTH)
             if packed is not None:
                 self._has_optional = True
                 self._compiled_bytes += len(packed.data)
                 return packed
         record = registration.record_parts(
-            value, is_stored=is_stored, with_fingerprint=self._sends_optional
+            value,
+            is_stored=is_stored,
+            with_fingerprint=self._sends_optional,
+            registered_only=self._in_error or self._registered_only,
         )
         if record is not None:
             self._has_optional = True
@@ -384,9 +385,6 @@ class Codec:
         if ref is not None:
             return _extension((ext.REF, self._pack_inside(ref)))
         plain = plain_member(value)
-        # An optional value that cannot be encoded is left out, and an error is sent as text.
-        # Every receiver reads that, also one without numpy or of an older release.
-        has_fallback = self._in_optional or self._in_error
         if plain is None and not has_fallback and arrays.is_numpy(value):
             longest = self.max_message if self._levels else MAX_PACKED
             return arrays.packable(value, longest, self.max_message)
@@ -414,6 +412,8 @@ class Codec:
             return None
         nested, self._in_optional = self._in_optional, True
         depth_left, self._depth_left = self._depth_left, 0  # `_check` skips it, too
+        was_only = self._registered_only
+        self._registered_only = was_only or registration.is_registered(optional.owner)
         try:
             return self._pack_inside(optional.value)
         except _Cycle:
@@ -426,6 +426,7 @@ class Codec:
                 findings.left_out.add(label)
         finally:
             self._in_optional, self._depth_left = nested, depth_left
+            self._registered_only = was_only
         return None
 
     def _pack_inside(self, value: Any, instance: int = 0) -> bytes:
@@ -592,7 +593,3 @@ def _text_of(error: BaseException) -> str:
     except BaseException:  # noqa: BLE001 - the error's own `__str__` may raise anything
         text = type(error).__name__
     return text.encode(errors="replace")[:MAX_REASON].decode(errors="ignore")
-
-
-def _no_event(event: object) -> str:
-    return f"an event's name must be a str, not {type(event).__qualname__}"

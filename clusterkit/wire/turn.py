@@ -94,7 +94,7 @@ def _is_valid(fields: list[Any]) -> bool:
 def why_no_key(key: object) -> str | None:
     """Return why a value is not a valid idempotency key; None if it is valid."""
     if not isinstance(key, str):
-        return f"must be text, not {type(key).__name__}; write str(key)"
+        return f"must be a str, an int or a UUID, not {type(key).__name__}"
     if not key:
         return "must not be empty"
     try:

@@ -346,8 +346,8 @@ async def test_wrong_reference_is_refused(sim):
         (GenServer, "a", "subclass of clusterkit.Entity"),
         ("echo", "a", "subclass of clusterkit.Entity"),
         (Entity, "a", "has no kind"),
-        (Echo, None, "must be a str, not None"),
-        (Echo, 5, "must be a str, not 5"),
+        (Echo, None, "must be a str, an int or a UUID, not None"),
+        (Echo, True, "must be a str, an int or a UUID, not True"),
         (Echo, "", "key"),
     ]
     for cls, key, text in wrong:

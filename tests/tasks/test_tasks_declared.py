@@ -134,8 +134,8 @@ async def test_a_wrong_use_says_what_to_write():
             await server.job.start()
         with pytest.raises(TypeError, match=r"write await self\.job\.start"):
             server.job(1)
-        with pytest.raises(TypeError, match=r"must be a str, not 7"):
-            server.job[7]
+        with pytest.raises(TypeError, match=r"an int or a UUID, not 7\.5"):
+            server.job[7.5]
         assert not server.job.running
 
 

@@ -113,7 +113,7 @@ async def on_trio(node: ClusterNode) -> None:
     assert_type(await ann.idempotent("id").call(Account.deposit, 5), int)
     assert_type(await ann.post(Account.deposit, 5), None)
     node.entity(GenServer, "ann")  # type: ignore[type-var]
-    node.entity(Account, 5)  # type: ignore[arg-type]
+    node.entity(Account, 5.5)  # type: ignore[arg-type]
 
 
 async def on_asyncio() -> None:

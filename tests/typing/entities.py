@@ -36,7 +36,7 @@ async def on_trio(node: ClusterNode) -> str:
     assert_type(await node.proxy(Cart, "cart", key="alice").add("tea"), int)
     node.ref(GenServer, "cart", key="alice")  # type: ignore[type-var]
     node.proxy(GenServer, "cart", key="alice")  # type: ignore[type-var]
-    node.ref(Cart, "cart", key=42)  # type: ignore[call-overload]
+    node.ref(Cart, "cart", key=42.5)  # type: ignore[call-overload]
     node.ref(Cart, "cart", key="alice", at="a")  # type: ignore[call-overload]
     await cart.call(Cart.add, 5)  # type: ignore[arg-type]
     return await cart.call(Cart.add, "tea")  # type: ignore[arg-type]

@@ -152,7 +152,7 @@ def owners(node: ClusterNode) -> None:
     assert_type(node.owner("key"), NodeInfo)
     assert_type(node.owners(b"key"), tuple[NodeInfo, ...])
     assert_type(node.owners("key", 2), tuple[NodeInfo, ...])
-    node.owner(5)  # type: ignore[arg-type]
+    node.owner(5.5)  # type: ignore[arg-type]
     node.owners("key", "2")  # type: ignore[arg-type]
 
 

@@ -30,7 +30,7 @@ class Crawler(GenServer):
         self.fetched(TaskRun("fetch"))
         await self.fetch.start(1)  # type: ignore[arg-type]
         await self.fetch["key"].start()  # type: ignore[call-arg]
-        await self.fetch[1].cancel()  # type: ignore[index]
+        await self.fetch[1.5].cancel()  # type: ignore[index]
         await self.fetch("a")  # type: ignore[operator]
 
 

@@ -40,11 +40,13 @@ class OptionalValue:
     Args:
         value: The wrapped value.
         label: `Class.field` for a warning, if leaving the value out makes instances unequal.
+        owner: The class of the instance that has the value.
     """
 
-    __slots__ = ("label", "value")
+    __slots__ = ("label", "owner", "value")
 
-    def __init__(self, value: Any, label: str | None) -> None:
+    def __init__(self, value: Any, label: str | None, owner: type) -> None:
+        self.owner = owner
         self.value = value
         self.label = label
 

@@ -263,7 +263,7 @@ class DataclassFields(_Fields):
         for name, label in self._others.items():
             value = getattr(instance, name, MISSING)
             if value is not MISSING:
-                content[OPTIONAL + name] = OptionalValue(value, label)
+                content[OPTIONAL + name] = OptionalValue(value, label, self._cls)
         return content
 
     def _build(self, content: Any, reader: Reader) -> Any:
@@ -342,12 +342,13 @@ class ModelFields(_Fields):
         given = instance.__pydantic_fields_set__
         if not given.issuperset(content):
             content[OPTIONAL] = [name for name in content if name not in given]
+        cls = self._cls
         if rest:
-            content[_CLASHES] = OptionalValue(rest, f"{self._cls.__name__}.model_extra")
+            content[_CLASHES] = OptionalValue(rest, f"{cls.__name__}.model_extra", cls)
         if private := instance.__pydantic_private__:
             for name, value in private.items():
                 content[OPTIONAL + name] = OptionalValue(
-                    value, f"{self._cls.__name__}.{name}"
+                    value, f"{cls.__name__}.{name}", cls
                 )
         return content
 

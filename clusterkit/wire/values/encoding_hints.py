@@ -19,9 +19,10 @@ from clusterkit.wire.messages import (
     REPLY,
     VALUE,
 )
+from clusterkit.wire.values.annotated_classes import travels_if_annotated
 from clusterkit.wire.values.class_codecs import conversion_of
 from clusterkit.wire.values.extensions import ENCODERS
-from clusterkit.wire.values.registration import record_parts
+from clusterkit.wire.values.registration import name_clash, record_parts
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -51,7 +52,7 @@ def plain_member(value: object) -> str | int | float | bytes | None:
 
 def remedy(value: Any) -> str:
     """Return why a value cannot be sent, and what to send in its place."""
-    kind = type(value)
+    kind: type = type(value)
     if kind is int:
         return "the integer has more than 64 bits; send str(value)"
     name = kind.__qualname__
@@ -60,7 +61,12 @@ def remedy(value: Any) -> str:
         name = f"{kind.__module__}.{name}"  # numpy has a `bool` of its own
     unknown = f"{name} is not a type that can be sent"
     if conversion_of(kind) is not None:
-        return f"{unknown}; register() it on both nodes"
+        advice = "register() it on both nodes"
+        if travels_if_annotated(kind):
+            advice = (
+                f"name it in a handler's annotation, imported at run time, or {advice}"
+            )
+        return name_clash(kind.__name__, kind) or f"{unknown}; {advice}"
     for base in kind.__mro__:
         if (base in LEAVES or base in _CONTAINERS) and _is_equal(value, base):
             return f"{name} is not plain {base.__name__}; send {base.__name__}(value)"
@@ -117,6 +123,11 @@ def paths_in(value: Any, path: str, level: int) -> Iterator[tuple[str, Any, int]
         inside = []
     for inner_path, item in inside:
         yield from paths_in(item, inner_path, level + 1)
+
+
+def no_event(event: object) -> str:
+    """Return why a value is not the name of an event."""
+    return f"an event's name must be a str, not {type(event).__qualname__}"
 
 
 def unawaited(value: Any) -> str | None:

@@ -1,4 +1,7 @@
-"""The classes that an application has registered, so that their instances can be sent.
+"""The classes whose instances can be sent: those that are registered or annotated.
+
+`register` gives a class its name. A class that an annotation names gets its own name, if
+no other class has that. `annotated_classes.py` finds such classes.
 
 They travel as the extension type `RECORD`; `class_codecs.py` takes them apart.
 """
@@ -7,10 +10,19 @@ from __future__ import annotations
 
 import sys
 from dataclasses import is_dataclass
+from functools import partial
+from inspect import unwrap
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, overload
 
 from clusterkit.errors import ENDS_PROGRAM, ConfigError
+from clusterkit.introspection import signature_of
 from clusterkit.wire.messages import LEAVES
+from clusterkit.wire.values.annotated_classes import (
+    AnnotatedClasses,
+    Annotation,
+    is_ours,
+    travels_if_annotated,
+)
 from clusterkit.wire.values.class_codecs import FINGERPRINT, Conversion, conversion_of
 
 if TYPE_CHECKING:
@@ -31,6 +43,10 @@ class _Registered(NamedTuple):
 
 _registered: dict[str, _Registered] = {}
 _names: dict[type, _Registered] = {}
+_annotated = AnnotatedClasses()
+
+_annotated_entries: dict[type | str, _Registered] = {}
+"""The cache of the annotated classes that travel, by class and name; replaced as `derived` is."""
 
 derived: dict[type | bytes | None, Any] = {}
 """The cache of compiled codecs: by class, by name, and under None those that others may
@@ -66,9 +82,25 @@ def register(
 ) -> Any:
     """Allow instances of a class as arguments and results.
 
+    A dataclass, enum or pydantic model needs no registration if an annotation of a handler,
+    feed or task names it, or a `Log` or a function of `ExactlyOnce`. It may stand in a field
+    of such a class, in a union or in a generic. It travels under the name that `register`
+    would give it, so both processes must import the actor or register the class.
+
+    These classes still need `register`:
+
+    - A subclass of an annotated class, and the class of a value under `Any`.
+    - A class that an annotation cannot reach at run time: one that is imported under
+      `TYPE_CHECKING`, or a local class in an annotation that is text.
+    - A class that SQLAlchemy maps.
+    - A class in the arguments or attributes of a `Rejected`; otherwise they become text.
+    - A class in a private attribute or an `init=False` field of a registered class.
+    - One of two classes with the same name: decorate it with `@register(name=…)`. Until
+      then, sending an unregistered one raises an `EncodeError` that names both.
+
     Register the same class under the same name on both nodes. `register` works as a
     decorator, with or without arguments. Dataclasses, enums and pydantic models need
-    none:
+    no arguments:
 
         @register
         @dataclass(frozen=True)
@@ -108,7 +140,8 @@ def register(
     field stays converted. So a new version of a class can read the form of an old one.
 
     **Enums.** A member arrives as the member of the same name. A member of an
-    unregistered `IntEnum`, `StrEnum` or `(str, Enum)` arrives as a plain number or text.
+    unregistered `IntEnum`, `StrEnum` or `(str, Enum)` arrives as a plain number or text,
+    also if an annotation names its class.
 
     **Subclasses** of `str`, `int`, `UUID`, `Decimal` and `datetime`, such as asyncpg's
     `UUID`, arrive as the base class. Register one whose instances have attributes.
@@ -168,7 +201,9 @@ def register(
 
 
 def _conversion(
-    cls: Any, encode: Callable[[Any], Any] | None, decode: Callable[[Any], Any] | None
+    cls: Any,
+    encode: Callable[[Any], Any] | None = None,
+    decode: Callable[[Any], Any] | None = None,
 ) -> Conversion:
     if not isinstance(cls, type):
         raise ConfigError(f"{cls!r} is not a dataclass or another class")
@@ -194,7 +229,6 @@ def register_conversion(
     cls: type[Any], name: str | None, conversion: Conversion, stored_name: str = ""
 ) -> type[Any]:
     """Register a class without checking it; see `register`."""
-    global derived  # noqa: PLW0603
     name = name or cls.__name__
     entry = _Registered(name, cls, conversion, stored_name or name)
     holder = _registered.get(name, entry)
@@ -204,7 +238,7 @@ def register_conversion(
         cls.__qualname__,
     ):
         _registered[name] = _names[cls] = entry
-        derived = {}
+        _clear_caches()
         return cls
     if not same_source(holder.cls, cls):
         raise ConfigError(
@@ -212,19 +246,100 @@ def register_conversion(
             f"{_place_of(cls)} under another name, on all nodes"
         )
     _names[cls] = holder
-    derived = {}
+    _clear_caches()
     return holder.cls
+
+
+def register_annotations(function: Any, owner: type | None = None) -> None:
+    """Let the classes travel that the annotations of a function name.
+
+    Args:
+        function: Any callable. It is not kept, so it may be a new closure each time.
+        owner: The class in whose body it is defined, if any.
+    """
+    while isinstance(function, partial):
+        function = function.func
+    try:
+        signature, function = signature_of(function), unwrap(function)
+    except ValueError:  # it is built in
+        return
+    if is_ours(function):
+        return
+    names = getattr(function, "__globals__", None)
+    values = [each.annotation for each in signature.parameters.values()]
+    for value in (*values, signature.return_annotation):
+        if names is None:  # an instance with `__call__`
+            register_annotation(Annotation.of_class(value, type(function)))
+        else:
+            register_annotation(Annotation(value, names, owner))
+
+
+def register_annotation(annotation: Annotation) -> None:
+    """Let the classes travel that one annotation names."""
+    if _annotated.add(annotation):
+        _clear_caches()
+
+
+def _clear_caches() -> None:
+    global derived, _annotated_entries  # noqa: PLW0603
+    _annotated_entries = {}
+    derived = {}
+
+
+def _annotated_entry(cls: type) -> _Registered | None:
+    """Return the entry of an unregistered class, if an annotation lets it travel."""
+    known = _annotated_entries
+    entry = known.get(cls)
+    if entry is None and travels_if_annotated(cls):
+        name = cls.__name__
+        if cls in _annotated.named(name) and len(_holders(name)) == 1:
+            entry = known[cls] = _Registered(name, cls, _conversion(cls), name)
+    return entry
+
+
+def _entry_named(name: str) -> _Registered | None:
+    """Return the entry of the registered or annotated class that has a name."""
+    known = _annotated_entries
+    entry = _registered.get(name) or known.get(name)
+    if entry is None and len(holders := _holders(name)) == 1:
+        entry = _annotated_entry(holders[0])
+        if entry is not None:
+            known[name] = entry
+    return entry
+
+
+def _holders(name: str) -> list[type]:
+    """Return the classes that claim a name. Of those that a reload made, the last counts."""
+    annotated = {_place_of(c): c for c in _annotated.named(name) if c not in _names}
+    entry = _registered.get(name)
+    return [*([entry.cls] if entry else []), *annotated.values()]
+
+
+def name_clash(name: str, cls: type | None = None) -> str | None:
+    """Return the error's text if several classes have a name; `cls` counts among them."""
+    classes = list(dict.fromkeys([*_holders(name), *([cls] if cls else [])]))
+    if len(classes) < 2:
+        return None
+    remedy = "rename one, or decorate it with @register(name=…)"
+    if same_source(*classes[:2]):
+        remedy = "their file was loaded twice, so decorate the class with @register"
+    return f"{' and '.join(map(_place_of, classes))} have the same name; {remedy}"
+
+
+def is_registered(cls: type) -> bool:
+    """Return whether a class travels because of `register`, and needs no annotation."""
+    return cls in _names
 
 
 def registered_name(cls: type) -> str | None:
     """Return the name that stored values have for a class; None if it has none."""
-    entry = _names.get(cls)
+    entry = _names.get(cls) or _annotated_entry(cls)
     return None if entry is None else entry.stored_name
 
 
 def registered_class(name: str) -> type | None:
-    """Return the class that is registered under a name, if any."""
-    entry = _registered.get(name)
+    """Return the class that travels under a name, if any."""
+    entry = _entry_named(name)
     return None if entry is None else entry.cls
 
 
@@ -233,12 +348,8 @@ def current_registration(cls: type) -> tuple[str, Conversion] | None:
 
     They do not if its module was reloaded, or imported twice.
     """
-    entry = _names.get(cls)
-    if (
-        entry is None
-        or entry.cls is not cls
-        or _registered.get(entry.name) is not entry
-    ):
+    entry = _names.get(cls) or _annotated_entry(cls)
+    if entry is None or entry.cls is not cls or _entry_named(entry.name) is not entry:
         return None
     return entry.name, entry.conversion
 
@@ -262,14 +373,20 @@ def _place_of(cls: type) -> str:
 
 
 def record_parts(
-    value: object, *, is_stored: bool = False, with_fingerprint: bool = False
+    value: object,
+    *,
+    is_stored: bool = False,
+    with_fingerprint: bool = False,
+    registered_only: bool = False,
 ) -> list[Any] | None:
-    """Return `[name, content]` for an instance of a registered class, else None.
+    """Return `[name, content]` for an instance of a class that travels, else None.
 
     Raises:
         ValueError: The instance cannot be taken apart.
     """
     entry = _names.get(type(value))
+    if entry is None and not registered_only:
+        entry = _annotated_entry(type(value))
     if entry is None:
         return None
     try:
@@ -297,9 +414,10 @@ def record_whole(reader: Reader, parts: Any) -> object:
         TypeError: A field without a default is missing.
     """
     name, content = parts
-    entry = _registered.get(name)
+    entry = _registered.get(name) or _entry_named(name)
     if entry is None:
-        raise ValueError(f"class {name!r} is not registered on this node")
+        unknown = f"class {name!r} is not registered on this node"
+        raise ValueError(name_clash(name) or unknown)
     if reader.findings is not None:
         return reader.findings.build(entry.cls, entry.conversion, content, reader)
     return entry.conversion.build(content, reader)

@@ -1,0 +1,184 @@
+"""Finds the dataclasses, models and enums that the annotations of an application name.
+
+An annotation is only noted when its function is defined. It is read when a message first
+needs a class that is not registered. So imports stay fast, and never fail here.
+"""
+
+from __future__ import annotations
+
+import ast
+import sys
+from contextlib import suppress
+from functools import lru_cache
+from typing import (
+    TYPE_CHECKING,
+    Annotated,
+    Any,
+    ForwardRef,
+    Literal,
+    NamedTuple,
+    TypeVar,
+    get_args,
+    get_origin,
+)
+
+from clusterkit.wire.messages import LEAVES
+from clusterkit.wire.values.class_codecs import conversion_of
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+
+class Annotation(NamedTuple):
+    """An annotation, with the global names and the class among which its text is read."""
+
+    value: Any
+    names: dict[str, Any]
+    owner: type | None
+
+    @classmethod
+    def of_class(cls, value: Any, owner: type) -> Annotation:
+        """Return an annotation that stands in the body of a class."""
+        module = sys.modules.get(owner.__module__)
+        return cls(value, getattr(module, "__dict__", {}), owner)
+
+    @property
+    def key(self) -> object:
+        """What is equal for annotations that name the same classes."""
+        try:
+            hash(self.value)
+        except TypeError:
+            return id(self.value)
+        return self.value, id(self.names), self.owner
+
+
+class AnnotatedClasses:
+    """The classes that annotations name.
+
+    Any thread may use it without a lock, since reading an annotation twice does no harm.
+    """
+
+    def __init__(self) -> None:
+        self._noted: dict[object, Annotation] = {}
+        self._unread: dict[object, Annotation] = {}
+        self._classes: dict[str, dict[type, None]] = {}  # by name, the oldest first
+
+    def add(self, annotation: Annotation) -> bool:
+        """Note an annotation; return whether it is new."""
+        key = annotation.key
+        if key in self._noted:
+            return False
+        self._unread[key] = self._noted[key] = annotation
+        return True
+
+    def named(self, name: str) -> list[type]:
+        """Return the classes that have a name, the oldest first."""
+        unread = self._unread.copy()
+        seen: dict[object, Annotation] = {}
+        undefined: dict[object, Annotation] = {}
+        for annotation in unread.values():
+            for cls in _classes_in(annotation, seen, undefined):
+                self._classes.setdefault(cls.__name__, {})[cls] = None
+        self._unread.update(undefined)  # their modules may define them later
+        for key in unread.keys() - undefined.keys():
+            self._unread.pop(key, None)
+        return list(self._classes.get(name, ()))
+
+
+@lru_cache(maxsize=1024)
+def travels_if_annotated(cls: type) -> bool:
+    """Return whether an annotation is enough to let the instances of a class travel."""
+    # Imported late: its `decimal` and `uuid` would slow down `import clusterkit`.
+    from clusterkit.wire.values.extensions import ENCODERS  # noqa: PLC0415
+
+    # Such a subclass, as a `StrEnum` is, travels as its base class.
+    is_plain = issubclass(cls, (*LEAVES, *ENCODERS, list, dict))
+    return not (is_plain or _is_excluded(cls)) and conversion_of(cls) is not None
+
+
+def is_ours(thing: object) -> bool:
+    """Return whether clusterkit itself defines a class or function."""
+    return str(getattr(thing, "__module__", "")).partition(".")[0] == "clusterkit"
+
+
+def _is_excluded(cls: type) -> bool:
+    """Return whether a class is clusterkit's own, an actor, or mapped by SQLAlchemy."""
+    marks = ("_clusterkit_handlers", "_sa_class_manager")
+    return is_ours(cls) or any(hasattr(cls, mark) for mark in marks)
+
+
+def _classes_in(
+    top: Annotation, seen: dict[object, Annotation], undefined: dict[object, Annotation]
+) -> Iterator[type]:
+    """Yield the classes in an annotation; add the text that names nothing to `undefined`."""
+    waiting = [top]
+    while waiting:
+        annotation = waiting.pop()
+        value, key = annotation.value, annotation.key
+        if key in seen:
+            continue
+        seen[key] = annotation
+        try:
+            if isinstance(value, str):
+                scope = vars(annotation.owner) if annotation.owner else {}
+                parts = [eval(_compiled(value), annotation.names, scope)]  # noqa: S307 - as `typing` does
+            elif isinstance(value, type):
+                parts = []
+                if travels_if_annotated(value):
+                    yield value
+                waiting += [Annotation.of_class(p, value) for p in _fields(value)]
+            else:
+                parts = _parts(value)
+        except Exception:  # noqa: BLE001 - an annotation may raise anything; sending reports it
+            parts = _parts_of_text(value) if isinstance(value, str) else []
+            if not parts:
+                undefined[key] = annotation
+        waiting += [annotation._replace(value=part) for part in parts]
+
+
+def _fields(cls: type) -> list[Any]:
+    """Return the annotations of the fields of a class, and its generic relatives."""
+    from clusterkit.wire.values.class_fields import fields_of  # noqa: PLC0415 - slow to import
+
+    fields = None if _is_excluded(cls) else fields_of(cls)
+    if fields is None:
+        return []
+    return [
+        *(field.annotation for field in fields.values()),
+        *(a for base in getattr(cls, "__orig_bases__", ()) for a in get_args(base)),
+        getattr(cls, "__pydantic_generic_metadata__", {}).get("origin"),
+    ]
+
+
+def _parts(value: Any) -> list[Any]:
+    """Return what is inside an annotation that is neither text nor a class."""
+    from clusterkit.wire.values.declared_types import aliased  # noqa: PLC0415 - slow to import
+
+    origin, arguments = get_origin(value), get_args(value)
+    if origin is Literal:
+        return [type(each) for each in arguments]
+    if origin is Annotated:
+        return [arguments[0]]
+    if isinstance(value, ForwardRef):
+        return [value.__forward_arg__]
+    if isinstance(value, TypeVar):
+        return [value.__bound__, *value.__constraints__]
+    return [origin or aliased(value), *arguments]
+
+
+@lru_cache(maxsize=4096)
+def _compiled(text: str) -> Any:
+    return compile(text, "<annotation>", "eval")
+
+
+@lru_cache(maxsize=4096)
+def _parts_of_text(text: str) -> list[str]:
+    """Split an annotation that cannot be evaluated, as one with a name for type checkers."""
+    with suppress(SyntaxError, ValueError):  # it may be prose
+        match ast.parse(text, mode="eval").body:
+            case ast.Subscript(ast.Name("Annotated"), ast.Tuple([first, *_])):
+                return [ast.unparse(first)]
+            case ast.Subscript(left, right) | ast.BinOp(left, _, right):
+                inside = right.elts if isinstance(right, ast.Tuple) else [right]
+                return [ast.unparse(part) for part in (left, *inside)]
+    return []
