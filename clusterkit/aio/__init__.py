@@ -32,3 +32,4 @@ from clusterkit.aio.creation import (
 )
 from clusterkit.aio.from_trio import run as run
 from clusterkit.aio.node import AioNode as AioNode
+from clusterkit.aio.transaction import using as using

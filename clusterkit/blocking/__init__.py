@@ -33,3 +33,4 @@ from clusterkit.blocking.ref import (
 from clusterkit.blocking.subscription import (
     BlockingSubscription as BlockingSubscription,
 )
+from clusterkit.blocking.transaction import using as using

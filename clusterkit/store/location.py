@@ -172,12 +172,17 @@ def _query(options: dict[str, str]) -> str:
 
 
 def _identifier(options: dict[str, str], name: str, default: str) -> str:
-    if name in options and not _IDENTIFIER.fullmatch(options[name]):
+    return check_identifier(options[name], name) if name in options else default
+
+
+def check_identifier(text: object, name: str) -> str:
+    """Return a store's prefix or schema, as `name` says; raise `ConfigError` if invalid."""
+    if not (isinstance(text, str) and _IDENTIFIER.fullmatch(text)):
         raise ConfigError(
             f"store has an invalid {name}; use 1 to 40 of a-z, 0-9 and _, and no digit "
             "first"
         )
-    return options.get(name, default)
+    return text
 
 
 # Patterns of text that is no path, each with the cause that the error gives.

@@ -141,7 +141,7 @@ class TurnPost:
         """Show the post to the sender's middleware, as a cast to itself, and add it."""
         sender, actor, event = self._sender, self._actor, self._handler.event
         args, kwargs, outbound = self._args, self._kwargs, sender.outbound
-        _check_arguments(self._handler, args, kwargs)
+        check_arguments(self._handler, args, kwargs)
         envelope = outbound.envelope(CAST, sender.name, actor, event, args, kwargs)
         envelope.is_post = True
         try:
@@ -166,7 +166,7 @@ def _bare_yield() -> Generator[None, None, None]:
     yield
 
 
-def _check_arguments(
+def check_arguments(
     method: DecoratedMethod, args: Sequence[Any], kwargs: Mapping[str, Any]
 ) -> None:
     """Raise `TypeError` for bad arguments; `BadArguments` would blame the sender's caller."""

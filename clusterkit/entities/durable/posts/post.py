@@ -35,6 +35,9 @@ past. Unlike `AT_ONCE`, it holds back the later posts of the same sender."""
 BEGUN: Final = ""
 """The `error` of an overdue post that a host may have begun without counting its try."""
 
+SQL_SENDER: Final = "sql"
+"""The sender of the posts that an application inserts in its own transactions."""
+
 MAX_TRIES: Final = 12
 """Tries after which a post is set aside."""
 
@@ -45,7 +48,7 @@ class Post(NamedTuple):
     Attributes:
         id: Rises with each post that is written, so it orders those of a sender.
         due: `AT_ONCE`, or the time of its next try.
-        sender: The entity that has posted it, or else the node or client.
+        sender: The entity that has posted it, or else the node, the client or `SQL_SENDER`.
         posted: When it was written.
         tries: Tries that have failed, or whose end the store has not seen.
         data: Its message.

@@ -1,0 +1,76 @@
+"""`using`: posts that commit with the transaction of an application on threads."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar
+
+from clusterkit.store.location import PREFIX
+from clusterkit.transactions.drivers import execute
+from clusterkit.transactions.post_insert import PostInsert, PostSource, receiver_name
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from uuid import UUID
+
+    from clusterkit.actors.durable import DurableEntity
+    from clusterkit.actors.handlers import CallHandler, CastHandler
+
+P = ParamSpec("P")
+D = TypeVar("D", bound="DurableEntity[Any]")
+D_co = TypeVar("D_co", bound="DurableEntity[Any]", covariant=True)
+
+
+def using(
+    db: object,
+    /,
+    *,
+    prefix: str = PREFIX,
+    schema: str | None = None,
+    metadata: Mapping[str, str] | None = None,
+) -> BlockingTransaction:
+    """Post to durable entities in a transaction of your own; see `aio.using`.
+
+        with transaction.atomic():
+            user = User.objects.create(username=name)
+            blocking.using(connection).entity(Trial, user.id).post(Trial.begin)
+
+    `db` is a `Session`, `scoped_session` or `Connection` of SQLAlchemy, a connection of
+    Django, or a connection of psycopg, psycopg2 or sqlite3.
+    """
+    return BlockingTransaction(PostSource(db, prefix, schema, metadata, is_async=False))
+
+
+class BlockingTransaction:
+    """The transaction of an application, as `blocking.using` returns it."""
+
+    def __init__(self, source: PostSource) -> None:
+        self._source = source
+
+    def __repr__(self) -> str:
+        return f"<BlockingTransaction of {type(self._source.db).__name__}>"
+
+    def entity(self, cls: type[D], key: str | int | UUID) -> BlockingTransactionRef[D]:
+        """Return a reference whose posts join it; see `AioTransaction.entity`."""
+        return BlockingTransactionRef(self._source, cls, key)
+
+
+class BlockingTransactionRef(Generic[D_co]):
+    """A reference to a durable entity that posts in the transaction of an application."""
+
+    def __init__(self, source: PostSource, cls: type[D_co], key: object) -> None:
+        self._source, self._cls, self._name = source, cls, receiver_name(cls, key)
+
+    def __repr__(self) -> str:
+        return f"<BlockingTransactionRef {self._name}>"
+
+    def post(
+        self: BlockingTransactionRef[D],
+        handler: CallHandler[D, P, Any] | CastHandler[D, P],
+        /,
+        *args: P.args,
+        **kwargs: P.kwargs,
+    ) -> None:
+        """Insert a message in the transaction; see `AioTransactionRef.post`."""
+        source = self._source
+        insert = PostInsert(source, self._cls, self._name, handler, args, kwargs)
+        execute(source.db, insert)
