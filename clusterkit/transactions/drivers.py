@@ -30,7 +30,7 @@ _ASYNC_ALCHEMY: Final = (
     "sqlalchemy.ext.asyncio.AsyncConnection",
     _ASYNC_SCOPED,
 )
-_DJANGO: Final = (
+DJANGO: Final = (
     "django.db.backends.base.base.BaseDatabaseWrapper",
     "django.utils.connection.ConnectionProxy",
 )
@@ -39,7 +39,7 @@ _ASYNCPG: Final = "asyncpg.Connection"
 _ASYNC_PSYCOPG: Final = "psycopg.AsyncConnection"
 _PSYCOPG: Final = ("psycopg.Connection", "psycopg2.extensions.connection")
 
-_BLOCKING: Final = (*_ALCHEMY, *_DJANGO, *_PSYCOPG, "sqlite3.Connection")
+_BLOCKING: Final = (*_ALCHEMY, *DJANGO, *_PSYCOPG, "sqlite3.Connection")
 _ASYNC: Final = (*_ASYNC_ALCHEMY, _ASYNCPG, _ASYNC_PSYCOPG)
 
 
@@ -102,15 +102,15 @@ def execute(db: Any, statement: Statement) -> None:
             db.begin()  # as its first statement would; a listener may send BEGIN
         driver, run = db.connection.driver_connection, db.exec_driver_sql
         remedy = 'use a connection without isolation_level="AUTOCOMMIT"'
-    elif is_instance(db, *_DJANGO):
+    elif is_instance(db, *DJANGO):
         db.ensure_connection()
         driver, remedy = db.connection, "post inside `with transaction.atomic():`"
     else:
         driver, remedy = db, "turn autocommit off, or begin a transaction first"
     engine = _engine_of(driver)
-    markers = _markers(db if is_instance(db, *_DJANGO) else driver, statement)
+    markers = _markers(db if is_instance(db, *DJANGO) else driver, statement)
     with statement.explaining(engine):
-        if not _is_in_transaction(driver):
+        if not is_in_transaction(driver):
             run(statement.empty_sql(engine))
         _require_transaction(driver, remedy)
         run(statement.sql(engine, markers), tuple(statement.values))
@@ -126,7 +126,7 @@ async def execute_async(db: Any, statement: Statement) -> None:
     engine = _engine_of(db)
     values = statement.values if is_instance(db, _ASYNCPG) else [statement.values]
     with statement.explaining(engine):
-        if not _is_in_transaction(db):
+        if not is_in_transaction(db):
             await run(statement.empty_sql(engine))
         _require_transaction(db, "post inside `async with connection.transaction():`")
         await run(statement.sql(engine, _markers(db, statement)), *values)
@@ -161,7 +161,8 @@ def _markers(connection: object, statement: Statement) -> list[str]:
     return ["?" if is_instance(connection, *_SQLITE) else "%s"] * count
 
 
-def _is_in_transaction(driver: Any) -> bool:
+def is_in_transaction(driver: Any) -> bool:
+    """Return whether the connection of a driver has an open transaction."""
     if is_instance(driver, *_SQLITE):
         return bool(driver.in_transaction)
     if is_instance(driver, _ASYNCPG):
@@ -170,7 +171,7 @@ def _is_in_transaction(driver: Any) -> bool:
 
 
 def _require_transaction(driver: object, remedy: str) -> None:
-    if not _is_in_transaction(driver):
+    if not is_in_transaction(driver):
         raise ConfigError(
             "the connection is in autocommit mode, so the post would commit apart from "
             f"your other statements; {remedy}"

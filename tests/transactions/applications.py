@@ -5,7 +5,7 @@ Those on blocking libraries never suspend, so `Library.run` drives them without 
 
 from __future__ import annotations
 
-import asyncio
+import asyncio  # noqa: TID251 - the libraries run on it
 import sqlite3
 from contextlib import ExitStack, asynccontextmanager, closing, contextmanager
 from dataclasses import dataclass
