@@ -6,7 +6,9 @@ from collections import abc
 from contextlib import nullcontext, suppress
 from functools import lru_cache, partial
 from inspect import Signature, isroutine, unwrap
+from types import FunctionType, MethodType
 from typing import TYPE_CHECKING, Any, Final, get_args, get_origin
+from weakref import WeakKeyDictionary
 
 from clusterkit.errors import ConfigError, DecodeError, EncodeError
 from clusterkit.introspection import signature_of
@@ -22,6 +24,7 @@ MAX_RESULT: Final = MAX_ROW
 """The most bytes of a result."""
 
 _AWAITABLES: Final = (abc.Awaitable, abc.Coroutine)
+_RETURNS: Final[WeakKeyDictionary[FunctionType, Any]] = WeakKeyDictionary()
 
 
 class ResultCodec(StateCodec):
@@ -102,7 +105,7 @@ def _annotation_of(function: Callable[..., object]) -> Any:
     if isinstance(function, type):
         return function
     try:
-        annotation = signature_of(function).return_annotation
+        annotation = _declared_return(function)
     except ValueError:  # it is built in
         return Signature.empty
     if isinstance(annotation, str) and any(
@@ -112,6 +115,16 @@ def _annotation_of(function: Callable[..., object]) -> Any:
             annotation = evaluated(annotation, unwrap(function).__globals__)
     is_awaitable = get_origin(annotation) in _AWAITABLES and get_args(annotation)
     return get_args(annotation)[-1] if is_awaitable else annotation
+
+
+def _declared_return(function: Callable[..., object]) -> Any:
+    """Return the return annotation as written. It is kept, since a signature is slow."""
+    plain = function.__func__ if isinstance(function, MethodType) else function
+    if not isinstance(plain, FunctionType):
+        return signature_of(function).return_annotation
+    if plain not in _RETURNS:
+        _RETURNS[plain] = signature_of(plain).return_annotation
+    return _RETURNS[plain]
 
 
 def _is_hashable(annotation: object) -> bool:
