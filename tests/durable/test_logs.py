@@ -250,7 +250,11 @@ async def test_init_moves_a_list_into_the_log_and_a_task_appends(sim):
 @pytest.mark.parametrize(
     ("handler", "arguments", "text"),
     [
-        ("add", ("b", 1), r"Journal.history cannot store this entry: int where str"),
+        (
+            "add",
+            ("b", 1),
+            r"entry of Journal.history cannot be stored: entry: int where",
+        ),
         ("add", ("b", "x" * 2**20), "limit is 1,048,576"),
         ("add", "bcde", "at most 3 entries"),
         ("numbers", [{"limit": 1_000_000}], "from 1 to 1,000, not 1000000"),

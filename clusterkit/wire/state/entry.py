@@ -40,7 +40,7 @@ class EntryCodec(StateCodec):
             with errors_without_values() if self._has_secrets else nullcontext():
                 data = self.write(value, {})
         except EncodeError as error:
-            text = f"{self.name} cannot store this {_in_entry(error)}"
+            text = f"an entry of {self.name} cannot be stored: {_in_entry(error)}"
             raise EncodeError(text) from error.__cause__
         if len(data) > MAX_ENTRY:
             raise EncodeError(
