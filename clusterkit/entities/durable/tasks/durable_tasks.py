@@ -108,8 +108,8 @@ class DurableTasks(Tasks):
         """Return whether a task works, or awaits its commit or hook; not one that has crashed."""
         runs = (run for run in self.runs if not run.is_waiting)
         return any(not run.is_cut and not run.is_reported for run in runs) or any(
-            not m.spec.durable and m.run is None and m.is_running
-            for m in self._records()
+            not record.spec.durable and record.run is None and record.is_running
+            for record in self._records()
         )
 
     def _records(self) -> Iterator[TaskRecord]:
@@ -334,7 +334,7 @@ class DurableTasks(Tasks):
         It does not wait for a slow handler.
         """
         if not self._is_closing and any(
-            m.spec.durable for m in self.records_of_runs.values()
+            record.spec.durable for record in self.records_of_runs.values()
         ):
             turn = Turn(self.activation)
             turn.add_source(self)
@@ -577,7 +577,7 @@ class DurableTasks(Tasks):
         for record in self._records():
             record.run = None  # breaks a reference cycle with this object
         records = [record for record in self._records() if record.spec.durable]
-        if all(m.is_parked and m.progress is m.confirmed for m in records):
+        if all(one.is_parked and one.progress is one.confirmed for one in records):
             return
         name, recovery = self.activation.name, self.recovery
         for record in records:
@@ -587,7 +587,8 @@ class DurableTasks(Tasks):
             ended = [record.id for record in records if record.is_attempted]
             recovery.unrecorded.setdefault(name, set()).update(ended)
         if isinstance(failure, Stale):
-            own = {attempt_of(m.id, m.confirmed) for m in records if m.confirmed}
+            confirmed = [(record.id, record.confirmed) for record in records]
+            own = {attempt_of(id_, progress) for id_, progress in confirmed if progress}
             recovery.takeover.begin(name, own)
         recovery.restart(name)
 
