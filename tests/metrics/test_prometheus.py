@@ -133,7 +133,7 @@ def test_a_panel_of_rare_events_shows_each_for_five_minutes(tmp_path):
         for query in queries()
         if (counter := re.search(r"^sum.*rate\((\w+(?<!_bytes)_total)", query))
     }
-    assert len(counters) == 8
+    assert len(counters) == 11
     tests = [
         history(counters.values(), values, started, around(counters, at, 5))
         for values, started, at in HISTORIES.values()
