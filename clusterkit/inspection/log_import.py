@@ -34,7 +34,12 @@ from clusterkit.inspection.log_pages import (
     read_range,
     write_entries,
 )
-from clusterkit.inspection.rows import checked_row, expect_alarms, loaded_row
+from clusterkit.inspection.rows import (
+    checked_row,
+    expect_alarms,
+    loaded_row,
+    overwrite_refusal,
+)
 from clusterkit.store.log_rows import Head, add_head, discard, read_heads
 from clusterkit.store.step_rows import make_alarms_due
 from clusterkit.wire.state.entry import MAX_ENTRY
@@ -130,6 +135,8 @@ async def write_with_logs(
     names = request.kind_name, request.key
     declared = " ".join(logs_of(request.hosted_kind().cls))
     switch = partial(_switch, *names, logs, declared, overwrite is True)
+    if overwrite is True and (refusal := await overwrite_refusal(request)):
+        raise refusal
     async with start_blocked(request):
         while True:
             revision, old = await rows.load(*names)

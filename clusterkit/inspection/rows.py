@@ -14,9 +14,10 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, cast as typed
 
 from clusterkit.actors.durable import state_codec
+from clusterkit.entities.durable.tasks.statements import TASK_RECORDS
 from clusterkit.errors import BadArguments, ConfigError, DecodeError, NewerState, Stale
 from clusterkit.inspection.exclusion import renew_feeds, start_blocked, wait_for_entity
-from clusterkit.store.step_rows import make_alarms_due
+from clusterkit.store.step_rows import make_alarms_due, task_name
 from clusterkit.wire.state.json_text import plain_of
 from clusterkit.wire.state.row import MAX_ROW
 from clusterkit.wire.state.schema import Mismatch, errors_without_values
@@ -74,11 +75,14 @@ async def write(
     Raises:
         Stale: The row has another revision.
         DecodeError, NewerState: The class cannot load the data.
+        ConfigError: An import would replace the state of a task with stored steps.
     """
     if type(data) is not bytes or not (revision is None or type(revision) is int):
         raise BadArguments("a row as bytes, and a revision or none are needed")
     kind = request.hosted_kind()
     row = checked_row(request, data)
+    is_overwrite = revision is None and strict is not True
+    refusal = await overwrite_refusal(request) if is_overwrite else None
 
     def change(found: int, old: bytes | None) -> bytes | None:
         if old in (data, row):  # so a repeat succeeds
@@ -87,6 +91,8 @@ async def write(
             if revision == 0 and loaded_row(request, old) == row:
                 return None
             raise _outdated(request.name, revision, found)
+        if refusal is not None and loaded_row(request, old) != row:
+            raise refusal
         if strict is True and kind.is_durable:
             _refuse_new_fields(request, row, old)
         return row
@@ -155,6 +161,22 @@ async def _save(request: InspectionRequest, revision: int, row: bytes | None) ->
     return await store.rows().save(
         *names, revision, row, partial(make_alarms_due, *names)
     )
+
+
+async def overwrite_refusal(request: InspectionRequest) -> ConfigError | None:
+    """Return the error for an import over an entity whose task has stored steps.
+
+    The task would skip those steps, although the imported state may lack what they did.
+    """
+    if request.has_durable_tasks and request.host and request.host.durables:
+        read = request.host.durables.tables.read
+        for _, name, *_ in await read(TASK_RECORDS, request.kind_name, request.key):
+            if name != task_name(name):
+                return ConfigError(
+                    f"its task {task_name(name)} has stored steps, which another state "
+                    "may not fit; let the task end or cancel it, or use `entity edit`"
+                )
+    return None
 
 
 def expect_alarms(request: InspectionRequest) -> None:
