@@ -33,15 +33,24 @@ MAX_STEPS: Final = 10_000
 _COLUMNS: Final = "kind, key, id, name, task_key, state, attempt"
 _PAGE: Final = "{} order by kind, key, id limit :limit"
 _NEXT_TASKS: Final = f"select {_COLUMNS} from ck_task where {_PAGE}"  # noqa: S608
-# The filter stands outside `failing`. Inside, it would lead to a scan of the primary key.
+# A task counts with its first failing step. The rows are in the order of `FAILING_INDEX`.
 _NEXT_FAILING: Final = f"""
-with failing as materialized (
-  select distinct kind, key, cast(substr(id, 2, {{}}(id, '+') - 2) as bigint) as id
-  from ck_answer where expires = {rows.FAILING} and {EXPIRING})
-select {_COLUMNS} from failing {{}} ck_task using (kind, key, id) where {_PAGE}"""  # noqa: S608
-_FAILING_WORDS: Final = {
-    "sqlite": ("instr", "cross join"),
-    "postgresql": ("strpos", "join"),
+with failing as {{how}} (
+  select kind, key, id as step, cast(substr(id, 2, {{find}}(id, '+') - 2) as bigint) as id
+  from ck_answer as found where {{is_failing}} and not exists (
+    select 1 from ck_answer where kind = found.kind and key = found.key and id < found.id
+    and id > substr(found.id, 1, {{find}}(found.id, '+')) and {rows.IS_FAILING}))
+select {_COLUMNS} from failing {{join}} ck_task using (kind, key, id)
+where {{where}} order by kind, key, step limit :limit"""  # noqa: S608
+_ENGINE_WORDS: Final = {
+    "sqlite": {"find": "instr", "join": "cross join"},
+    "postgresql": {"find": "strpos", "join": "join"},
+}
+_WITH_INDEX: Final = {"how": "", "is_failing": rows.IS_FAILING}
+# This reads all failing steps. Else the filter would lead to a scan of the primary key.
+_WITHOUT_INDEX: Final = {
+    "how": "materialized",
+    "is_failing": f"expires = {rows.FAILING} and {EXPIRING}",
 }
 _COUNT: Final = "select count(*) from ck_task where kind = :kind and key = :key"
 
@@ -126,7 +135,8 @@ def _records(
     if not exists(transaction, "task"):
         return []
     # An index serves an equal prefix, followed by a comparison of the remaining columns.
-    columns = "kind", "key", "id"
+    by_step = which.only_failed and which.id is None
+    columns = "kind", "key", "step" if by_step else "id"
     equal = tuple(value for value in which[:3] if value is not None)
     if equal < last[: len(equal)]:
         return []
@@ -136,12 +146,18 @@ def _records(
             return []
         conditions.append(f"({', '.join(rest)}) > (:{', :'.join(rest)})")
     values = dict(zip(columns, (*equal, *last[len(equal) :]), strict=True))
+    if by_step:
+        values["step"] = rows.id_range(last[2])[1]
     where = " and ".join(conditions)
     if which.only_failed:
-        query = _NEXT_FAILING.format(*_FAILING_WORDS[transaction.dialect.engine], where)
+        words = (
+            _WITH_INDEX if rows.FAILING_INDEX.is_valid(transaction) else _WITHOUT_INDEX
+        )
+        words = words | _ENGINE_WORDS[transaction.dialect.engine]
+        query = _NEXT_FAILING.format(**words, where=where)
     else:
         query = _NEXT_TASKS.format(
-            where + f" and state <> '{rows.PARKED}'" * which.only_active
+            where + f" and {rows.NOT_PARKED}" * which.only_active
         )
     return transaction.execute_by_index(query, **values, limit=limit)
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from clusterkit.errors import StoreError, StoreReadOnly
 from clusterkit.store import view
 from clusterkit.store.dialect import DURABLE_TABLES, LOG_TABLES, TABLES, TASK_TABLES
+from clusterkit.store.step_rows import ACTIVE_INDEX, FAILING_INDEX
 
 if TYPE_CHECKING:
     from clusterkit.store.dialect import Dialect
@@ -254,6 +255,11 @@ def script(dialect: Dialect) -> str:
         (
             "-- For expired answers; in a PostgreSQL store that is in use, write `create "
             f"index concurrently`.\n{dialect.render(_CREATE_EXPIRES)};"
+        ),
+        "-- For parked tasks and failing steps; likewise.\n"
+        + "\n".join(  # the form for SQLite lacks only `concurrently`
+            f"{dialect.render(index.create('sqlite'))};"
+            for index in (ACTIVE_INDEX, FAILING_INDEX)
         ),
     )
     return "\n\n".join(parts)

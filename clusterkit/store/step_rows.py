@@ -15,6 +15,7 @@ import json
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from clusterkit.errors import DecodeError
+from clusterkit.store.indexes import TableIndex
 
 if TYPE_CHECKING:
     from clusterkit.store.engine import Transaction
@@ -34,6 +35,20 @@ NEVER: Final = 1 << 62
 
 FAILING: Final = NEVER - 1
 """The same for a step that `is_failing`. That index has it, so a query finds all of these."""
+
+NOT_PARKED: Final = f"state <> '{PARKED}'"
+IS_FAILING: Final = f"expires + 0 = {FAILING}"
+
+
+def _partial_index(table: str, name: str, condition: str) -> TableIndex:
+    columns = f" (kind, key, id) where {condition}"
+    return TableIndex(table, name, dict.fromkeys(("sqlite", "postgresql"), columns))
+
+
+ACTIVE_INDEX: Final = _partial_index("task", "task_active", NOT_PARKED)
+FAILING_INDEX: Final = _partial_index("answer", "answer_failing", IS_FAILING)
+"""With these, a sweep skips the parked tasks, and a list reads only a page of the failing
+steps. A query must have the index's condition. A host builds them when it sees an alarm."""
 
 DONE: Final = "done"
 REJECTED: Final = "rejected"

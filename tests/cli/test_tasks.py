@@ -14,6 +14,7 @@ from clusterkit.errors import Rejected
 from clusterkit.inspection import task_list
 from clusterkit.node.commands import tasks as command
 from clusterkit.store import step_rows
+from clusterkit.store.index_build import build
 from clusterkit.store.step_rows import Step, step_id
 from tests.hostile_text import HOSTILE, assert_is_only_text
 from tests.marks import some_long
@@ -246,8 +247,54 @@ async def test_operators_reach_parked_tasks(foo, at_foo, tmp_path):
         assert (await at_foo("entity", "edit", f"order/{key}", file)).status == 0
         assert await outcome(foo, key) == "shipped"
     file.write_text(json.dumps({"key": "import", "version": 1, "state": state}))
+    refused = await at_foo("entity", "import", "order", file, "--overwrite")
+    assert refused.status == 1
+    assert "its task checkout has stored steps" in refused.out + refused.err
+    assert (await at_foo("tasks", "cancel", "--of", "order/import")).status == 0
+    assert await outcome(foo, "import") == "cancelled"
     assert (await at_foo("entity", "import", "order", file, "--overwrite")).status == 0
-    assert await outcome(foo, "import") == "shipped"
+
+
+@both
+async def test_pages_of_failing_tasks_are_the_same_with_their_index(foo):
+    def add(transaction):
+        for key, id_ in expected:
+            row = {
+                "key": key,
+                "id": id_,
+                "data": Step("open", "step", 1, retry=2).encode(),
+            }
+            transaction.execute(
+                "insert into ck_task values ('x', :key, :id, 't', '', 'parked', 1, 0, 0, :data)",
+                **row,
+            )
+            for name in ("one", "t+o"):
+                transaction.execute(
+                    "insert into ck_answer values ('x', :key, :id, :expires, :data)",
+                    **row | {"id": step_id(id_, name, is_open=True)},
+                    expires=step_rows.FAILING,
+                )
+
+    async def pages(which):
+        found, last = [], ("", "", 0)
+        while page := await database.read_in_background(
+            partial(task_list.select, which, last, 2, str)
+        ):
+            found += [(each["key"], each["id"]) for each in page]
+            last = "x", *found[-1]
+        return found
+
+    expected, database = (
+        [("a", 1), ("a", 12), ("a", 13), ("b", 1)],
+        foo.store.database(),
+    )
+    await database.transact(add)
+    failing = partial(task_list.TaskFilter, only_failed=True)
+    for _ in range(2):
+        assert await pages(failing(None, None)) == expected
+        assert await pages(failing("x", "a")) == expected[:3]
+        assert await pages(failing("x", "a", 12)) == [("a", 12)]
+        await build(step_rows.FAILING_INDEX, database)
 
 
 async def test_a_change_that_is_not_made_is_an_error(foo, at_foo):

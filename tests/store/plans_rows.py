@@ -4,6 +4,7 @@ import time
 
 from clusterkit.entities.durable.posts.post import SET_ASIDE
 from clusterkit.entities.retry_pause import LONGEST_PAUSE
+from clusterkit.store.step_rows import FAILING
 
 HOUR = 3_600_000_000
 NEVER = 2**63 - 1
@@ -40,6 +41,9 @@ def _groups(now):
         ),
         "answers that never expire": (
             "answer", 40_000, f"'order', 'o' || i / 10, 'kn' || i, {NEVER}, {data}",
+        ),
+        "failing steps": (
+            "answer", 20_000, f"'gone', 'o' || i, 's1+charge', {FAILING}, {data}",
         ),
         "expired answers": ("answer", 100, f"'order', 'o' || i, 'ke', 1, {data}"),
         "posts that are set aside": (

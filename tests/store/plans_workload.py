@@ -19,7 +19,7 @@ from clusterkit.locks.terms import LockOptions
 from clusterkit.metrics import Metrics
 from clusterkit.store.compare_and_set import Save, find_saved
 from clusterkit.store.pages import read_kinds
-from clusterkit.store.step_rows import make_alarms_due
+from clusterkit.store.step_rows import FAILING_INDEX, make_alarms_due
 from clusterkit.store.sweep import sweep
 from clusterkit.web.dashboard.choices import Choices
 from clusterkit.web.dashboard.kind_page import details_of
@@ -309,6 +309,7 @@ async def _tasks(node, command):
         and not exists (select 1 from ck_task where kind = 'parcel' and key = 'woken')"""
     await _eventually(node.store.database().read, alarms)
     await node.store.database().transact(partial(make_alarms_due, "parcel", "parked"))
+    await _eventually(node.store.database().read_in_background, FAILING_INDEX.is_valid)
     for words in ([], ["--failed"], ["--active"]):
         for of in ([], ["--of", "gone"], ["--of", "order/long"]):
             await command("tasks", *words, *of)

@@ -5,11 +5,11 @@ import trio
 
 from clusterkit import DurableEntity, call, task
 from clusterkit.entities.durable.tasks import (
-    alarms,
     repairs,
     step_runner,
     task_recovery,
 )
+from clusterkit.store.step_rows import ACTIVE_INDEX
 from tests.store.nodes import node_with
 
 KEY = 'ключ "\\'
@@ -69,7 +69,7 @@ async def test_parked_tasks_outlast_a_host_and_leave_no_rows(store_url, monkeypa
         await expect(node, (5, 5, 10, 5))
         database = node.store.database()
         with trio.fail_after(60):
-            while not await database.read_in_background(alarms._INDEX.is_valid):
+            while not await database.read_in_background(ACTIVE_INDEX.is_valid):
                 await trio.sleep(0.02)
         if database.location.engine == "sqlite":
             plan = f"explain query plan {task_recovery._PAGE}"

@@ -11,7 +11,7 @@ from __future__ import annotations
 import logging
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from clusterkit.actors.turn import WAKE
 from clusterkit.entities.reminders.scheduler import POLL, Scheduler
@@ -22,23 +22,14 @@ from clusterkit.names import OWNER
 from clusterkit.store.batch import BatchQueue
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.index_build import build
-from clusterkit.store.indexes import TableIndex
-from clusterkit.store.step_rows import ALARMS, PARKED
+from clusterkit.store.step_rows import ACTIVE_INDEX, ALARMS, FAILING_INDEX
 
 if TYPE_CHECKING:
     from clusterkit.entities.host import EntityHost
     from clusterkit.store.engine import Transaction
+    from clusterkit.store.indexes import TableIndex
 
 logger = logging.getLogger("clusterkit.store")
-
-NOT_PARKED: Final = f"state <> '{PARKED}'"
-"""The condition for the task records that the sweep reads, and that its index has."""
-
-_INDEX: Final = TableIndex(
-    "task",
-    "task_active",
-    dict.fromkeys(("sqlite", "postgresql"), f" (kind, key, id) where {NOT_PARKED}"),
-)
 
 
 class AlarmScheduler(Scheduler):
@@ -61,7 +52,7 @@ class AlarmScheduler(Scheduler):
         elif seconds < inf:
             self._has_begun = True
             self._runtime.spawn(self.run)
-            self._database.spawn(self._add_index)
+            self._database.spawn(self._add_indexes)
 
     async def _read_first(self, kinds: list[str]) -> list[tuple[int | None, int]]:
         return await self._database.read_in_background(partial(next_claims, kinds))
@@ -89,17 +80,22 @@ class AlarmScheduler(Scheduler):
         event = "tasks_wait" if event == "reminder_failed" else "tasks_not_read"
         super()._report(event, error, entity=fields.get("entity"))
 
-    async def _add_index(self) -> None:
-        """Build the index with which a sweep skips the parked tasks."""
+    async def _add_indexes(self) -> None:
+        await self._add_index(
+            ACTIVE_INDEX, "search for lost tasks reads the parked ones"
+        )
+        await self._add_index(FAILING_INDEX, "page of failing tasks reads all of them")
+
+    async def _add_index(self, index: TableIndex, cost: str) -> None:
         try:
-            await build(_INDEX, self._database)
+            await build(index, self._database)
         except StoreError as error:
             at = self._database.location
             sql = Dialect(at.engine, at.prefix, at.schema).render(
-                _INDEX.create(at.engine)
+                index.create(at.engine)
             )
             text = (
-                f"the index {_INDEX} is not built, so each search for lost tasks reads the "
-                f"parked ones: {error}; let an administrator run `{sql}`"
+                f"the index {index} is not built, so each {cost}: {error}; let an "
+                f"administrator run `{sql}`"
             )
             log(logger, logging.WARNING, "index_not_built", error=text)

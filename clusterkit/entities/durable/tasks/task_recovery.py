@@ -20,12 +20,12 @@ from typing import TYPE_CHECKING, Final, cast as typed
 import trio
 
 from clusterkit.entities.durable.starter import Starter
-from clusterkit.entities.durable.tasks.alarms import NOT_PARKED, AlarmScheduler
+from clusterkit.entities.durable.tasks.alarms import AlarmScheduler
 from clusterkit.entities.durable.tasks.takeover import Takeover
 from clusterkit.errors import StoreError
 from clusterkit.logs import LogThrottle, log
 from clusterkit.runtime.faults import describe
-from clusterkit.store.step_rows import task_name
+from clusterkit.store.step_rows import NOT_PARKED, task_name
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable, Iterator
