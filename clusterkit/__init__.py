@@ -37,7 +37,7 @@ if _sys.platform == "win32":
 import clusterkit.cli.startup as _startup  # noqa: F401
 
 # isort: split
-from clusterkit.actors.durable import DurableEntity as DurableEntity
+from clusterkit.actors.durable import DurableEntity as DurableEntity, exists as exists
 from clusterkit.actors.entity import Entity as Entity, Reminder as Reminder
 from clusterkit.actors.feeds import WatchersChanged as WatchersChanged, feed as feed
 from clusterkit.actors.handlers import call as call, cast as cast, later as later
@@ -68,6 +68,7 @@ from clusterkit.config import VERSION as _VERSION, Config as Config
 from clusterkit.core import HashRing as HashRing, VectorClock as VectorClock
 from clusterkit.core.election import Epoch as Epoch
 from clusterkit.errors import (
+    NoSuchEntity as NoSuchEntity,
     Rejected as Rejected,
     StepFailed as StepFailed,
     TaskGaveUp as TaskGaveUp,

@@ -5,6 +5,7 @@ This is only what users write. `entities.durable` runs it, and implements `Durab
 
 from __future__ import annotations
 
+from functools import partial
 from inspect import getattr_static
 from typing import (
     TYPE_CHECKING,
@@ -12,6 +13,7 @@ from typing import (
     ClassVar,
     Final,
     Generic,
+    Optional,
     Protocol,
     TypeVar,
     cast as typed,
@@ -20,6 +22,7 @@ from typing import (
 from clusterkit.actors.callables import is_async
 from clusterkit.actors.class_keywords import (
     has_type_variable,
+    kind_of,
     offer,
     type_argument,
 )
@@ -28,10 +31,10 @@ from clusterkit.actors.handlers import DecoratedMethod
 from clusterkit.actors.log import checked_version, declare_logs, entry_codec, logs_of
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.actors.server import NoProcess, reserve
-from clusterkit.errors import ConfigError
+from clusterkit.errors import ConfigError, NoSuchEntity
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
     from clusterkit.actors.log import Log
     from clusterkit.wire.state.entry import EntryCodec
@@ -78,12 +81,15 @@ class DurableEntity(Entity, Generic[S]):
 
     The type in the brackets is that of `state`. It may be a dataclass, a pydantic model,
     a `TypedDict` or an attrs class, each also with `| None`. A number or a container
-    works, too. The class takes three keywords:
+    works, too. The class takes four keywords:
 
     - `kind` names these entities in the cluster and in the store.
     - `version` numbers the form of the state, from 1; see `migrate`.
     - `index` lists the fields that `ClusterNode.find` can search, each alone or as a
       tuple: `index=["user", ("status", "placed")]`.
+    - `must_exist=True` gives a new key no state. Until a handler assigns `state`, each use
+      of it or of a `Log` raises `NoSuchEntity`; see `exists`. The state is stored as that of
+      `S | None` is.
 
     A subclass inherits the keywords and the type of the state. A base class may be
     generic, as in `class Stack(DurableEntity[list[T]])`.
@@ -111,18 +117,22 @@ class DurableEntity(Entity, Generic[S]):
     _clusterkit_entry_codecs: ClassVar[dict[str, EntryCodec]] = {}
     _clusterkit_index: ClassVar[object] = None
     _clusterkit_shares_index: ClassVar[bool] = False
+    _clusterkit_must_exist: ClassVar[bool] = False
 
     def __init_subclass__(
         cls,
         *,
         version: int | None = None,
         index: Sequence[str | tuple[str, ...]] | None = None,
+        must_exist: bool | None = None,
         **kwargs: Any,
     ) -> None:
+        next_hook: Callable[..., None] = super().__init_subclass__
+        if must_exist is not None:
+            next_hook = partial(_take_must_exist, cls, must_exist, next_hook)
         if index is None:
-            super().__init_subclass__(**kwargs)
+            next_hook(**kwargs)
         else:
-            next_hook = super().__init_subclass__
             cls._clusterkit_shares_index = offer("index", index, next_hook, kwargs)
             cls._clusterkit_index = index
         if version is not None:
@@ -165,12 +175,22 @@ class DurableEntity(Entity, Generic[S]):
         - A load gives an equal state, and runs no constructor and no validator. A model
           keeps its `model_fields_set`.
         - A state has up to 16 MiB of JSON, 64 levels deep. A larger one undoes its turn.
+
+        Raises:
+            NoSuchEntity: The class has `must_exist=True`, and this key has no state.
         """
         value: S = _backend(self, "state").get_state(self)
+        if value is None:  # this test saves most uses a call
+            require_state(self, value)
         return value
 
     @state.setter
     def state(self, value: S) -> None:
+        if value is None and self._clusterkit_must_exist:
+            raise TypeError(
+                f"the state of {type(self).__name__} cannot be None, since it has "
+                "must_exist=True; call self.delete() to remove it"
+            )
         _backend(self, "state").set_state(self, value)
 
     def initial(self) -> S:
@@ -210,10 +230,11 @@ class DurableEntity(Entity, Generic[S]):
         those of this turn. The tasks end without their hooks. Watchers get a new snapshot.
         A `Log` begins again at 1, and the store removes its old entries within minutes.
 
-        From here on `state` is `initial()` again. For about a day the store keeps the key,
-        and no read brings it back: what `init` does counts only with a later change. Stored
-        answers stay until they expire: ten minutes after a call's deadline, and a day more
-        for an idempotency key. `ClusterNode.erase` removes them at once, and all posts.
+        From here on `state` is `initial()` again, or missing with `must_exist=True`. For about
+        a day the store keeps the key, and no read brings it back: what `init` does counts
+        only with a later change. Stored answers stay until they expire: ten minutes after a
+        call's deadline, and a day more for an idempotency key. `ClusterNode.erase` removes
+        them at once, and all posts.
         """
         _backend(self, "delete").delete_state(self)
 
@@ -261,6 +282,45 @@ class DurableEntity(Entity, Generic[S]):
 
 
 reserve(DurableEntity, "message_id")
+
+
+def exists(entity: DurableEntity[Any], /) -> bool:
+    """Return whether an entity with `must_exist=True` has a state. Call it in a turn.
+
+        class Order(DurableEntity[Purchase], kind="order", must_exist=True):
+            @call
+            def place(self, purchase: Purchase) -> None:
+                if not exists(self):
+                    self.state = purchase
+
+    `init` runs for a missing entity, too, and a reminder may. They must ask this before
+    they use the state, or they keep failing.
+
+    Raises:
+        ConfigError: The argument is not the `self` of a class with `must_exist=True`.
+    """
+    if not must_exist(type(entity)):
+        raise ConfigError(
+            "exists() takes the self of a DurableEntity with must_exist=True, not an "
+            f"instance of {type(entity).__name__}"
+        )
+    return _backend(entity, "state").get_state(entity) is not None
+
+
+def require_state(entity: DurableEntity[Any], state: object) -> None:
+    """Raise `NoSuchEntity` if an entity must exist, and this state says that it does not."""
+    if state is None and must_exist(type(entity)):
+        raise no_such_entity(type(entity), entity.key)
+
+
+def no_such_entity(cls: type[Entity], key: str) -> NoSuchEntity:
+    """Return the error for a key without a state. Browsers get its text."""
+    return NoSuchEntity(f"{kind_of(cls)} {key!r} does not exist")
+
+
+def must_exist(cls: type) -> bool:
+    """Return whether a class of entities has `must_exist=True`."""
+    return issubclass(cls, DurableEntity) and cls._clusterkit_must_exist
 
 
 class DurableBackend(Protocol):
@@ -352,6 +412,22 @@ def _backend(entity: DurableEntity[Any], name: str) -> DurableBackend:
     return backend
 
 
+def _take_must_exist(
+    cls: type[DurableEntity[Any]],
+    value: object,
+    next_hook: Callable[..., None],
+    /,
+    **others: Any,
+) -> None:
+    """Store the keyword `must_exist`, unless a mixin has a keyword of that name."""
+    if not offer("must_exist", value, next_hook, others):
+        if not isinstance(value, bool):
+            raise ConfigError(
+                f"must_exist of {cls.__qualname__} must be True or False, not {value!r:.100}"
+            )
+        cls._clusterkit_must_exist = value
+
+
 def _state_type(cls: type[DurableEntity[Any]]) -> Any:
     try:
         annotation = type_argument(cls, DurableEntity)
@@ -372,11 +448,18 @@ def _new_codec(cls: type[DurableEntity[Any]], annotation: Any) -> StateCodec:
 
     migrate = None if cls.migrate is DurableEntity.migrate else cls.migrate
     version, hides = cls._clusterkit_version, is_secret(cls, None)
+    if cls._clusterkit_must_exist:
+        annotation = Optional[annotation]  # noqa: UP045 - not each annotation has `|`
     return StateCodec(annotation, cls, version, migrate, is_secret=hides)
 
 
 def _check_state_early(cls: type[DurableEntity[Any]]) -> None:
     """Check as much of the type of the state as the class statement can know."""
+    if cls._clusterkit_must_exist and cls.initial is not DurableEntity.initial:
+        raise ConfigError(
+            f"{cls.__qualname__} has must_exist=True, so it cannot have initial: assign "
+            "self.state in the handler that creates the entity"
+        )
     try:
         annotation = type_argument(cls, DurableEntity)
     except NameError:  # the type may be defined later; a node checks it when it starts

@@ -110,7 +110,7 @@ class ActorRef(Generic[S_co]):
         Use it where a request may come twice, as from a browser. For at least 24 hours,
         the same call with this key gets the first answer or `Rejected`, from any process.
         Another handler or other arguments raise `KeyReused`. A key counts for one entity.
-        After `RemoteFault` the key is still free.
+        After `RemoteFault` or `NoSuchEntity` the key is still free.
 
         A repeat must have equal arguments. So take care with a field whose default is the
         current time or a random id: it differs in each repeat.
@@ -394,6 +394,7 @@ class ActorRef(Generic[S_co]):
             TypeError: `log` is not a `Log`.
             ConfigError: An argument is invalid.
             Rejected: Middleware refuses the kind or the entity.
+            NoSuchEntity: The class has `must_exist=True`, and the key has no state.
             NewerState: An entry has a higher version than `log`.
             DecodeError: `log` cannot read an entry, or seems to have been renamed.
             NoSuchHandler: No host has a release with this log.
@@ -403,7 +404,7 @@ class ActorRef(Generic[S_co]):
 
         Guarantees:
             The page shows every turn that was answered before the read began, and no
-            uncommitted one. Its numbers have no gap. An entity that does not exist has an
+            uncommitted one. Its numbers have no gap. Without `must_exist`, a new key has an
             empty log. In a turn, `self.history.read` also sees that turn's own entries.
 
         Cancellation:

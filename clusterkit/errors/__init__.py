@@ -16,6 +16,7 @@ from clusterkit.errors.call_errors import (
     Moved as Moved,
     NewerState as NewerState,
     NoSuchActor as NoSuchActor,
+    NoSuchEntity as NoSuchEntity,
     NoSuchHandler as NoSuchHandler,
     NotSaved as NotSaved,
     Rejected as Rejected,

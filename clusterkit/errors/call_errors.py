@@ -182,6 +182,22 @@ class Rejected(CallError):
     code = "rejected"
 
 
+class NoSuchEntity(Rejected):
+    """An entity with `must_exist=True` has no state; create it, or check the key.
+
+    Unlike other rejections it is not final, since a message may overtake the one that
+    creates the entity. A post or a step is tried again, and no idempotency key stores it.
+    """
+
+    code = "no_such_entity"
+    http_status = 404
+
+    def __init__(self, *args: object, **where: Any) -> None:
+        super().__init__(*args, **where)
+        # As an attribute of the instance it also reaches a caller that lacks this class.
+        self.http_status = type(self).http_status
+
+
 class TaskRunning(Rejected):
     """The task is running already under this key; cancel it, or wait for its end."""
 

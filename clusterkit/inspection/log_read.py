@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from clusterkit.actors.durable import must_exist, no_such_entity
 from clusterkit.actors.log import (
     Log,
     check_page,
@@ -24,6 +25,7 @@ from clusterkit.inspection.search_operations import (
     store_timeout,
 )
 from clusterkit.store.log_rows import HEADS, PageRequest
+from clusterkit.wire.state.row import parse_row
 
 if TYPE_CHECKING:
     from clusterkit.actors.log import LogEntry
@@ -68,6 +70,7 @@ async def read_log(
 
     Raises:
         EarlierRelease: The class on this host lacks the log; that on another host may not.
+        NoSuchEntity: The entity must exist, and has no state.
     """
     if type(log) is not str:
         raise BadArguments("the name of a log must be text")
@@ -83,7 +86,11 @@ async def read_log(
         await tables.prepare()
         rows = await tables.read_log(PageRequest(kind, key, log, after, before, limit))
         if not rows:
-            refuse_renamed(cls, await tables.read(HEADS, kind, key))
+            refuse_renamed(cls, heads := await tables.read(HEADS, kind, key))
+            if not heads and must_exist(cls):  # an entity with a log has a state
+                row = (await tables.load(kind, key)).data
+                if not row or parse_row(row, request.runtime.kernel.codec)[1] is None:
+                    raise no_such_entity(cls, key)
     # A page that is too large keeps the entries that are next to the caller's position.
     step = -1 if after is None else 1
     nearest = rows[::step]

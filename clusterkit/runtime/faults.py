@@ -12,6 +12,7 @@ from clusterkit.errors import (
     EncodeError,
     MessageTooLarge,
     NewerState,
+    NoSuchEntity,
     NoSuchHandler,
     NotSaved,
     Rejected,
@@ -114,6 +115,11 @@ def is_an_answer(error: BaseException) -> bool:
     if isinstance(error, (Rejected, MiddlewareFailed)):
         return True
     return isinstance(error, (NoSuchHandler, BadArguments)) and not error.call_id
+
+
+def is_final_rejection(error: BaseException | None) -> bool:
+    """Return whether an error is a `Rejected` that a further try must not change."""
+    return isinstance(error, Rejected) and not isinstance(error, NoSuchEntity)
 
 
 def to_fault(error: BaseException, *, most: int | None = None) -> tuple[str, list[Any]]:

@@ -21,6 +21,7 @@ from clusterkit.errors import not_installed
 try:
     from clusterkit.aio.web.app_lifespan import lifespan as lifespan
     from clusterkit.aio.web.dependencies import (
+        Node as Node,
         entity as entity,
         idempotent as idempotent,
     )

@@ -1,24 +1,35 @@
-"""`entity` and `idempotent`: FastAPI dependencies that give a view an entity reference."""
+"""FastAPI dependencies that give a view the node, or a reference to an entity."""
 
 from __future__ import annotations
 
 import re
-import sys
+from hashlib import sha256
 from inspect import Parameter, Signature
-from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, TypeVar, overload
+from typing import (
+    TYPE_CHECKING,
+    Annotated,
+    Any,
+    Final,
+    Literal,
+    TypeAlias,
+    TypeVar,
+    overload,
+)
+from uuid import UUID
 
 from starlette.requests import HTTPConnection
 
 from clusterkit.actors.durable import DurableEntity
 from clusterkit.actors.entity import Entity
-from clusterkit.aio.web.statuses import refuse
+from clusterkit.aio.client import AioClient
+from clusterkit.aio.node import AioNode
+from clusterkit.aio.web.statuses import fastapi, refuse
 from clusterkit.errors import ConfigError
 from clusterkit.names import entity_name
 from clusterkit.runtime.addressing import kind_and_key
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
-    from typing import TypeAlias
 
     from clusterkit.actors.ref import ActorRef, IdempotentRef
 
@@ -28,12 +39,37 @@ D = TypeVar("D", bound=DurableEntity[Any])
 
 if TYPE_CHECKING:
     Dependency: TypeAlias = Callable[[HTTPConnection], Awaitable[T]]
+    KeySource: TypeAlias = Callable[..., Any]
 
 HEADER: Final = "Idempotency-Key"
 
 
-def entity(cls: type[K], /, *, param: str = "key") -> Dependency[ActorRef[K]]:
-    """Return a dependency that gives a view the entity that the path names.
+async def _node(connection: HTTPConnection) -> Any:
+    node = connection.scope.get("state", {}).get("node")
+    if node is None:
+        raise ConfigError(
+            "the request has no node: pass lifespan=web.lifespan(…) to the outermost "
+            'application, or let your lifespan yield {"node": node}'
+        )
+    return node
+
+
+Node: TypeAlias = Annotated[AioNode | AioClient, fastapi and fastapi.Depends(_node)]
+"""The annotation that gives a view of FastAPI the node or client of `lifespan`.
+
+    @app.get("/orders")
+    async def orders(node: web.Node) -> list[str]:
+        return list((await node.keys(Order)).items)
+
+Its type is `AioNode | AioClient`. For what only a node has, such as `lock`, a type checker
+needs `assert isinstance(node, aio.AioNode)`.
+"""
+
+
+def entity(
+    cls: type[K], /, *, param: str = "key", key: KeySource | None = None
+) -> Dependency[ActorRef[K]]:
+    """Return a dependency that gives a view the entity that the path, or `key`, names.
 
         CartRef = Annotated[ActorRef[Cart], Depends(web.entity(Cart))]
 
@@ -42,51 +78,71 @@ def entity(cls: type[K], /, *, param: str = "key") -> Dependency[ActorRef[K]]:
             await cart.call(Cart.add, item)
 
     In Starlette, write `await web.entity(Cart)(request)`. A key that is not valid gets
-    the status 422. Nothing checks who may use the key: that is up to the view.
+    the status 422. Nothing checks who may use a key in the path: that is up to the view.
 
     Args:
         cls: The class of the entity, with a kind.
         param: The parameter of the path that holds the key.
+        key: A dependency of FastAPI that returns the key, as text, an `int` or a `UUID`.
+            It takes the place of `param`: `web.entity(Cart, key=user_id)`.
 
     Raises:
-        ConfigError: The class is not an `Entity` with a kind.
+        ConfigError: The class is not an `Entity` with a kind, or `key` is no dependency.
     """
     kind, _ = kind_and_key(cls, "")
+    if key is not None and param != "key":
+        raise ConfigError(f"give {cls.__name__} either param= or key=, not both")
 
-    async def find(connection: HTTPConnection, **_: object) -> ActorRef[K]:
-        node = connection.scope.get("state", {}).get("node")
-        if node is None:
-            raise ConfigError(
-                "the request has no node: pass lifespan=web.lifespan(…) to the outermost "
-                'application, or let your lifespan yield {"node": node}'
-            )
-        if param not in connection.path_params:
+    async def find(connection: HTTPConnection, **solved: object) -> ActorRef[K]:
+        node = await _node(connection)
+        if key is not None:
+            text = _result_of("key", solved)
+        elif param in connection.path_params:
+            text = str(connection.path_params[param])
+        else:
             raise ConfigError(
                 f"the route has no {{{param}}} for the key of {cls.__name__}; add it to "
-                f"the path, or write web.entity({cls.__name__}, param=…)"
+                f"the path, or give web.entity({cls.__name__}) a param= or key="
             )
-        key = str(connection.path_params[param])
         try:
-            entity_name(kind, key)
+            entity_name(kind, text)
         except ConfigError as error:
-            await refuse(connection, str(error))
-        ref: ActorRef[K] = node.entity(cls, key)
+            await refuse(connection, str(error), () if key else ("path", param))
+        ref: ActorRef[K] = node.entity(cls, text)
         return ref
 
-    _declare(find, param)
+    _declare(find, param, {"key": key})
     return find
 
 
 @overload
 def idempotent(
-    cls: type[D], /, *, param: str = ..., required: Literal[True] = ...
+    cls: type[D],
+    /,
+    *,
+    param: str = ...,
+    key: KeySource | None = ...,
+    per: KeySource | None = ...,
+    required: Literal[True] = ...,
 ) -> Dependency[IdempotentRef[D]]: ...
 @overload
 def idempotent(
-    cls: type[D], /, *, param: str = ..., required: bool
+    cls: type[D],
+    /,
+    *,
+    param: str = ...,
+    key: KeySource | None = ...,
+    per: KeySource | None = ...,
+    required: bool,
 ) -> Dependency[IdempotentRef[D] | ActorRef[D]]: ...
 def idempotent(
-    cls: type[D], /, *, param: str = "key", required: bool = True
+    cls: type[D],
+    /,
+    *,
+    param: str = "key",
+    key: KeySource | None = None,
+    per: KeySource | None = None,
+    required: bool = True,
 ) -> Dependency[IdempotentRef[D] | ActorRef[D]]:
     """Return a dependency like `entity`, with the key of the header `Idempotency-Key`.
 
@@ -97,13 +153,18 @@ def idempotent(
     Args:
         cls: The class of the entity, with a kind.
         param: The parameter of the path that holds the key of the entity.
+        key: A dependency that returns the key of the entity, as for `entity`.
+        per: A dependency of FastAPI that returns the user, as text, an `int` or a `UUID`.
+            Each user then has idempotency keys of their own, and gets no other user's
+            answer. Adding it to a route forgets the keys that the route has stored.
         required: Whether a request without the header gets 422, too. Otherwise its view
             gets the plain reference.
 
     Raises:
-        ConfigError: The class is not a `DurableEntity` with a kind.
+        ConfigError: The class is not a `DurableEntity` with a kind, or `key` or `per` is
+            no dependency.
     """
-    plain = entity(cls, param=param)
+    plain: Callable[..., Awaitable[ActorRef[D]]] = entity(cls, param=param, key=key)
     if DurableEntity not in cls.__mro__:
         raise ConfigError(
             f"{cls.__name__} keeps no answers; let it inherit from DurableEntity, or "
@@ -111,21 +172,48 @@ def idempotent(
         )
 
     async def find(
-        connection: HTTPConnection, **_: object
+        connection: HTTPConnection, **solved: object
     ) -> IdempotentRef[D] | ActorRef[D]:
-        ref = await plain(connection)
+        ref, where = await plain(connection, **solved), ("header", HEADER)
         keys = {_unquoted(text) for text in connection.headers.getlist(HEADER)}
         if not keys and not required:
             return ref
         if len(keys) != 1:
-            await refuse(connection, f"send one header {HEADER}, not {len(keys)}")
+            await refuse(
+                connection, f"send one header {HEADER}, not {len(keys)}", where
+            )
         try:
-            return ref.idempotent(keys.pop())
+            shared = ref.idempotent(header := keys.pop())
         except ConfigError as error:
-            await refuse(connection, str(error))
+            await refuse(connection, str(error), where)
+        if per is None:
+            return shared
+        # The header has no NUL, so no two pairs give the same text.
+        pair = f"{header}\0{_result_of('per', solved)}"
+        return ref.idempotent(sha256(pair.encode(errors="surrogatepass")).hexdigest())
 
-    _declare(find, param, needs_header=required)
+    _declare(find, param, {"key": key, "per": per}, needs_header=required)
     return find
+
+
+def _result_of(option: str, solved: dict[str, object]) -> str:
+    """Return, as text, what the dependency in `key=` or `per=` has returned."""
+    if option not in solved:
+        raise ConfigError(
+            f"{option}= works only inside FastAPI's Depends(…); elsewhere, use "
+            "node.entity(…) and its idempotent(…)"
+        )
+    match value := solved[option]:
+        case str():
+            return str.__str__(value)  # a member of an enum would show its name
+        case int() if not isinstance(value, bool):
+            return str(int(value))
+        case UUID():
+            return str(value)
+    raise ConfigError(
+        f"the dependency in {option}= must return text, an int or a UUID, not an instance "
+        f"of {type(value).__name__}; let it raise HTTPException if it has no value"
+    )
 
 
 def _unquoted(text: str) -> str:
@@ -134,16 +222,30 @@ def _unquoted(text: str) -> str:
     return re.sub(r"\\(.)", r"\1", quoted[1]) if quoted else text
 
 
-def _declare(dependency: Any, param: str, *, needs_header: bool | None = None) -> None:
-    """Tell FastAPI what a dependency reads, so that OpenAPI lists it."""
-    if (fastapi := sys.modules.get("fastapi")) is None:
+def _declare(
+    dependency: Any,
+    param: str,
+    sources: dict[str, KeySource | None],
+    *,
+    needs_header: bool | None = None,
+) -> None:
+    """Tell FastAPI what a dependency reads, so that it solves that, and OpenAPI lists it."""
+    if fastapi is None:
         return
-    # Not `str`, since a route such as `{key:int}` has converted it.
-    path = fastapi.Path(alias=param, json_schema_extra={"type": "string"})
-    parameters = [
-        _parameter("connection", HTTPConnection),
-        _parameter("entity_key", Annotated[Any, path]),
-    ]
+    parameters = [_parameter("connection", HTTPConnection)]
+    if sources["key"] is None:
+        # Not `str`, since a route such as `{key:int}` has converted it.
+        path = fastapi.Path(alias=param, json_schema_extra={"type": "string"})
+        parameters.append(_parameter("entity_key", Annotated[Any, path]))
+    for option, source in sources.items():
+        if callable(source):
+            parameters.append(
+                _parameter(option, Annotated[Any, fastapi.Depends(source)])
+            )
+        elif source is not None:
+            raise ConfigError(
+                f"{option}= takes a function, without Depends(…), not {source!r:.100}"
+            )
     if needs_header is not None:
         header = Annotated[str, fastapi.Header(alias=HEADER)]
         default = Parameter.empty if needs_header else None

@@ -7,6 +7,7 @@ any other error names nodes, addresses or tables, and only goes to the log.
 from __future__ import annotations
 
 import logging
+from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from starlette.exceptions import HTTPException, WebSocketException
@@ -19,6 +20,13 @@ from clusterkit.logs import log
 
 if TYPE_CHECKING:
     from starlette.requests import HTTPConnection
+
+try:
+    fastapi: Any = import_module("fastapi")
+except ModuleNotFoundError as missing:  # Starlette alone is enough
+    if missing.name != "fastapi":
+        raise
+    fastapi = None
 
 logger = logging.getLogger("clusterkit.bridge")
 
@@ -81,12 +89,24 @@ def log_failure(connection: HTTPConnection, error: BaseException) -> None:
     )
 
 
-async def refuse(connection: HTTPConnection, detail: str) -> NoReturn:
+async def refuse(
+    connection: HTTPConnection, text: str, where: tuple[str, ...] = ()
+) -> NoReturn:
     """Reject invalid input with the status 422, or with the close code 4422."""
     if not isinstance(connection, WebSocket):
+        detail = _invalid(connection, text, "value_error", where)
         raise HTTPException(INVALID, detail) from None
     await _accept(connection)
     raise WebSocketException(CLOSE_CODES + INVALID) from None
+
+
+def _invalid(
+    connection: HTTPConnection, text: str, code: str, where: tuple[str, ...] = ()
+) -> Any:
+    """Return the `detail` of a 422. FastAPI's OpenAPI says that it is a list of errors."""
+    if fastapi is not None and isinstance(connection.scope.get("app"), fastapi.FastAPI):
+        return [{"loc": where, "msg": text, "type": code}]
+    return text
 
 
 async def _respond(connection: HTTPConnection, error: ClusterError) -> Any:
@@ -105,6 +125,8 @@ async def _respond(connection: HTTPConnection, error: ClusterError) -> Any:
     if isinstance(connection, WebSocket):
         await _close(connection, status, error.code)
         return None
+    if status == INVALID and not isinstance(error, Rejected):
+        detail = _invalid(connection, detail, error.code)
     headers = {"retry-after": "1"} if status == NO_EFFECT else None
     return JSONResponse({"detail": detail, "code": error.code}, status, headers)
 
@@ -136,9 +158,11 @@ ERRORS: Final[dict[Any, Any]] = dict.fromkeys(
 
 The body is `{"detail": …, "code": …}`, with the `code` of the error.
 
+- 404: `NoSuchEntity`.
 - 409: `Rejected`, unless its class has another `http_status`.
 - 422: `KeyReused` and `BadCursor`. A key or `Idempotency-Key` that is not valid also gets
-  this status, but has no `code`.
+  this status, but has no `code`. In FastAPI the `detail` is a list with one error, as
+  OpenAPI says; its `msg` has the text.
 - 503, with `Retry-After`: the call has had no effect. These errors are `MailboxFull`,
   `OutboxFull`, `NoSuchActor`, `NodeUnknown`, `Moved`, `NewerState` and `LockTimeout`. So
   are `NodeDown`, `NotSaved` and `StoreDown` if their `outcome` is known.

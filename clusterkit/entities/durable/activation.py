@@ -12,7 +12,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, cast as typed
 
-from clusterkit.actors.durable import later_refused, state_codec
+from clusterkit.actors.durable import later_refused, require_state, state_codec
 from clusterkit.actors.entity import REMIND
 from clusterkit.actors.runner import call_method, run_method
 from clusterkit.actors.server import Caller, GenServer
@@ -423,6 +423,7 @@ class DurableActivation(Activation):
     def logs_for(self, entity: DurableEntity[Any]) -> Logs:
         """Return the logs."""
         self.open_turn(entity, "a log")
+        require_state(entity, self.kept.value)
         return typed("Logs", self.logs)
 
     async def set_reminder(

@@ -40,7 +40,8 @@ from clusterkit.entities.durable.answers.statements import (
 )
 from clusterkit.entities.durable.encoded_answer import error_in, unless_renamed
 from clusterkit.entities.durable.outcome import Refusal
-from clusterkit.errors import ActorDown, KeyReused, NotSaved, Rejected, StoreError
+from clusterkit.errors import ActorDown, KeyReused, NotSaved, StoreError
+from clusterkit.runtime.faults import is_final_rejection
 from clusterkit.runtime.process.mailbox import abandoned
 from clusterkit.store.answer_rows import FIRST_CALL, KEY_LIFE, MARGIN
 from clusterkit.wire import messages as m
@@ -322,8 +323,8 @@ class DeduplicationCache:
         return is_repeated or abandoned(turn.record or [], turn.origin)
 
     def _is_kept_by_key(self, turn: Turn) -> bool:
-        """Return whether a key stores this outcome: a result or a rejection, no failure."""
-        return turn.error is None or isinstance(turn.error, Rejected)
+        """Return whether a key stores this outcome: a result or a final rejection."""
+        return turn.error is None or is_final_rejection(turn.error)
 
     def _may_have_rival(self, header: CallHeader) -> bool:
         """Return whether a rival, which is another attempt or its commit, may be under way.

@@ -31,9 +31,9 @@ from clusterkit.entities.durable.posts.post import (
 from clusterkit.entities.durable.posts.statements import POSTPONED, POSTPONED_NEW, TAKEN
 from clusterkit.entities.durable.turn import Turn
 from clusterkit.entities.retry_pause import retry_pause
-from clusterkit.errors import DecodeError, NewerState, NotSaved, Rejected, Stale
+from clusterkit.errors import DecodeError, NewerState, NotSaved, Stale
 from clusterkit.events import PostSetAside
-from clusterkit.runtime.faults import describe, text_of
+from clusterkit.runtime.faults import describe, is_final_rejection, text_of
 from clusterkit.runtime.local_peer import LocalPeer
 from clusterkit.wire import messages as m
 from clusterkit.wire.state.rename_detector import RenamedField
@@ -195,7 +195,7 @@ class PostDelivery:
     def _fail(self, turn: Turn, error: BaseException) -> None:
         text, is_try = self._text_of(error), counts_as_try(error)
         tries = self._post.tries + is_try
-        if tries >= MAX_TRIES or isinstance(error, Rejected):
+        if tries >= MAX_TRIES or is_final_rejection(error):
             self._set_aside(turn, tries, text)
             return
         self.will_retry = True

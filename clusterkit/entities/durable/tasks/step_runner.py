@@ -34,7 +34,7 @@ from clusterkit.errors import (
 )
 from clusterkit.names import to_seconds
 from clusterkit.runtime.crash_barrier import leaves
-from clusterkit.runtime.faults import text_of, ungrouped
+from clusterkit.runtime.faults import is_final_rejection, text_of, ungrouped
 from clusterkit.runtime.process.task_run import NoTurn
 from clusterkit.store.rows import check_text
 from clusterkit.store.step_rows import (
@@ -295,7 +295,7 @@ class StepRunner:
         errors = leaves(outcome)
         error = errors[0] if len(errors) == 1 else ungrouped(outcome)
         step = self._with_error(step, error)
-        if isinstance(error, Rejected):
+        if isinstance(error, Rejected) and is_final_rejection(error):
             if self._is_secret:
                 error = rebuilt(type(error), (), {"code": error.code})
             fault = encode_error(self._runtime, self._runtime.here, error)
