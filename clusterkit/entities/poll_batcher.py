@@ -1,13 +1,13 @@
 """`PollBatcher`: combines the periodic reads of all kinds into one request to the store.
 
-Each kind polls the store in its own trio task. Tasks with the same period wake together,
-so their reads join one batch.
+The posts, and the reminders and tasks of each kind, are polled by separate trio tasks. All
+periods count from one origin. So these tasks wake together, and their reads join one batch
+if they reach no checkpoint before.
 """
 
 from __future__ import annotations
 
-from math import inf
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
 import trio
 
@@ -19,7 +19,11 @@ if TYPE_CHECKING:
     from clusterkit.store.database import Database
     from clusterkit.store.engine import Transaction
 
+Q = TypeVar("Q")
 R = TypeVar("R")
+
+Query: TypeAlias = "Callable[[list[Q], Transaction], list[R]]"
+"""Returns a result for each of its items."""
 
 ROWS: Final = 2000
 """Rows after which a batch takes no further read. The event loop handles them in one go."""
@@ -30,7 +34,7 @@ class PollBatcher:
 
     def __init__(self, database: Database) -> None:
         self._database = database
-        self._times: dict[float, float] = {}  # the next wake-up for each period
+        self._origin = trio.current_time()
         self._reads = BatchQueue(database, self._read_all)
 
     def __repr__(self) -> str:
@@ -39,15 +43,32 @@ class PollBatcher:
     def next_time(self, period: float) -> float:
         """Return when the tasks with this period wake next; at most a period from now."""
         now = trio.current_time()
-        if now >= self._times.get(period, -inf):
-            self._times[period] = now + period
-        return self._times[period]
+        periods = round((now - self._origin) / period)
+        nearest = self._origin + periods * period
+        return nearest if nearest > now else self._origin + (periods + 1) * period
 
     async def read(self, work: Callable[[Transaction], R], rows: int) -> R:
         """Run a read of about `rows` rows in the next batch; it may raise `StoreError`."""
-        # The queue limits a batch by bytes, so `ROWS` rows count as a full batch.
-        result: R = await self._reads.submit(work, rows * BATCH_BYTES // ROWS)
+        result: R = await self.read_for(_run_each, work, rows)
         return result
 
-    async def _read_all(self, works: list[Callable[[Transaction], Any]]) -> list[Any]:
-        return await self._database.read_in_background(lambda t: [w(t) for w in works])
+    async def read_for(self, query: Query[Q, R], item: Q, rows: int) -> R:
+        """Return the result for one item. A batch runs a query once for all its items."""
+        # The queue limits a batch by bytes, so `ROWS` rows count as a full batch.
+        result: R = await self._reads.submit((query, item), rows * BATCH_BYTES // ROWS)
+        return result
+
+    async def _read_all(self, reads: list[tuple[Query[Any, Any], Any]]) -> list[Any]:
+        items: dict[Query[Any, Any], list[Any]] = {}
+        for query, item in reads:
+            items.setdefault(query, []).append(item)
+        results = await self._database.read_in_background(
+            lambda t: {query: iter(query(its, t)) for query, its in items.items()}
+        )
+        return [next(results[query]) for query, _ in reads]
+
+
+def _run_each(
+    works: list[Callable[[Transaction], Any]], transaction: Transaction
+) -> list[Any]:
+    return [work(transaction) for work in works]

@@ -120,16 +120,11 @@ class Reminders:
     def start(self) -> None:
         """Start a scheduler for each kind that can have reminders."""
         host = self._host
-        if kinds := [*filter(self.are_kept_for, host.kinds)]:
-            polls = BatchQueue(host.store.database(), self._poll)
-            self._schedulers = [Scheduler(host, kind, polls) for kind in kinds]
+        kinds = [*filter(self.are_kept_for, host.kinds)]
+        self._schedulers = [Scheduler(host, kind) for kind in kinds]
         for kind, scheduler in zip(kinds, self._schedulers, strict=True):
             self._tables[kind] = scheduler.table
             host.runtime.spawn(scheduler.run)
-
-    async def _poll(self, kinds: list[str]) -> list[tuple[int | None, int]]:
-        database = self._host.store.database()
-        return await database.read_in_background(partial(next_claims, kinds))
 
     def release_tries(self) -> None:
         """Start to release the running tries, so that the shutdown counts no failure."""

@@ -58,7 +58,6 @@ if TYPE_CHECKING:
     from clusterkit.entities.reminders.rows import Id
     from clusterkit.entities.reminders.schedule import Schedule
     from clusterkit.entities.reminders.sql import Change
-    from clusterkit.entities.reminders.table import PollQueue
     from clusterkit.store.engine import Transaction
 
 logger = logging.getLogger("clusterkit.entities")
@@ -180,15 +179,14 @@ class Scheduler:
 
     Args:
         kind: The kind of its rows. That of their entities ends before any slash.
-        polls: The queue that the polls of all kinds share.
 
     Attributes:
         table: The reminders of the kind.
     """
 
-    def __init__(self, host: EntityHost, kind: str, polls: PollQueue) -> None:
+    def __init__(self, host: EntityHost, kind: str) -> None:
         database = host.store.database()
-        self.table = ReminderTable(database, kind, polls, self._expect)
+        self.table = ReminderTable(database, kind, host.poll, self._expect)
         self._host = host
         self._kind = kind
         self._entity_kind = kind.partition("/")[0]
@@ -220,7 +218,8 @@ class Scheduler:
         ):
             self._runtime.spawn(run)
         while True:
-            await self._host.discovery.complete.wait()
+            if not self._host.discovery.complete.is_set():  # see `PollBatcher`
+                await self._host.discovery.complete.wait()
             self._sleep = trio.CancelScope(deadline=self._next_poll())
             self._share = self._rng.random()
             try:

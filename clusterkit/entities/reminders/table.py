@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -17,11 +17,10 @@ from clusterkit.store.store_clock import StoreClock
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from clusterkit.entities.poll_batcher import PollBatcher
     from clusterkit.entities.reminders.rows import Id
     from clusterkit.entities.reminders.schedule import Schedule
     from clusterkit.store.database import Database
-
-PollQueue: TypeAlias = "BatchQueue[str, tuple[int | None, int]]"
 
 MAX_CLOCK_AGE: Final = 2.0
 """Seconds for which a reading of the store's clock is used. Each poll makes a new one."""
@@ -31,7 +30,7 @@ class ReminderTable:
     """Reads and changes reminders. Each method may raise `StoreError`.
 
     Args:
-        polls: The host's queue for `sql.next_claims`.
+        polls: Runs the periodic reads of the host.
         on_change: Called after changes, with the seconds until the first of these
             reminders can be claimed.
 
@@ -44,7 +43,7 @@ class ReminderTable:
         self,
         database: Database,
         kind: str,
-        polls: PollQueue,
+        polls: PollBatcher,
         on_change: Callable[[float], None],
     ) -> None:
         self.clock = StoreClock()
@@ -116,7 +115,7 @@ class ReminderTable:
     async def next_claim(self) -> float:
         """Return the seconds until a reminder can be claimed."""
         asked_at = trio.current_time()
-        first, now = await self._polls.submit(self._kind)
+        first, now = await self._polls.read_for(sql.next_claims, self._kind, 2)
         self._set_clock(asked_at, now)
         return inf if first is None else (first - now) / SECOND
 

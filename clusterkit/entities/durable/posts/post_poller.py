@@ -6,7 +6,8 @@ no lease on them, since waking an entity twice only costs a read.
 
 A poll reads a bounded number of posts. It asks which posts are due, and reads one page
 of a slow scan that counts all posts for the metrics. If more posts may be due than a
-poll can read, a faster scan runs beside the polls.
+poll can read, a faster scan runs beside the polls. The reads of a poll share one request
+with those for reminders and alarms. The `SqlPoller` adds faster polls for posts from SQL.
 
 The poller also batches the reads of the inboxes, limits the backlog of each receiver,
 and keeps a post from using up a try through no fault of its own: when its commit meets a
@@ -33,6 +34,8 @@ from clusterkit.cluster.reserved_names import ENTITIES
 from clusterkit.config import MIB
 from clusterkit.entities.contention import Contention
 from clusterkit.entities.durable.posts import reads, scan
+from clusterkit.entities.durable.posts.post import SQL_SENDER
+from clusterkit.entities.durable.posts.sql_poller import SqlPoller
 from clusterkit.entities.durable.starter import Starter
 from clusterkit.entities.handover.protocol import MAX_KEYS
 from clusterkit.errors import ClusterError, MailboxFull, StoreError
@@ -95,6 +98,8 @@ class PostPoller:
         self._has_readers = trio.lowlevel.ParkingLot()
         self._counting_scan = scan.Scan(newest_only=False)
         self._is_scanning = False
+        self._rows = 0  # about as many as the last poll has read
+        self._sql_poller = SqlPoller(host, self._wake_owned, self._report_read_failure)
         self._totals: dict[tuple[str, str], float] = {}  # by kind and metric
         self._next_totals: dict[tuple[str, str], float] = {}
         self._counts: Counter[str] = Counter()  # estimated backlogs, by receiver
@@ -138,6 +143,8 @@ class PostPoller:
                 size = min(2 * size, READ_BYTES)
                 for inbox, page in zip(batch, pages, strict=False):
                     inbox.take(page)
+                    if any(post.sender == SQL_SENDER for post in page.posts):
+                        self._sql_poller.note_post()
 
     def _report_read_failure(self, error: StoreError) -> None:
         self.report("posts_not_read", logging.WARNING, "", error=describe(error))
@@ -278,6 +285,7 @@ class PostPoller:
 
     def clock_skipped(self, seconds: float) -> None:
         """Poll the store at once, since a simulation has skipped time."""
+        self._sql_poller.clock_skipped(seconds)
         self._sleep.cancel()
 
     async def run(self) -> None:
@@ -286,7 +294,7 @@ class PostPoller:
         self._runtime.spawn(self._serve_reads)
         await self._host.discovery.complete.wait()
         while True:
-            self._sleep = trio.move_on_after(POLL_INTERVAL)
+            self._sleep = trio.move_on_at(self._host.poll.next_time(POLL_INTERVAL))
             try:
                 await self.poll()
             except StoreError as error:
@@ -298,9 +306,10 @@ class PostPoller:
         """Wake this host's receivers of due posts, and update the counts of backlogs."""
         await self._tables.prepare()
         counting_scan = self._counting_scan
-        (due, is_complete), rows = await self._database.read_in_background(
-            lambda transaction: (scan.due(transaction), counting_scan.read(transaction))
+        (due, is_complete), rows = await self._host.poll.read(
+            lambda t: (scan.due(t), counting_scan.read(t)), self._rows
         )
+        self._rows = len(due) + len(rows)
         self._update_metrics(backlogs := counting_scan.advance(rows))
         names = dict.fromkeys([*due, *(b.name for b in backlogs if b.is_due)])
         if is_complete:
@@ -310,6 +319,8 @@ class PostPoller:
             self._runtime.spawn(self._scan_for_due)
         self._wake_owned(names)
         self._wake_overdue([name for name, age in due.items() if age >= POLL_INTERVAL])
+        if not is_complete:
+            await self._sql_poller.poll()
         await self._recount()
 
     async def _scan_for_due(self) -> None:
