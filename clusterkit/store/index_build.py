@@ -14,8 +14,9 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from clusterkit.errors import StoreDown, StoreReadOnly
+from clusterkit.errors import StoreDown, StoreError, StoreReadOnly
 from clusterkit.logs import log
+from clusterkit.store.dialect import Dialect
 from clusterkit.store.engine import Unavailable
 from clusterkit.store.schema import add_view
 
@@ -78,6 +79,22 @@ async def build(index: TableIndex, database: Database) -> None:
                 )
         await trio.sleep(pause * database.rng.uniform(0.5, 1))
         pause = min(pause * 2, LONGEST_PAUSE)
+
+
+async def build_or_warn(index: TableIndex, database: Database, cost: str) -> bool:
+    """Return whether `build` has succeeded; if not, log the `cost` and the remedy."""
+    try:
+        await build(index, database)
+    except StoreError as error:
+        at = database.location
+        sql = Dialect(at.engine, at.prefix, at.schema).render(index.create(at.engine))
+        text = (
+            f"the index {index} is not built, so {cost}: {error}; let an "
+            f"administrator run `{sql}`"
+        )
+        log(logger, logging.WARNING, "index_not_built", error=text)
+        return False
+    return True
 
 
 async def _try(index: TableIndex, database: Database, stamp: int) -> bool:

@@ -69,6 +69,13 @@ end of the range to read."""
 
 _CREATE_EXPIRES: Final = f"create index if not exists ck_answer_expires on ck_answer (expires) where {EXPIRING}"
 
+FROM_SQL: Final = "sender = 'sql' and due = 0"
+"""The condition for the posts that applications have inserted, and that have not failed."""
+
+_CREATE_FROM_SQL: Final = (
+    f"create index if not exists ck_post_sql on ck_post (kind, key) where {FROM_SQL}"
+)
+
 # The index on `due` is an expression, so that only a query that asks for it uses it.
 _CREATE_DURABLE: Final = """\
 create table ck_answer (
@@ -256,6 +263,7 @@ def script(dialect: Dialect) -> str:
             "-- For expired answers; in a PostgreSQL store that is in use, write `create "
             f"index concurrently`.\n{dialect.render(_CREATE_EXPIRES)};"
         ),
+        f"-- For posts from SQL; likewise.\n{dialect.render(_CREATE_FROM_SQL)};",
         "-- For parked tasks and failing steps; likewise.\n"
         + "\n".join(  # the form for SQLite lacks only `concurrently`
             f"{dialect.render(index.create('sqlite'))};"
@@ -401,6 +409,7 @@ def _add(addition: Addition, transaction: Transaction, store: str) -> None:
         transaction.execute(statement)
     if addition is DURABLE:
         transaction.execute(_CREATE_EXPIRES)
+        transaction.execute(_CREATE_FROM_SQL)
 
 
 def _create(transaction: Transaction) -> None:

@@ -268,6 +268,14 @@ async def _posts(node, command):
     await database.transact(lambda t: t.execute(insert, key="stuck", id=10**9))
     await _eventually(failed, "late")
     await _eventually(failed, "stuck")
+    from_sql = insert.replace(":id, sender", ":id, 'sql'")
+    await database.transact(lambda t: t.execute(from_sql, key="stuck", id=-2))
+
+    async def has_arrived():
+        posts = await command("posts", "--failed", "--to", "order/stuck")
+        return any(post["sender"] == "sql" for post in posts["posts"])
+
+    await _eventually(has_arrived)
     await node.entity(Order, "a").call(Order.remove)
     # A host counts this backlog only after it has passed all of it, in 100 s.
     await database.read_in_background(partial(scan.depths, ["order/stuck"], 1000))

@@ -10,6 +10,7 @@ import trio
 from clusterkit import DurableEntity, TaskRun, task
 from clusterkit.entities.durable.posts import scan, sql_poller
 from clusterkit.errors import StoreReadOnly
+from clusterkit.store import index_build
 from clusterkit.store.database import Database
 from tests.durable.posts.test_post_backlogs import LATER, insert
 from tests.durable.posts.test_posts import (
@@ -29,7 +30,7 @@ HAS_INDEX = "select 1 from sqlite_schema where name = 'ck_post_sql'"
 
 
 class Clock(DurableEntity[int], kind="clock"):
-    async def on_reminder(self, reminder): ...
+    async def handle_reminder(self, reminder): ...
 
     @task(durable=True)
     async def ring(self, run: TaskRun) -> None: ...
@@ -102,7 +103,7 @@ async def test_a_late_post_passes_the_blocked_ones_around_it(sim, blocked):
     await start(sim)
     execute = sim.store(STORE).execute
     key = "m" if blocked == "other" else "n"
-    insert(execute, "'m'", due=LATER, sender=blocked)
+    insert(execute, "'m'", due="wall_clock() + 290000000", sender=blocked)
     insert(execute, "'m'", 8000, sender=blocked)
     execute("delete from ck_post where id = 2000")
     await trio.sleep(1)
@@ -122,11 +123,13 @@ async def test_an_older_store_gets_the_index_with_its_first_post_from_sql(sim):
 
 
 @once
-async def test_polls_are_fast_also_if_the_index_cannot_be_built(sim, monkeypatch, caplog):
+async def test_polls_are_fast_also_if_the_index_cannot_be_built(
+    sim, monkeypatch, caplog
+):
     async def refuse(*_):
         raise StoreReadOnly("not the owner")
 
-    monkeypatch.setattr(sql_poller, "build", refuse)
+    monkeypatch.setattr(index_build, "build", refuse)
     await start(sim)
     sim.store(STORE).execute("drop index ck_post_sql")
     await delay_of(sim, "first")
@@ -145,11 +148,15 @@ async def test_a_page_has_each_receiver_once(store_url):
         post("'c'")
         post("'k' || (n + 1000)", scan.PAGE_SIZE, sender="sql")
 
-    async with opened(store_url) as tables:
-        await tables.prepare()
-        await tables.database.transact(fill)
-        read = tables.database.read_in_background
+    async with opened(store_url) as (_, database):
+        await database.transact(fill)
+        read = database.read_in_background
         first = await read(partial(sql_poller._receivers, "", ""))
         second = await read(partial(sql_poller._receivers, *first[-1][:2]))
-    assert [row[1:] for row in first[:4]] == [("a", 0), ("a b", 1), ("b", 0), ("k1001", 0)]
+    assert [row[1:] for row in first[:4]] == [
+        ("a", 0),
+        ("a b", 1),
+        ("b", 0),
+        ("k1001", 0),
+    ]
     assert [row[1] for row in second] == ["k1997", "k1998", "k1999", "k2000"]

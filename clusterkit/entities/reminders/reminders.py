@@ -19,7 +19,6 @@ from clusterkit.entities.reminders.schedule import (
     restored,
 )
 from clusterkit.entities.reminders.scheduler import Scheduler
-from clusterkit.entities.reminders.sql import next_claims
 from clusterkit.errors import (
     BadArguments,
     ConfigError,
@@ -30,7 +29,6 @@ from clusterkit.errors import (
 from clusterkit.logs import log
 from clusterkit.names import is_key
 from clusterkit.runtime.faults import describe
-from clusterkit.store.batch import BatchQueue
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

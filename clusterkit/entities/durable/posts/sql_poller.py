@@ -10,7 +10,6 @@ reads one entry for each receiver. An older store gets the index with its first 
 
 from __future__ import annotations
 
-import logging
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Final
@@ -21,9 +20,7 @@ from clusterkit.entities.durable.posts import scan
 from clusterkit.entities.durable.posts.post import SQL_SENDER
 from clusterkit.entities.durable.posts.reads import HAS_FAILED
 from clusterkit.errors import StoreError
-from clusterkit.logs import log
-from clusterkit.store.dialect import Dialect
-from clusterkit.store.index_build import build
+from clusterkit.store.index_build import build_or_warn
 from clusterkit.store.indexes import TableIndex
 from clusterkit.store.schema import FROM_SQL
 
@@ -33,7 +30,6 @@ if TYPE_CHECKING:
     from clusterkit.entities.host import EntityHost
     from clusterkit.store.engine import Row, Transaction
 
-logger = logging.getLogger("clusterkit.store")
 
 SHORTEST_PAUSE: Final = 0.1
 LONGEST_PAUSE: Final = 1.0
@@ -133,18 +129,8 @@ class SqlPoller:
             self._wake(f"{kind}/{key}" for kind, key, blocked in rows if not blocked)
 
     async def _add_index(self) -> None:
-        try:
-            await build(_INDEX, self._database)
-        except StoreError as error:
-            at = self._database.location
-            dialect = Dialect(at.engine, at.prefix, at.schema)
-            text = (
-                f"the index {_INDEX} is not built, so posts from SQL may come late while "
-                f"many posts are blocked: {error}; let an administrator run "
-                f"`{dialect.render(_INDEX.create(at.engine))}`"
-            )
-            log(logger, logging.WARNING, "index_not_built", error=text)
-        else:
+        cost = "posts from SQL may come late while many posts are blocked"
+        if await build_or_warn(_INDEX, self._database, cost):
             self._has_index = True
 
 
