@@ -16,7 +16,7 @@ import sqlite3
 import tempfile
 from contextlib import ExitStack, closing
 from statistics import median
-from time import perf_counter, sleep, time
+from time import perf_counter, sleep, time  # noqa: TID251
 
 import psycopg
 
@@ -39,7 +39,7 @@ class Bell(DurableEntity[int], kind="bell"):
 def idle_host(stack, url):
     options = {"port": 0, "host": "127.0.0.1", "cookie": "bench", "entities": [Bell]}
     stack.enter_context(blocking.create_cluster("host", store=url, **options))
-    sleep(2 + random.random())
+    sleep(2 + random.uniform(0, 1))
 
 
 def post(db):
@@ -74,7 +74,7 @@ def measure(url, posts, blocked):
             other.execute(BLOCKED.format(n=blocked // 2, due=0))
             if not is_sqlite:
                 other.commit()
-                sleep(random.random())
+                sleep(random.uniform(0, 1))
             return delays[0], delays[1:], delay_of_commit(db)
 
 
