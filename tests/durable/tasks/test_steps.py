@@ -230,7 +230,7 @@ async def test_a_stale_host_does_not_begin_a_step(sim):
 
 
 @once
-async def test_a_step_takes_one_read_and_one_commit(sim, monkeypatch):
+async def test_a_step_right_after_another_takes_only_a_commit(sim, monkeypatch):
     modes, request = [], Database.request
 
     async def counted(self, work, mode, *args, **kwargs):
@@ -249,7 +249,7 @@ async def test_a_step_takes_one_read_and_one_commit(sim, monkeypatch):
     await trio.sleep(0.5)
     await saga.call("begin")
     await saga.end()
-    assert (modes.count("read"), len(modes)) == (20, 40)
+    assert (modes.count("read"), len(modes)) == (0, 20)
 
 
 @on_both_loops

@@ -31,20 +31,20 @@ class Parking:
     """Parks and wakes the tasks of one activation.
 
     Attributes:
-        watchers: The events that the next change sets; one for each condition in memory.
+        conditions: The events that the next change sets; one for each condition in memory.
         selected: The tasks to park, each with the time when its first wait ends.
         rewriting: The turn that is about to end, if it writes the state without a change.
     """
 
     def __init__(self, activation: DurableActivation) -> None:
-        self.watchers: dict[trio.Event, None] = {}
+        self.conditions: dict[trio.Event, None] = {}
         self.selected: dict[TaskRecord, int] = {}
         self.rewriting: Turn | None = None
         self._activation = activation
         self._parked: list[TaskRecord] = []  # only those with a condition
 
     def __repr__(self) -> str:
-        return f"<Parking watchers={len(self.watchers)} parked={len(self._parked)}>"
+        return f"<Parking conditions={len(self.conditions)} parked={len(self._parked)}>"
 
     def load(self) -> None:
         """Note the loaded tasks that a change has to unpark."""
@@ -97,8 +97,8 @@ class Parking:
         ):
             return
         self.selected = {}  # a last hook may end a wait while the entity stops
-        watchers, self.watchers = self.watchers, {}
-        for changed in watchers:
+        conditions, self.conditions = self.conditions, {}
+        for changed in conditions:
             changed.set()
         parked, self._parked = self._parked, []
         for record in parked:

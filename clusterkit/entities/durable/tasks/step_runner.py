@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from contextlib import contextmanager
 from functools import partial
+from itertools import filterfalse
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
@@ -75,6 +76,9 @@ UNREADABLE_PAUSE: Final = 600
 SLOW_CHECK: Final = 1.0
 """Seconds after which the answer to a check of the revision may be outdated."""
 
+AT_ONCE: Final = 0.005
+"""Seconds after a commit within which a step begins without a check of the revision."""
+
 CLOCK_CHECK: Final = 60.0
 """Seconds after which a wait compares its deadline with the store's clock again."""
 
@@ -107,7 +111,12 @@ class StepRunner:
         self._commits: dict[trio.Event, None] = {}
         self._changed_at = 0
         self._is_refused = False  # whether `begin_turn` has found the task ended
-        self._has_replayed = bool(self._count)  # since the last check of the revision
+        self._replays = (
+            self._count
+        )  # it rises with each verb that finds its step finished
+        self._checked_replays = 0  # its value when the last finished check began
+        self._confirmed_at = -inf  # when the last confirmed turn began
+        self._current_until = -inf  # until when that turn can stand for a check
 
     def __repr__(self) -> str:
         return f"<StepRunner of {self.record.label} in {sorted(self._open)}>"
@@ -130,7 +139,10 @@ class StepRunner:
                     function, is_secret=self._is_secret, needs_annotation=True
                 )
                 await self._pause(name)
-                await self._check()
+                if not self._is_current:
+                    await self._check()
+                elif trio.lowlevel.in_trio_task():
+                    await trio.lowlevel.checkpoint_if_cancelled()
                 step = self._current(name, "step")
                 is_final = tries is not None and step.tries + 1 >= tries
                 outcome: bytes | Exception
@@ -171,7 +183,7 @@ class StepRunner:
                     if name not in self.record.steps:
                         await self._wait(name, changed)
                 finally:
-                    self.tasks.parking.watchers.pop(changed, None)
+                    self.tasks.parking.conditions.pop(changed, None)
             return await self._result(name, "until", condition)
 
     async def sleep(self, name: str, duration: object) -> None:
@@ -188,10 +200,10 @@ class StepRunner:
                     await self._wait(name, trio.Event())
 
     @contextmanager
-    def _verb(self, name: str, function: object = print) -> Iterator[str]:
-        """Surround a verb; yield its checked name."""
-        name = self._claim(name, function)
-        self._has_replayed |= name in self.record.steps
+    def _verb(self, name: str, *functions: object) -> Iterator[str]:
+        """Surround a verb, which has a function or none; yield its checked name."""
+        name = self._claim(name, functions)
+        self._replays += name in self.record.steps
         self._open.add(name)
         try:
             yield name
@@ -202,7 +214,7 @@ class StepRunner:
             if self._is_alive and name not in self.record.steps:
                 self._queue(partial(self._leave, name), trio.Event())
 
-    def _claim(self, name: str, function: object) -> str:
+    def _claim(self, name: str, functions: Sequence[object]) -> str:
         self._runtime.thread.require()
         record, name = self.record, check_text(name, "the name of a step", MAX_NAME)
         what = f"the step {name!r} of the task {record.label}"
@@ -211,7 +223,7 @@ class StepRunner:
                 f"{what} is inside another step or a turn; await it in the task itself"
             )
         self._require_alive()
-        if not callable(function):
+        for function in filterfalse(callable, functions):
             raise ConfigError(
                 f"{what} needs a function, not a {type(function).__name__}; pass the "
                 "function and its arguments, and do not call it"
@@ -273,7 +285,7 @@ class StepRunner:
             elif waiting != self.record.open_steps.get(name):
                 self._save(name, waiting, turn)
             if is_condition and name in self._open and name not in self.record.steps:
-                self.tasks.parking.watchers[changed] = None
+                self.tasks.parking.conditions[changed] = None
 
         if self._has_replayed:
             await self._check()
@@ -383,13 +395,14 @@ class StepRunner:
         def settle(error: NotSaved | None) -> None:
             if error is not None:  # the entity restarts
                 self.run.cut()
+            self._confirmed_at = began
             settled.set()
 
         if self.run not in self.tasks.records_of_runs or not self.record.is_running:
             self._is_refused = True
             settled.set()
             return None
-        turn = self.tasks.begin_turn(self.run.name)
+        turn, began = self.tasks.begin_turn(self.run.name), self._runtime.now()
         turn.observe(settle)
         return turn
 
@@ -407,18 +420,41 @@ class StepRunner:
         self._queue(change, settled := trio.Event())
         await self.wait_for(settled)
 
+    @property
+    def _has_replayed(self) -> bool:
+        return self._replays != self._checked_replays
+
+    @property
+    def _is_current(self) -> bool:
+        """Whether the turn that the task has just waited for proves all that `_check` would.
+
+        A commit compares the revision, too. But no later turn may be unconfirmed, since it
+        may have cancelled the task, or changed what the step sees.
+        """
+        activation = self.tasks.activation
+        return (
+            self._runtime.now() <= self._current_until
+            and not self._has_replayed
+            and self._is_alive
+            and activation.state == "running"
+            and activation.turn is None
+            and activation.is_settled
+            and not activation.has_failed_to_save()
+        )
+
     async def _check(self) -> None:
         """Wait until the store confirms that no other host has changed the entity.
 
         That host may have finished the step. The wait also lets a stored failure in another
         branch cancel this one, as it did in the earlier run.
         """
+        replays = self._replays
         for _ in range(2):
             began = self._runtime.now()
             await self._commit(lambda _: None)
             if self._runtime.now() - began <= SLOW_CHECK:
                 break
-        self._has_replayed = False
+        self._checked_replays = replays
 
     async def wait_for(self, settled: trio.Event) -> None:
         """Wait for the event of `begin_turn`; raise `NoTurn` if the task is over."""
@@ -429,6 +465,8 @@ class StepRunner:
         finally:
             del self._commits[settled]
         self._require_alive()
+        outdated = self._confirmed_at + SLOW_CHECK
+        self._current_until = min(self._runtime.now() + AT_ONCE, outdated)
 
     # Waits.
 

@@ -1,0 +1,77 @@
+"""When the commit before a step can stand for its check of the revision."""
+
+import pytest
+import trio
+
+from clusterkit.store.database import Database
+from tests.durable.tasks.sagas import Saga, once
+
+OTHER_HOST = (
+    (
+        "insert into ck_answer select kind, key, replace(id, ' a', ' b'), expires, data "
+        "from ck_answer where id like 's% a'"
+    ),
+    "update ck_state set version = version + 1 where kind = 'order'",
+)
+
+
+@pytest.mark.parametrize(("late_answer", "work"), [(2, 0), (0, 0.1)])
+@once
+async def test_an_old_commit_stands_for_no_check(sim, monkeypatch, late_answer, work):
+    request = Database.request
+
+    async def overtaken(self, function, mode, *args, **kwargs):
+        answer = await request(self, function, mode, *args, **kwargs)
+        if [*saga.steps()] == ["a"]:
+            for statement in OTHER_HOST:
+                saga.store.execute(statement)
+            await trio.sleep(late_answer * (mode != "read"))
+        return answer
+
+    async def script(order, run):
+        monkeypatch.setattr(Database, "request", overtaken)
+        await run.step("a", saga.effect, "a")
+        await trio.sleep(work)
+        await run.step("b", saga.effect, "b")
+
+    saga = Saga(script)
+    await saga.start(sim)
+    assert (await saga.end()).outcome == "done"
+    assert saga.calls == ["a"]
+
+
+@once
+async def test_no_step_begins_in_a_cancelled_scope(sim):
+    async def script(order, run):
+        await run.step("a", saga.effect, "a")
+        with trio.CancelScope() as scope:
+            scope.cancel()
+            await run.step("b", saga.effect, "b")
+
+    saga = Saga(script)
+    await saga.start(sim)
+    await saga.end()
+    assert saga.calls == ["a"]
+
+
+@once
+async def test_no_step_begins_while_a_cancel_awaits_its_commit(sim, monkeypatch):
+    request, cancels = Database.request, []
+
+    async def slow(self, function, mode, *args, **kwargs):
+        answer = await request(self, function, mode, *args, **kwargs)
+        if [*saga.steps()] == ["a"] and not cancels:
+            cancels.append(nursery.start_soon(saga.call, "cancel"))
+            await trio.sleep(0.1)
+        return answer
+
+    async def script(order, run):
+        monkeypatch.setattr(Database, "request", slow)
+        await run.step("a", saga.effect, "a")
+        await run.step("b", saga.effect, "b")
+
+    saga = Saga(script)
+    async with trio.open_nursery() as nursery:
+        await saga.start(sim)
+        assert (await saga.end()).outcome == "cancelled"
+    assert saga.calls == ["a"]
