@@ -30,6 +30,7 @@ from clusterkit.aio.creation import (
     create_client as create_client,
     create_cluster as create_cluster,
 )
+from clusterkit.aio.exactly_once import ExactlyOnce as ExactlyOnce
 from clusterkit.aio.from_trio import run as run
 from clusterkit.aio.node import AioNode as AioNode
 from clusterkit.aio.transaction import using as using

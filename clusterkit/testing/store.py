@@ -24,8 +24,11 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from random import Random
 
+    from sqlalchemy.ext.asyncio import AsyncEngine
+
     from clusterkit.store.engine import ClockUser, Mode, Row, Transaction
     from clusterkit.store.location import StoreLocation
+    from clusterkit.testing.app_database import AppDatabase
     from clusterkit.testing.host import MemoryTransport
 
 R = TypeVar("R")
@@ -53,6 +56,7 @@ class MemoryStore:
         self._outages: dict[str | None, bool | None] = {}
         self._changed = trio.lowlevel.ParkingLot()
         self._listeners: dict[MemoryEngine, Callable[[str], None]] = {}
+        self._app: AppDatabase | None = None
         self._connection = sqlite3.connect(":memory:", isolation_level=None)
         define = self._connection.create_function
         define("wall_clock", 0, lambda: round((wall() + self._ahead) * 1e6))
@@ -134,8 +138,37 @@ class MemoryStore:
         """Return the rows of SQLite's `sql` with `parameters`, at once, without faults."""
         return self._connection.execute(sql, parameters).fetchall()
 
+    def engine(self) -> AsyncEngine:
+        """Return an engine of SQLAlchemy for your own tables, on SQLite in memory.
+
+            sessions = async_sessionmaker(sim.store("db").engine())
+
+        All nodes may share it, and the test uses it through `aio.run`. Each statement takes
+        the store's `latency`, so a crash can fall between two, and rolls them back. The
+        other faults do not affect it, and `execute` does not see its tables. A post through
+        `aio.using` reaches this store with the commit.
+
+        A transaction that has written makes all others wait, for up to 60 s.
+
+        Raises:
+            ConfigError: SQLAlchemy or aiosqlite is not installed.
+        """
+        if self._app is None:
+            try:
+                from clusterkit.testing.app_database import AppDatabase  # noqa: PLC0415
+
+                self._app = AppDatabase(self._connection, self._delay)
+            except ImportError as error:
+                raise ConfigError(
+                    f"engine() lacks a library: {error}; run "
+                    "`pip install 'sqlalchemy[asyncio]' aiosqlite`"
+                ) from error
+        return self._app.engine
+
     def close(self) -> None:
         """Free the database; a simulation does that at its end."""
+        if self._app is not None:
+            self._app.close()
         self._connection.close()
 
     def _set_outage(self, host: str | None, *, silent: bool | None) -> None:
@@ -156,8 +189,11 @@ class MemoryStore:
         if self._outage(host) is not None or not host.alive:
             raise Unavailable("the simulated store cannot be reached")
 
+    def _delay(self) -> float:
+        return (self._latency + self._rng.uniform(0, self._spread)) / 2
+
     async def _travel(self) -> None:
-        await trio.sleep((self._latency + self._rng.uniform(0, self._spread)) / 2)
+        await trio.sleep(self._delay())
 
     async def _run(
         self,

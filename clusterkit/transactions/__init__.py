@@ -3,5 +3,8 @@
 `using` inserts a post in a transaction of the application, so the post commits or rolls
 back with it. `drivers` runs such a statement on each supported library.
 
+`aio.ExactlyOnce` goes the other way. `once_table` commits the id of a message with the
+application's SQL, in a transaction that `sources` begins.
+
 No module imports a driver before the application has done so, and none needs a node.
 """

@@ -42,6 +42,13 @@ _PSYCOPG: Final = ("psycopg.Connection", "psycopg2.extensions.connection")
 _BLOCKING: Final = (*_ALCHEMY, *DJANGO, *_PSYCOPG, "sqlite3.Connection")
 _ASYNC: Final = (*_ASYNC_ALCHEMY, _ASYNCPG, _ASYNC_PSYCOPG)
 
+WALL: Final = {
+    "postgresql": "cast(extract(epoch from statement_timestamp()) * 1000000 as bigint)",
+    "sqlite": "cast((julianday('now') - 2440587.5) * 86400000000 as integer)",
+}
+"""SQL for the database's time, in microseconds since 1970. Unlike a node's `{wall}`, it
+needs no function of ours on SQLite, and lets a search use an index on PostgreSQL."""
+
 
 class Statement(Protocol):
     """A write that must be part of a transaction. `engine` is "sqlite" or "postgresql"."""

@@ -22,7 +22,8 @@ from clusterkit.runtime.addressing import kind_and_key
 from clusterkit.runtime.send.turn_posts import check_arguments
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.location import check_identifier
-from clusterkit.transactions.drivers import check_connection, sqlstate_of
+from clusterkit.transactions.drivers import WALL, check_connection, sqlstate_of
+from clusterkit.transactions.once_table import inside_once
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.values.class_codecs import Findings
 from clusterkit.wire.values.stored_values import encode_stored
@@ -31,11 +32,6 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
 _INSERT: Final = "insert into ck_post (kind, key, data, due, sender, posted, tries)"
-_WALL: Final = {
-    "postgresql": "{wall}",
-    # Only the connections of a node have the function behind `{wall}`.
-    "sqlite": "cast((julianday('now') - 2440587.5) * 86400000000 as integer)",
-}
 _UNDEFINED_TABLE: Final = "42P01"
 _INSUFFICIENT_PRIVILEGE: Final = "42501"
 _MAX_MESSAGE: Final = Config().max_message
@@ -114,7 +110,7 @@ class PostInsert:
     def sql(self, engine: str, markers: Sequence[str]) -> str:
         """Return the insert, with markers for the kind, the key and the message."""
         dialect = self._dialect(engine)
-        rest = dialect.render(f"{AT_ONCE}, '{SQL_SENDER}', {_WALL[engine]}, 0")
+        rest = dialect.render(f"{AT_ONCE}, '{SQL_SENDER}', {WALL[engine]}, 0")
         return f"{dialect.render(_INSERT)} values ({', '.join(markers)}, {rest})"
 
     def empty_sql(self, engine: str) -> str:
@@ -155,7 +151,7 @@ class PostInsert:
 
 def _refuse_in_turn() -> None:
     turn = current_turn.get()
-    if turn is not None and not turn.has_ended:
+    if turn is not None and not turn.has_ended and not inside_once.get():
         raise ConfigError(
             f"using() would post outside the turn of {turn.activation.name}, which could "
             "not undo that; post with self.node.entity(…), or inside a function that "

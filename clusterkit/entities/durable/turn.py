@@ -63,6 +63,7 @@ class Turn:
         reminders: The reminders that it has set or cancelled; None if there are none.
         shares_state: Whether a task may have got parts of the state as arguments.
         has_stable_id: Whether `message_id` is the same if its work runs again.
+        once_ids: The ids that `ExactlyOnce` has got in it; None before the first.
         has_ended: Whether its handler has returned or raised.
     """
 
@@ -85,6 +86,7 @@ class Turn:
         "is_read_only",
         "is_repeatable",
         "needs_commit",
+        "once_ids",
         "origin",
         "record",
         "reminders",
@@ -108,6 +110,7 @@ class Turn:
         self.is_outside_post = self.is_read_only = self.needs_commit = False
         self.has_ended = self.changes_value = self.shares_state = False
         self.has_stable_id = False
+        self.once_ids: set[str] | None = None
         self.answer: bytes | None = None
         self.error: BaseException | None = None
         self.crash: str | None = None
@@ -141,6 +144,11 @@ class Turn:
     @message_id.setter
     def message_id(self, value: str | Callable[[], str]) -> None:
         self._message_id, self.has_stable_id = value, True
+
+    def has_random_id_in(self, text: str) -> bool:
+        """Return whether a text contains `message_id`, and that is random. It draws none."""
+        drawn = self._message_id
+        return not self.has_stable_id and isinstance(drawn, str) and drawn in text
 
     @property
     def has_changes(self) -> bool:

@@ -34,6 +34,7 @@ class StepTry:
         verb: The method of `TaskRun` that runs it.
         number: 1 at first. It rises with each failed try.
         is_open: Whether the block runs. A task that it has started may outlive it.
+        once_ids: See `Turn`.
     """
 
     has_stable_id: Final = True
@@ -45,6 +46,7 @@ class StepTry:
         self.verb = verb
         self.number = number
         self.is_open = False
+        self.once_ids: set[str] | None = None
         self._ends: list[Callable[[BaseException | None], None]] = []
 
     def __repr__(self) -> str:

@@ -1,0 +1,231 @@
+"""`ExactlyOnce`: an application's SQL takes effect once, however often its turn runs.
+
+This module checks the turn or step that calls it. `transactions.once_table` has the SQL.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from datetime import timedelta
+from functools import partial
+from inspect import isawaitable, iscoroutine
+from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, TypeVar, overload
+
+import trio
+
+from clusterkit.actors.turn import current_turn
+from clusterkit.entities.durable.posts.post import SECOND
+from clusterkit.entities.durable.tasks.step_try import current_try
+from clusterkit.errors import ConfigError
+from clusterkit.names import Duration, to_seconds
+from clusterkit.store.rows import check_text
+from clusterkit.transactions.once_table import OnceTable, inside_once
+from clusterkit.transactions.sources import source_of
+from clusterkit.wire.state.result import result_codec
+from clusterkit.wire.values.registration import register_annotations
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Coroutine
+
+    from clusterkit.entities.durable.turn import Turn
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+MAX_ID: Final = 500
+MAX_KEEP: Final = timedelta(days=36_500).total_seconds()
+
+_POST_ID: Final = re.compile(r"post-\d+-(?P<posted>[0-9a-f]+)")
+"""What `Post.message_id` returns."""
+
+
+class ExactlyOnce:
+    """Runs your SQL so that it takes effect once for each id.
+
+        exactly_once = aio.ExactlyOnce(sessions)
+
+        async def take_one(db: AsyncSession, product: int) -> int | None: ...
+
+        @call
+        async def reserve(self) -> None:  # a post, a reminder or a step
+            product = self.state.product
+            self.state.cents = await exactly_once(self.message_id, take_one, product)
+
+    One transaction inserts the id into the table `ck_once`, runs the function, and stores
+    its result. A repeat gets that result, and the function does not run. The first use
+    creates the table in your database, which need not be the store's.
+
+    The SQL stays if the turn is undone. So use it only where the work is sure to come
+    again: in a post, a reminder or a step. Check before it, and never reject after it.
+
+    Args:
+        db: An engine or a sessionmaker of SQLAlchemy, a pool of asyncpg or psycopg, or
+            `django.db.connection`; on PostgreSQL or SQLite.
+        keep: How long an id is remembered after its last use. It must outlast the pauses
+            between the tries of a step. A post that is older is refused.
+
+    Raises:
+        ConfigError: `db` is something else, or `keep` is not a positive duration.
+    """
+
+    def __init__(self, db: object, *, keep: Duration = timedelta(days=30)) -> None:
+        self._keep = seconds = to_seconds(keep)
+        if type(seconds) not in {int, float} or not 0 < seconds <= MAX_KEEP:
+            raise ConfigError(
+                "keep must be seconds or a timedelta, above 0 and up to 100 years, not "
+                f"{keep!r:.100}"
+            )
+        self._source = source_of(db)
+        self._table = OnceTable(self._source, seconds)
+
+    def __repr__(self) -> str:
+        return f"<ExactlyOnce keep={self._keep:g}>"
+
+    @overload
+    async def __call__(
+        self,
+        key: str,
+        function: Callable[Concatenate[Any, P], Awaitable[R]],
+        /,
+        *args: P.args,
+        **kwargs: P.kwargs,
+    ) -> R: ...
+
+    @overload
+    async def __call__(
+        self,
+        key: str,
+        function: Callable[Concatenate[Any, P], R],
+        /,
+        *args: P.args,
+        **kwargs: P.kwargs,
+    ) -> R: ...
+
+    async def __call__(
+        self, key: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any
+    ) -> Any:
+        """Run `function(db, *args, **kwargs)` in a transaction, unless `key` has done so.
+
+        In a turn, it first waits until the earlier turns are committed. While another run
+        has the same id, it waits for that one's end.
+
+        Args:
+            key: The id, usually `self.message_id`. Add a suffix for each further use in
+                the same turn or step.
+            function: Gets the session or connection, and must not commit or roll back.
+                It is an `async def` for an async library. For a blocking one it is a
+                `def`, and runs in a thread. Its result is stored as JSON, by its return
+                annotation.
+            args: Its further arguments. A repeat does not compare them.
+            kwargs: Its keyword arguments.
+
+        Raises:
+            ConfigError: The id is random or used twice, the post is older than `keep`,
+                the engine is in autocommit mode, or the database user lacks a right.
+            EncodeError: The result does not fit its annotation; all is rolled back.
+            Exception: Whatever the function or the driver raised. An error of the
+                function rolls back everything, so a repeat runs it again.
+
+        Cancellation:
+            The transaction may still commit. A repeat then gets its result.
+        """
+        if trio.lowlevel.in_trio_task():
+            raise ConfigError(
+                "ExactlyOnce runs on asyncio; let the entity inherit from "
+                "aio.DurableEntity, or write `await aio.run(exactly_once, …)`"
+            )
+        key = check_text(key, "the id for ExactlyOnce", MAX_ID)
+        if not callable(function):
+            raise ConfigError(
+                f"ExactlyOnce needs a function, not a {type(function).__name__}; pass the "
+                "function and its arguments, and do not call it"
+            )
+        register_annotations(function)
+        codec = result_codec(function, is_secret=False)
+
+        async def work(db: Any) -> bytes:
+            return codec.encode(await self._result(function(db, *args, **kwargs)))
+
+        turn: Turn | None = current_turn.get()
+        turn = None if turn is None or turn.has_ended else turn
+        used = self._check(key, turn)
+        used.add(key)
+        try:
+            if turn is not None and turn.is_held:
+                await _wait_for_earlier(turn)
+            run = partial(self._table.run, key, work)
+            if self._source.is_blocking:
+                return codec.decode(await asyncio.to_thread(_complete, run))
+            return codec.decode(await run())
+        except BaseException:
+            used.remove(key)  # the caller may try again
+            raise
+
+    async def _result(self, returned: Any) -> Any:
+        """Return what a function has returned, awaited if its library is async."""
+        if isawaitable(returned) != self._source.is_blocking:
+            return returned if self._source.is_blocking else await returned
+        if iscoroutine(returned):
+            returned.close()
+        raise ConfigError(
+            "this ExactlyOnce has a blocking library; pass it a def, not an async def"
+            if self._source.is_blocking
+            else "this ExactlyOnce has an async library; pass it an async def"
+        )
+
+    def _check(self, key: str, turn: Turn | None) -> set[str]:
+        """Refuse an id that cannot work. Return the ids that this turn or try has used."""
+        if inside_once.get():
+            raise ConfigError(
+                "ExactlyOnce is used inside a function that it runs, so two transactions "
+                "would commit apart; call the inner function with the same db"
+            )
+        work = current_try() or turn
+        if work is None:
+            return set()
+        if work is turn:
+            self._check_message(key, turn)
+        if work.once_ids is None:
+            work.once_ids = set()
+        if key in work.once_ids:
+            raise ConfigError(
+                f"ExactlyOnce got the id {key!r} twice in one turn or step, and would skip "
+                'the second function; add a suffix, as in f"{self.message_id}/stock"'
+            )
+        return work.once_ids
+
+    def _check_message(self, key: str, turn: Turn) -> None:
+        name = turn.activation.name
+        if turn.has_random_id_in(key):
+            raise ConfigError(
+                f"self.message_id is random in this turn of {name}, so ExactlyOnce cannot "
+                "recognise a repeat; use it in a post, a reminder or run.step(…)"
+            )
+        post = turn.has_stable_id and _POST_ID.fullmatch(turn.message_id)
+        now = turn.activation.durables.tables.now
+        if post and now() - int(post["posted"], 16) > self._keep * SECOND:
+            raise ConfigError(
+                f"this post to {name} is older than keep={self._keep:g} s, so ExactlyOnce "
+                "may have forgotten it; check whether its SQL has taken effect, and then "
+                "drop the post, or raise keep and retry it"
+            )
+
+
+async def _wait_for_earlier(turn: Turn) -> None:
+    runtime = turn.activation.runtime
+    if runtime.binding and runtime.binding.loop is asyncio.get_running_loop():
+        await runtime.binding.run_on_trio(turn.wait_for_earlier)
+    else:  # a handler on trio has used `aio.run`
+        wait, token = turn.wait_for_earlier, runtime.durable.token
+        await asyncio.to_thread(trio.from_thread.run, wait, trio_token=token)
+    turn.raise_if_failed()
+
+
+def _complete(function: Callable[[], Coroutine[Any, Any, bytes]]) -> bytes:
+    """Run an async function that never suspends, without an event loop."""
+    try:
+        function().send(None)
+    except StopIteration as stop:
+        return bytes(stop.value)
+    raise AssertionError("a blocking transaction has suspended")

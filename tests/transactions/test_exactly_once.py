@@ -1,0 +1,359 @@
+"""`ExactlyOnce` with each library, on real databases."""
+
+from __future__ import annotations
+
+import asyncio  # noqa: TID251 - the libraries run on it
+import re
+import sqlite3
+import subprocess
+import sys
+import threading
+from contextlib import asynccontextmanager, closing
+from dataclasses import dataclass
+from datetime import timedelta
+from functools import partial, wraps
+from unittest import mock
+
+import pytest
+
+from clusterkit import aio
+from clusterkit.errors import ConfigError, EncodeError
+from clusterkit.transactions import once_table
+
+SELL = "update stock set n = n - 1"
+DAY = 86_400_000_000
+
+
+@dataclass
+class Receipt:
+    note: str
+
+
+class Failed(Exception): ...
+
+
+@asynccontextmanager
+async def sqlalchemy(driver, form, url, **options):
+    import sqlalchemy as sa
+    from sqlalchemy import orm
+    from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
+
+    if "sqlite" in driver:
+        url = f"sqlite+{driver}:///{url}"
+    else:
+        url = url.replace("postgresql:", f"postgresql+{driver}:")
+    if form.startswith("async"):
+        engine = create_async_engine(url, **options)
+        db = async_sessionmaker(engine) if "maker" in form else engine
+    else:
+        engine = sa.create_engine(url, **options)
+        db = orm.sessionmaker(engine) if "maker" in form else engine
+    try:
+        yield db, lambda db, sql: db.execute(sa.text(sql))
+    finally:
+        if disposing := engine.dispose():
+            await disposing
+
+
+@asynccontextmanager
+async def asyncpg_pool(url):
+    import asyncpg
+
+    async with asyncpg.create_pool(url, min_size=0, max_size=5) as pool:
+        yield pool, lambda db, sql: db.execute(sql)
+
+
+@asynccontextmanager
+async def psycopg_pool(url, *, is_async, autocommit):
+    import psycopg_pool as pools
+    from psycopg.rows import dict_row
+
+    options = {"autocommit": True, "row_factory": dict_row} if autocommit else {}
+    make = pools.AsyncConnectionPool if is_async else pools.ConnectionPool
+    pool = make(url, min_size=0, max_size=5, open=False, kwargs=options)
+    if is_async:
+        async with pool:
+            yield pool, lambda db, sql: db.execute(sql)
+    else:
+        with pool:
+            yield pool, lambda db, sql: db.execute(sql)
+
+
+@asynccontextmanager
+async def django(url):
+    from django import conf, db
+    from django.apps import apps
+    from psycopg.conninfo import conninfo_to_dict
+
+    given = conninfo_to_dict(url)
+    database = {name.upper(): value for name, value in given.items()}
+    database |= {"ENGINE": "django.db.backends.postgresql", "NAME": given["dbname"]}
+    database |= {"CONN_MAX_AGE": None}
+    settings = conf.UserSettingsHolder(conf.global_settings)
+    handler = db.ConnectionHandler({"default": database})
+    with (
+        mock.patch.dict(vars(conf.settings), _wrapped=settings),
+        mock.patch.object(apps, "ready", True),
+        mock.patch.dict(vars(db.connections), vars(handler), clear=True),
+    ):
+        yield db.connection, lambda db, sql: db.cursor().execute(sql)
+
+
+LIBRARIES = {
+    "async-maker-asyncpg": partial(sqlalchemy, "asyncpg", "async maker"),
+    "async-engine-psycopg": partial(sqlalchemy, "psycopg", "async engine"),
+    "async-maker-aiosqlite": partial(sqlalchemy, "aiosqlite", "async maker"),
+    "maker-psycopg2": partial(sqlalchemy, "psycopg2", "maker"),
+    "engine-psycopg": partial(sqlalchemy, "psycopg", "engine"),
+    "engine-pysqlite": partial(sqlalchemy, "pysqlite", "engine"),
+    "async-asyncpg": asyncpg_pool,
+    "async-pool": partial(psycopg_pool, is_async=True, autocommit=False),
+    "async-pool-autocommit": partial(psycopg_pool, is_async=True, autocommit=True),
+    "pool": partial(psycopg_pool, is_async=False, autocommit=False),
+    "pool-autocommit": partial(psycopg_pool, is_async=False, autocommit=True),
+    "django": django,
+}
+SQLALCHEMY = [name for name in LIBRARIES if "maker" in name or "engine" in name]
+POSTGRES = [name for name in LIBRARIES if "sqlite" not in name]
+SHORT = ("async-maker-aiosqlite", "engine-pysqlite")
+
+
+class Shop:
+    """A table with a stock of 10, and a library that sells from it."""
+
+    def __init__(self, library, request):
+        self.library, self.runs = library, 0
+        if "sqlite" in library:
+            self.url = str(request.getfixturevalue("tmp_path") / "shop.db")
+            self.connect = partial(sqlite3.connect, self.url, isolation_level=None)
+        else:  # a user has the schema of its name
+            server = request.getfixturevalue("postgres")
+            self.user = user = server.fresh_name()
+            server.execute(f"create user {user}; create schema {user}")
+            server.execute(f"grant all on schema {user} to {user}")
+            self.url, self.connect = server.url(user=user), server.connect
+        self.sql("create table stock (n integer)", "insert into stock values (10)")
+        if library in POSTGRES:
+            self.sql(f"grant all on stock to {self.user}")
+
+    def sql(self, *statements):
+        with closing(self.connect()) as db:
+            if self.library in POSTGRES:
+                db.execute(f"set search_path = {self.user}")
+            for statement in statements:
+                cursor = db.execute(statement)
+            return cursor.description and cursor.fetchall()
+
+    @property
+    def stock(self):
+        return self.sql("select n from stock")[0][0]
+
+    @asynccontextmanager
+    async def open(self, **options):
+        async with LIBRARIES[self.library](self.url, **options) as (self.db, self.run):
+            yield aio.ExactlyOnce(self.db)
+
+    def selling(self, then=lambda db: None):
+        """Return a function of the library's kind that sells one item."""
+
+        def sell(db, note="sold") -> Receipt:
+            self.runs += 1
+            self.run(db, SELL)
+            then(db)
+            return Receipt(note)
+
+        async def sell_async(db, note="sold") -> Receipt:
+            self.runs += 1
+            await self.run(db, SELL)
+            if waiting := then(db):
+                await waiting
+            return Receipt(note)
+
+        return sell_async if self.library.startswith("async") else sell
+
+
+def with_each(libraries):
+    """Run an async test on asyncio, with a `Shop` for each library."""
+
+    def decorate(test):
+        @wraps(test)
+        def run(shop):
+            asyncio.run(test(shop))
+
+        del run.__wrapped__
+        marked = [
+            pytest.param(name, marks=() if name in SHORT else pytest.mark.long)
+            for name in libraries
+        ]
+        return pytest.mark.parametrize("shop", marked, indirect=True)(run)
+
+    return decorate
+
+
+@pytest.fixture
+def shop(request):
+    return Shop(request.param, request)
+
+
+def fail(_):
+    raise Failed
+
+
+@with_each(LIBRARIES)
+async def test_an_error_rolls_back_and_a_repeat_gets_the_first_result(shop):
+    async with shop.open() as once:
+        with pytest.raises(Failed):
+            await once("a", shop.selling(fail))
+        assert (shop.stock, shop.sql("select id from ck_once")) == (10, [])
+        with pytest.raises(EncodeError, match=r"result\.note"):
+            await once("a", shop.selling(), object())
+        assert await once("a", shop.selling(), "é\0") == Receipt("é\0")
+        assert await once("a", shop.selling(), "second") == Receipt("é\0")
+        assert (shop.stock, shop.runs) == (9, 3)
+        assert await once("b'%s:x", shop.selling(), note="other") == Receipt("other")
+        assert shop.stock == 8
+
+
+@with_each(POSTGRES)
+async def test_five_runs_at_once_wait_and_one_takes_over(shop):
+    """They also race to create the table. The first fails when all others wait for it."""
+    waiting = (
+        f"select count(*) from pg_stat_activity where usename = '{shop.user}' "
+        "and wait_event = 'transactionid'"
+    )
+
+    def hold(_):
+        if shop.runs == 1:
+            while shop.sql(waiting) != [(4,)]:
+                threading.Event().wait(0.005)
+            raise Failed
+
+    is_async = shop.library.startswith("async")
+    sell = shop.selling(partial(asyncio.to_thread, hold) if is_async else hold)
+    async with shop.open() as once:
+        runs = [once("a", sell, str(n)) for n in range(5)]
+        results = await asyncio.gather(*runs, return_exceptions=True)
+    receipts = [result for result in results if not isinstance(result, Failed)]
+    assert receipts == [receipts[0]] * 4
+    assert (shop.stock, shop.runs) == (9, 2)
+
+
+@with_each(["async-maker-asyncpg"])
+async def test_under_repeatable_read_a_second_run_fails_and_changes_nothing(shop):
+    from sqlalchemy.exc import DBAPIError
+
+    others = []
+
+    async def start_other(_):
+        others.append(asyncio.create_task(once("a", shop.selling())))
+        while not shop.sql("select from pg_locks where not granted") == [()]:  # noqa: SIM201
+            await asyncio.sleep(0.005)
+
+    async with shop.open(isolation_level="REPEATABLE READ") as once:
+        await once("a", shop.selling(start_other))
+        with pytest.raises(DBAPIError, match="could not serialize"):
+            await others[0]
+    assert (shop.stock, shop.runs) == (9, 1)
+
+
+@with_each(SQLALCHEMY)
+async def test_autocommit_is_refused_and_leaves_the_id_unused(shop):
+    async with shop.open(isolation_level="AUTOCOMMIT") as once:
+        with pytest.raises(ConfigError, match="without isolation_level"):
+            await once("a", shop.selling())
+    assert shop.runs == 0
+    async with shop.open() as once:
+        await once("a", shop.selling())
+    assert shop.stock == 9
+
+
+@with_each(SQLALCHEMY)
+async def test_a_function_can_neither_commit_nor_roll_back(shop):
+    async with shop.open() as once:
+        with pytest.raises(ConfigError, match="must not commit"):
+            await once("a", shop.selling(lambda db: db.commit()))
+        with pytest.raises(ConfigError, match="must not roll back"):
+            await once("a", shop.selling(lambda db: db.rollback()))
+        assert shop.stock == 10
+        await once("a", shop.selling())
+    assert shop.stock == 9
+
+
+@with_each(POSTGRES)
+async def test_a_missing_right_prints_the_sql_that_mends_it(shop):
+    async def remedy(verb):
+        with pytest.raises(ConfigError, match=f"may not {verb} the table") as caught:
+            await once("a", shop.selling())
+        return re.search("`(.*)`", str(caught.value))[1].replace("USER", shop.user)
+
+    shop.sql(f"revoke create on schema {shop.user} from {shop.user}")
+    async with shop.open() as once:
+        shop.sql(await remedy("create"), f"revoke update on ck_once from {shop.user}")
+        shop.sql(await remedy("use"))
+        await once("a", shop.selling())
+    assert (shop.stock, shop.runs) == (9, 1)
+
+
+@with_each(LIBRARIES)
+async def test_a_repeat_renews_its_row_and_expired_rows_are_deleted(shop):
+    async with shop.open() as once:
+        for key in "abc":
+            await once(key, shop.selling())
+        shop.sql(f"update ck_once set expires = expires - {29 * DAY}")
+        shop.sql(f"update ck_once set expires = expires - {2 * DAY} where id <> 'c'")
+        await once("a", shop.selling())
+        assert len(shop.sql("select id from ck_once")) == 3
+        await aio.ExactlyOnce(shop.db)("d", shop.selling())  # a first use sweeps
+        assert sorted(shop.sql("select id from ck_once")) == [("a",), ("c",), ("d",)]
+        await once("b", shop.selling())
+    assert shop.stock == 5
+
+
+@with_each(["engine-pysqlite"])
+async def test_each_hundredth_use_deletes_up_to_a_thousand_rows(shop):
+    async with shop.open() as once:
+        await once("a", shop.selling())
+        rows = ", ".join(f"('old {n}', 0, null)" for n in range(1001))
+        shop.sql(f"insert into ck_once values {rows}")
+        for _ in range(once_table.SWEEP_EVERY):
+            await once("a", shop.selling())
+    assert shop.sql("select count(*) from ck_once where expires = 0") == [(1,)]
+
+
+@with_each(["django"])
+async def test_no_connection_of_django_stays_open_in_a_thread(shop):
+    used = []
+    async with shop.open() as once:
+        await once("a", shop.selling(used.append))
+    assert used[0].connection is None
+
+
+@with_each(SHORT)
+async def test_mistakes_name_their_remedy(shop):
+    async def on_asyncio(db) -> None: ...
+
+    is_async = shop.library.startswith("async")
+    async with shop.open() as once:
+        with pytest.raises(
+            ConfigError, match=f"pass it {'an async' if is_async else 'a'} def"
+        ):
+            await once("a", (lambda db: None) if is_async else on_asyncio)
+        with pytest.raises(ConfigError, match="must be text"):
+            await once(7, shop.selling())
+        with pytest.raises(ConfigError, match="do not call it"):
+            await once("a", None)
+        for keep in (0, -1, "1", True, float("nan"), timedelta.max):
+            with pytest.raises(ConfigError, match="keep must be"):
+                aio.ExactlyOnce(shop.db, keep=keep)
+        with pytest.raises(ConfigError, match="pass an engine or sessionmaker"):
+            aio.ExactlyOnce(shop.url)
+
+
+@pytest.mark.long
+def test_importing_clusterkit_imports_no_driver():
+    program = (
+        "import sys, clusterkit.aio, clusterkit.testing\n"
+        "print(*(m for m in sys.modules if m.startswith("
+        "('sqlalchemy', 'django', 'asyncpg', 'psycopg', 'aiosqlite'))))"
+    )
+    assert subprocess.check_output([sys.executable, "-c", program]).strip() == b""
