@@ -26,7 +26,7 @@ from tests.store.postgres import Postgres, find_programs
 BLOCKED = """
 with recursive numbers (n) as (select 1 union all select n + 1 from numbers where n < {n})
 insert into ck_post (kind, key, due, sender, posted, tries, data)
-select 'bell', 'door', {due}, 'bell/other', 0, 0, '' from numbers"""
+select 'bell', 'door', {due}, 'bell/other', 0, 0, {empty} from numbers"""
 ARRIVALS = queue.SimpleQueue()
 
 
@@ -56,6 +56,7 @@ def measure(url, posts, blocked):
     """Return the seconds for the first post, for each later one, and for the late one."""
     is_sqlite = not url.startswith("postgresql:")
     connect = sqlite3.connect if is_sqlite else psycopg.connect
+    empty = "x''" if is_sqlite else "''"
     with closing(connect(url)) as db, closing(connect(url)) as other:
         delays = []
         with ExitStack() as stack:
@@ -65,13 +66,13 @@ def measure(url, posts, blocked):
                 delays.append(delay_of_commit(db))
                 sleep(random.uniform(0, 0.2))
         other = db if is_sqlite else other  # noqa: PLW2901 - SQLite has one writer
-        other.execute(BLOCKED.format(n=1, due=round((time() + 290) * 1e6)))
-        other.execute(BLOCKED.format(n=blocked // 2, due=0))
+        other.execute(BLOCKED.format(empty=empty, n=1, due=round((time() + 290) * 1e6)))
+        other.execute(BLOCKED.format(empty=empty, n=blocked // 2, due=0))
         other.commit()
         with ExitStack() as stack:
             idle_host(stack, url)
             post(db)
-            other.execute(BLOCKED.format(n=blocked // 2, due=0))
+            other.execute(BLOCKED.format(empty=empty, n=blocked // 2, due=0))
             if not is_sqlite:
                 other.commit()
                 sleep(random.uniform(0, 1))
