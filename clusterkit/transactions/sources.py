@@ -115,6 +115,8 @@ class _GuardedConnection:
 
     def fetch(self, sql: str, *values: object) -> Any:
         """Do as `AppTransaction.fetch` does; raise a `ConfigError` in autocommit mode."""
+        if not self._connection.in_transaction():  # the function has rolled back
+            return None
         named = {f"p{number + 1}": value for number, value in enumerate(values)}
         rows = self._connection.execute(self._text(_MARKER.sub(r":p\1", sql)), named)
         found = rows.scalar() if rows.returns_rows else None
