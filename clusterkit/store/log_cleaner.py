@@ -15,8 +15,8 @@ import trio
 
 from clusterkit.errors import StoreError
 from clusterkit.logs import log
-from clusterkit.store.anchors import LIVE
-from clusterkit.store.log_rows import discard_head, is_usable
+from clusterkit.store.anchors import INTACT
+from clusterkit.store.log_rows import discard_head, is_usable, repair_anchor
 from clusterkit.store.statements import given_ctids, to_json
 from clusterkit.store.sweep import STEP, TIMEOUT, Garbage, sweep_table
 
@@ -83,10 +83,10 @@ select max(number) from (
 
 
 class _Unanchored(Garbage):
-    """The heads of the entities that release 0.2.0 has deleted."""
+    """The heads of the entities that release 0.2.0 has deleted, or with an edited anchor."""
 
     def remove(self, rows: str, transaction: Transaction, **parameters: Any) -> int:
-        """Hand their entries to the cleaner."""
+        """Repair their anchors, or else hand their entries to the cleaner."""
         key = ", ".join(self.first)
         found = transaction.execute_by_index(
             f"select {key} from (select {key}, {self.unused} as is_unused {rows} "
@@ -95,12 +95,13 @@ class _Unanchored(Garbage):
             **parameters,
         )
         for head in found:
-            discard_head(head, transaction)
+            if not repair_anchor(head, transaction):
+                discard_head(head, transaction)
         return len(found)
 
 
 _UNANCHORED: Final = _Unanchored(
-    "log", {"kind": "", "key": "", "name": "", "generation": 0}, f"not {LIVE}"
+    "log", {"kind": "", "key": "", "name": "", "generation": 0}, f"not {INTACT}"
 )
 
 

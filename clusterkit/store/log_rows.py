@@ -80,6 +80,8 @@ _INSERT_ANCHOR: Final = f"""
 insert into ck_reminder (kind, key, name, due, every, stamp, retry)
 select kind || '{ANCHOR_KIND}', key || suffix, cast(generation as text), 0, {ANCHOR}, 0, 0
 from (select '' as suffix union all select {ANCHOR_KEY}) suffixes cross join"""
+_OF_HEAD: Final = f"""kind = :kind || '{ANCHOR_KIND}' and name = cast(:generation as text)
+  and key < :key || ' '"""
 _IS_CONTROL: Final = (
     f"found.kind = given.kind || '{ANCHOR_KIND}' and found.key = given.key"
 )
@@ -253,11 +255,17 @@ def discard_head(log: Row, transaction: Transaction) -> int:
     transaction.execute(f"{_QUEUE} {head} and first <= last", **values)
     lengths = transaction.execute(f"delete {head} returning last - first + 1", **values)
     transaction.execute(
-        f"""delete from ck_reminder where kind = :kind || '{ANCHOR_KIND}'
-        and key in (:key, :key || {ANCHOR_KEY}) and name = cast(:generation as text)""",
-        **values,
+        f"delete from ck_reminder where {_OF_HEAD} and key >= :key", **values
     )
     return sum(length for (length,) in lengths)
+
+
+def repair_anchor(log: Row, transaction: Transaction) -> bool:
+    """Put the key of a log's anchor right; return False if the log has no anchor."""
+    values = dict(zip(("kind", "key", *_LOG), log, strict=True))
+    update = f"""update ck_reminder set key = :key || {ANCHOR_KEY}
+    where {_OF_HEAD} and key > :key returning 1"""
+    return bool(transaction.execute(update, **values))
 
 
 _MAY_WRITE: Final = """
