@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Literal
@@ -61,6 +62,9 @@ class Bridge(BaseBridge[Literal[True]]):
             callbacks = self._queues[loop] = CallbackQueue(loop)
         return callbacks
 
+    def check_loop(self) -> None:
+        """Raise if a wait in the running loop would keep the node from running."""
+
     def _submit_for(self, request: BridgeRequest, waiter: Waiter) -> None:
         request.on_done = waiter.notify
         self._thread.submit(request)
@@ -85,12 +89,13 @@ class Bridge(BaseBridge[Literal[True]]):
             if undo is not None:
                 await waiter.wait_shielded()
                 if request.error is None:
-                    await self.run_shielded(partial(undo, request.value))
+                    with suppress(asyncio.CancelledError):  # the first one goes on
+                        await self.run_shielded(partial(undo, request.value))
             raise
         finally:
             callbacks.deadlines.pop(waiter, None)
         if not request.is_over:
-            raise self._give_up(request, timeout)
+            return self._give_up(request, timeout)
         return request.outcome()
 
     async def run_shielded(self, function: Callable[[], Awaitable[object]]) -> None:
@@ -101,8 +106,8 @@ class Bridge(BaseBridge[Literal[True]]):
         """
         waiter, request = Waiter(self.callbacks()), RunAsync(function)
         self._submit_for(request, waiter)
-        if await waiter.wait_shielded():
-            raise asyncio.CancelledError
+        if cancelled := await waiter.wait_shielded():
+            raise cancelled
         request.outcome()
 
     # `call` and `cast` are not `async def`, so that they raise at once in a thread

@@ -110,13 +110,17 @@ class Waiter:
         """Wait for the end, or until `give_up` or a cancellation."""
         return self._future
 
-    async def wait_shielded(self, seconds: float | None = None) -> bool:
+    async def wait_shielded(
+        self, seconds: float | None = None
+    ) -> asyncio.CancelledError | None:
         """Wait for the end even if the task is cancelled, for `seconds` at most.
 
         Returns:
-            Whether the task was cancelled meanwhile. The caller has to raise that.
+            The cancellation that has arrived meanwhile, if any. The caller has to raise
+            this very error, since a cancel scope of anyio knows its own by the message.
         """
-        loop, was_cancelled, is_late = self._callbacks.loop, False, False
+        loop, is_late = self._callbacks.loop, False
+        cancelled: asyncio.CancelledError | None = None
 
         def end() -> None:
             nonlocal is_late
@@ -128,8 +132,10 @@ class Waiter:
             self._future = loop.create_future()
             try:
                 await self._future
-            except asyncio.CancelledError:
-                was_cancelled = True
+            except asyncio.CancelledError as error:
+                # anyio cancels again at each await, but any other comes only once.
+                if cancelled is None or "cancel scope" in str(cancelled):
+                    cancelled = error
         if timer is not None:
             timer.cancel()
-        return was_cancelled
+        return cancelled

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from inspect import isroutine
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
@@ -83,7 +83,8 @@ def create_cluster(
 
     While a node or client runs in a loop, its thread can have no other such loop and no
     `trio.run`. So it can run no `@simulated` test. With pytest-asyncio, give the node's
-    fixture the `loop_scope` of the tests. `node.blocking` works only from other threads.
+    fixture the `loop_scope` of the tests: in another loop of its thread, whatever has to
+    wait for the node raises `ConfigError`. `node.blocking` works only from other threads.
     Signals stay with the program: under `asyncio.run`, Ctrl-C leaves the block and runs
     `terminate`. Without epoll, as on macOS, calls cost more.
 
@@ -181,7 +182,8 @@ class _Block:
         try:
             await waiter.wait()
         except asyncio.CancelledError:
-            await self.end()
+            with suppress(asyncio.CancelledError):  # the first one goes on
+                await self.end()
             raise
         started.outcome()
         self._is_open = True
@@ -207,14 +209,14 @@ class _Block:
                 await prepare_thread()  # this ends the node in the running loop
             return
         self._thread.leave()
-        is_cancelled = await self._ended.wait_shielded(self._thread.end_timeout)
+        cancelled = await self._ended.wait_shielded(self._thread.end_timeout)
         if not self._ended.is_notified:
             self._thread.log_not_ended()
         if self._was_cancelled and self._task is not None:
             self._task.uncancel()
             self.check()
-        if is_cancelled:
-            raise asyncio.CancelledError
+        if cancelled:
+            raise cancelled
 
     def check(self) -> None:
         """Raise the error that has ended the node, if one has."""

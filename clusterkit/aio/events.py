@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 from clusterkit.bridge.events import EventQueue, cancel
 from clusterkit.bridge.requests import RunAsync, RunSync
+from clusterkit.bridge.thread import STOPPED_LOOP
+from clusterkit.errors import ConfigError
 from clusterkit.events import Event
 
 if TYPE_CHECKING:
@@ -39,6 +41,7 @@ class AioEvents(Generic[E_co]):
 
     async def __aenter__(self) -> Self:
         bridge, callbacks = self._bridge, self._bridge.callbacks()
+        self._loop = callbacks.loop
         size = bridge.thread.runtime.config.event_buffer
         self._buffer = EventQueue(size, partial(callbacks.put, self._changed.set))
         fill = partial(bridge.thread.spawn, self._buffer.fill, bridge.node, self._kinds)
@@ -61,4 +64,10 @@ class AioEvents(Generic[E_co]):
                 return cast("Any", event)  # type: ignore[no-any-return]
             if is_closed:
                 raise StopAsyncIteration
+            if (
+                self._loop is not asyncio.get_running_loop()
+                and not self._loop.is_running()
+            ):
+                raise ConfigError(STOPPED_LOOP)  # only that loop would end the wait
+            self._bridge.check_loop()
             await self._changed.wait()

@@ -82,6 +82,11 @@ class Guest(NodeThread):
         """The node. Its actors need it while it is still starting."""
         return self.runtime.node
 
+    @property
+    def is_stalled(self) -> bool:
+        """Whether the node's loop has stopped."""
+        return not self._shared.driver.loop.is_running()
+
     def _bind(self, runtime: Runtime) -> None:
         """Tie the node to this loop, as soon as its runtime exists."""
         binding = bind_loop(runtime, self._loop, self)

@@ -27,8 +27,9 @@ from clusterkit.actors.turn import current_turn
 from clusterkit.aio.awaited_tasks import waiter_of
 from clusterkit.aio.bridge import IN_HANDLER, AsyncioReferences, Bridge
 from clusterkit.bridge.copies import Copier
-from clusterkit.bridge.requests import ENDED, BridgeRequest, Call, RunAsync
-from clusterkit.errors import ClusterError, NodeDown
+from clusterkit.bridge.requests import ENDED, BridgeRequest, Call, RunAsync, RunSync
+from clusterkit.bridge.thread import STOPPED_LOOP
+from clusterkit.errors import ClusterError, ConfigError, NodeDown
 from clusterkit.names import OWNER
 from clusterkit.runtime.addressing import parse_target
 from clusterkit.runtime.send.pending_calls import Pending
@@ -149,10 +150,17 @@ class SameThreadBridge(Bridge):
             raise ClusterError(IN_HANDLER)
         return super().callbacks()
 
+    def check_loop(self) -> None:
+        """Raise if another loop runs in the node's thread; see `Bridge.check_loop`."""
+        if self._thread.is_stalled and self._is_direct:
+            raise ConfigError(STOPPED_LOOP)
+
     def _submit_for(self, request: BridgeRequest, waiter: Waiter) -> None:
         if not self._is_direct:
             super()._submit_for(request, waiter)
             return
+        if not isinstance(request, RunSync):  # that ends without the node's loop
+            self.check_loop()
         self.submit(request)
         if request.is_over:  # yield anyway, or a loop of requests would starve the node
             asyncio.get_running_loop().call_soon(waiter.notify_here)
@@ -249,7 +257,10 @@ class SameThreadBridge(Bridge):
     def park(self, task: trio.lowlevel.Task, pending: Any) -> Awaitable[None]:
         """Return the future that the caller awaits until the call has ended."""
         pending.task, pending.owner = None, task
-        future: Awaitable[None] = asyncio.get_running_loop().create_future()
+        loop = asyncio.get_running_loop()
+        if loop is not self._thread.loop:
+            self.check_loop()
+        future = loop.create_future()
         pending.future = future
         if pending.peer is pending.runtime.here and task is self._root_task:
             # Run trio at once only for a lone caller. Concurrent calls are cheaper when

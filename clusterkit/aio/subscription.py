@@ -48,6 +48,7 @@ class AioSubscription(Subscription[E_co]):
         while (update := cursor.take()) is None:
             if cursor.has_ended:
                 raise StopAsyncIteration
+            self._bridge.check_loop()
             waiter = Waiter(self._bridge.callbacks())
             # This registers the wake-up, unless an update has arrived meanwhile.
             if cursor.may_sleep(waiter.notify):

@@ -110,7 +110,7 @@ class Bridge(BaseBridge[Literal[False]]):
                     self.execute(RunAsync(partial(undo, request.value)))
             raise
         if not request.is_over:
-            raise self._give_up(request, timeout)
+            return self._give_up(request, timeout)
         return request.outcome()
 
 

@@ -5,13 +5,15 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 from clusterkit.actors.call_options import CallOptions, checked_timeout
 from clusterkit.bridge.credit import Credit
 from clusterkit.bridge.requests import BridgeRequest, Call, Cast, RunAsync, RunSync
+from clusterkit.bridge.thread import STOPPED_LOOP
 from clusterkit.errors import CallTimeout, ClusterError
-from clusterkit.names import OWNER, split_target
+from clusterkit.names import OWNER, split_target, to_seconds
+from clusterkit.node.multi_call import Answer
 from clusterkit.wire.values.encoded import EncodedArguments
 
 if TYPE_CHECKING:
@@ -24,6 +26,23 @@ if TYPE_CHECKING:
     from clusterkit.runtime.send.envelope import Arguments
 
 IsAsync = TypeVar("IsAsync", bound=bool)
+
+_HELD: Final = "a handler holds the node's thread"
+
+
+class _MultiCall(RunAsync):
+    """A `multi_call`, with the answers that its caller gets if it has to give up."""
+
+    __slots__ = ("answers", "nodes")
+
+    answers: dict[str, Answer[Any]]
+    nodes: list[str] | None
+
+
+def _limit(timeout: object) -> float:
+    """Return the seconds of a timeout; `inf` for None, and for one that the node refuses."""
+    seconds = to_seconds(timeout)
+    return seconds if isinstance(seconds, (int, float)) and 0 <= seconds < 1e9 else inf
 
 
 class BaseBridge(ABC, Generic[IsAsync]):
@@ -83,12 +102,15 @@ class BaseBridge(ABC, Generic[IsAsync]):
     def _withdraw(self, request: BridgeRequest) -> None:
         self.thread.withdraw(request)
 
-    def _give_up(self, request: BridgeRequest, timeout: float) -> CallTimeout:
-        """Withdraw a request that has outlasted its timeout, and return the error."""
+    def _give_up(self, request: BridgeRequest, timeout: float) -> Any:
+        """Withdraw a request that has outlasted its timeout, and give its outcome."""
         self._withdraw(request)
-        return CallTimeout(
-            f"no answer within {timeout:g} s, since a handler holds the node's thread"
-        )
+        why = STOPPED_LOOP if self.thread.is_stalled else _HELD
+        error = CallTimeout(f"no answer within {timeout:g} s, since {why}")
+        if isinstance(request, _MultiCall):
+            nodes = self.node._members(request.nodes)  # noqa: SLF001
+            return [request.answers.get(n, Answer(n, error=error)) for n in nodes]
+        raise error
 
     def submit(self, request: BridgeRequest) -> None:
         """Submit a request without waiting for its outcome."""
@@ -111,7 +133,10 @@ class BaseBridge(ABC, Generic[IsAsync]):
     ) -> Any:
         """Run an async function in the node's thread."""
         args_, kwargs = self.thread.copier.for_method(args, kwargs)
-        return self.execute(RunAsync(partial(function, *args_, **kwargs)))
+        request = RunAsync(partial(function, *args_, **kwargs))
+        if self.thread.is_stalled:  # so the node cannot time it out
+            return self.execute(request, _limit(kwargs.get("timeout")))
+        return self.execute(request)
 
     def _message(
         self, target: Target, event: str, args: Sequence[Any], kwargs: Mapping[str, Any]
@@ -194,7 +219,13 @@ class BaseBridge(ABC, Generic[IsAsync]):
 
         async def call(node: str, seconds: float | None) -> Any:
             value = await runtime.outbound.call(node, name, event, *sent, seconds)
-            return copier.value(value) if node == runtime.name else value
+            value = copier.value(value) if node == runtime.name else value
+            request.answers[node] = Answer(node, value)
+            return value
 
-        call_all = partial(self.node._multi_call, call)  # noqa: SLF001
-        return self.run(call_all, nodes, name, event, timeout)
+        names = None if nodes is None else self.node._members(nodes)  # noqa: SLF001
+        call_all = partial(self.node._multi_call, call, names)  # noqa: SLF001
+        request = _MultiCall(partial(call_all, name, event, timeout))
+        request.answers, request.nodes = {}, names
+        longest = runtime.config.call_timeout if timeout is None else _limit(timeout)
+        return self.execute(request, longest)

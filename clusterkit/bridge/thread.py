@@ -42,6 +42,11 @@ FORKED: Final = (
     "process"
 )
 
+STOPPED_LOOP: Final = (
+    "the asyncio loop that has opened this block does not run: use the block in that loop "
+    "(in pytest-asyncio, give the fixture and the tests the same loop_scope)"
+)
+
 current: trio.lowlevel.RunVar[NodeThread | None] = trio.lowlevel.RunVar(
     "the node's thread"
 )
@@ -92,6 +97,11 @@ class NodeThread:
     def is_current(self) -> bool:
         """Whether the caller is in the node's thread."""
         return threading.current_thread() is self._thread
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether the node runs in an asyncio loop, and that loop has stopped."""
+        return False
 
     @property
     def nursery(self) -> trio.Nursery:
