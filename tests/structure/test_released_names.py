@@ -32,6 +32,7 @@ DOCUMENTED = [
     "clusterkit.wire.codec",
 ]
 LOGGERS = {
+    "alembic.autogenerate.clusterkit",
     "clusterkit",
     "clusterkit.actors",
     "clusterkit.bridge",
