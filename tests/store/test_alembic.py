@@ -15,7 +15,7 @@ from alembic.migration import MigrationContext
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.indexes import index_script
 from clusterkit.store.schema import script
-from clusterkit.transactions import alembic_plugin
+from clusterkit.transactions import alembic_plugin, once_table
 
 TOP = Path(__file__).parents[2]
 
@@ -129,6 +129,13 @@ def test_the_app_may_create_ck_once_and_does_not_drop_it(sqlite):
     assert ("create_table", "ck_once") in sqlite.changes(models)
     models.create_all(sqlite.engine)
     assert sqlite.changes() == []
+
+
+def test_what_exactly_once_creates_stays(database):
+    for statement in once_table._CREATE:
+        database.run(Dialect(database.name, "ck_").render(statement))
+    assert sa.inspect(database.engine).get_table_names()
+    assert database.changes() == []
 
 
 def test_a_filter_of_the_app_does_not_hide_the_store_from_the_plugin(sqlite):
