@@ -165,12 +165,12 @@ async def notes_of(order):
 
 async def sell_through_a_kill(sim, handler, outcomes):
     order = await open_shop(sim)
-    sim.store("db").latency(0.01, spread=0.01)
+    sim.store("db").latency(0.02)
     await order.post(handler)
     with trio.fail_after(10):
         while not World.runs:
             await trio.sleep(0.001)
-    await trio.sleep(sim.seed % 6 * 0.014)
+    await trio.sleep(sim.seed % 6 * 0.018)
     node = await sim.restart("host")
     notes = await notes_of(node.entity(Order, "a"))
     outcomes.append((await sql("select n from stock"), notes, World.runs))
