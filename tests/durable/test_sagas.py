@@ -1,5 +1,6 @@
 """Sagas keep their promises through random faults, and the audit notices a missing rule."""
 
+import os
 from dataclasses import replace
 
 import pytest
@@ -26,3 +27,12 @@ def test_sagas_keep_their_promises_through_random_faults(sim_seed, number):
 @pytest.mark.parametrize("name", some_long(NAMES, *NAMES[1:]))
 def test_a_promise_breaks_without_the_rule(name):
     assert any(RULES[name].is_missed(seed) for seed in range(SEEDS))
+
+
+@pytest.mark.skipif(
+    not os.environ.get("CLUSTERKIT_TEST_RULES"), reason="set CLUSTERKIT_TEST_RULES=1"
+)
+@pytest.mark.parametrize("name", RULES)
+def test_no_promise_breaks_with_the_rule(name, sim_seed):
+    violations, story = RULES[name].play(sim_seed)
+    assert not violations, story
