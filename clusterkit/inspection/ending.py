@@ -73,6 +73,8 @@ def _interrupt(activation: Activation, by: str) -> str | None:
     task, current = _busy_task(activation), activation.current
     if task is None or (coroutine := application_coroutine(task)) is None:
         return next(iter(concurrent), None)
+    if (turn := activation.task_turn()) is not None:
+        turn.run.cut()  # or its hook would take the interruption for the task's failure
     interrupt(task, Interrupted(f"{by} has ended {activation.name}"))
     if current is not None and len(current[0]) > EVENT:
         return handler_of(current[0])
