@@ -51,6 +51,13 @@ class Runner:
         """Run an async function of the node for a method of the actor, as `save` does."""
         return function(*args)
 
+    def is_cancelling(self) -> bool:
+        """Return whether the code runs in an asyncio task that was asked to cancel."""
+        return False
+
+    def expect(self, kind: type[BaseException]) -> None:
+        """Let the current task end with such an error, even if nobody awaits it."""
+
 
 ON_TRIO: Final = Runner()
 """The runner of plain actors. It checks and wraps nothing, so their start skips it."""

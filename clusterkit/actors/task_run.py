@@ -37,6 +37,7 @@ class TaskRun:
 
     Each of these is a *step*, and is stored under its name. A name counts once in a run, so
     a loop puts its item into the name. Steps may run in any order, and at the same time.
+    The store does not keep their order, so pass the winner of a race through `update`.
     After a deploy, an added step runs, a removed one is ignored, and a renamed one runs again.
     A task has at most 10,000 steps and 16 MiB of results. The commit of its hook deletes them.
 
@@ -123,7 +124,7 @@ class TaskRun:
         Raises:
             Rejected: The function has raised this. It is not tried again.
             StepFailed: Its last try has failed, it has raised `ConfigError`, or its result
-                cannot be stored.
+                cannot be stored. That includes a result for which the task has no room left.
             ConfigError: The task is not durable, has used the name, or has too many steps;
                 this code is in a step or a turn; or the annotation is missing or cannot be
                 stored. The function has not run.

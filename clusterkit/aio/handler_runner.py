@@ -41,6 +41,7 @@ from clusterkit.aio.handler_stream import HandlerStream
 from clusterkit.aio.inner_loop import start_loop
 from clusterkit.aio.loop_binding import binding_of
 from clusterkit.errors import ConfigError
+from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.trio_internals import (
     Interrupted,
     can_hide_task,
@@ -115,6 +116,25 @@ class HandlerRunner(Runner):
     ) -> Awaitable[R]:
         """Run an async function of the node on trio; see `LoopBinding.run_on_trio`."""
         return binding_for(server).run_on_trio(function, *args)
+
+    def is_cancelling(self) -> bool:
+        """Return whether the code runs in an asyncio task that was asked to cancel."""
+        task = _running_task()
+        return task is not None and task.cancelling() > 0
+
+    def expect(self, kind: type[BaseException]) -> None:
+        """Keep asyncio from logging that nobody has retrieved such an error of this task."""
+        if (task := _running_task()) is not None:
+            task.add_done_callback(partial(_retrieve, kind))
+
+
+def _retrieve(kind: type[BaseException], task: asyncio.Task[Any]) -> None:
+    """Retrieve the error of a task. Report another kind, since asyncio no longer will."""
+    error = None if task.cancelled() else task.exception()
+    if error is not None and not all(isinstance(one, kind) for one in leaves(error)):
+        message = "a branch of a cancelled task has failed"
+        context = {"message": message, "exception": error, "task": task}
+        task.get_loop().call_exception_handler(context)
 
 
 def _run(
@@ -201,9 +221,9 @@ def as_callback(
         asyncio._set_running_loop(running)  # noqa: SLF001
 
 
-def _running_task() -> object:
+def _running_task() -> asyncio.Task[Any] | None:
     loop = asyncio._get_running_loop()  # noqa: SLF001
-    return loop and asyncio.current_task(loop)
+    return None if loop is None else asyncio.current_task(loop)
 
 
 class MethodTask(AsyncioWait):

@@ -24,10 +24,11 @@ from clusterkit.actors.tasks import current_run, current_task_turn
 from clusterkit.actors.time_limits import coroutine_line
 from clusterkit.errors import ConfigError
 from clusterkit.logs import log
-from clusterkit.runtime.crash_barrier import leaves, split_crash
+from clusterkit.runtime.crash_barrier import is_crash, leaves, split_crash
 from clusterkit.runtime.faults import describe
 from clusterkit.runtime.process.crash_hints import hint_for
 from clusterkit.runtime.process.crash_log import log_node_ended, logger
+from clusterkit.trio_internals import Interrupted
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -114,8 +115,28 @@ class Run(TaskRun):
                 "start another task"
             )
         if self.steps is None:  # it has ignored its cancellation
-            raise NoTurn
+            raise self.no_turn()
         return self.steps
+
+    def no_turn(self) -> NoTurn:
+        """Return the error that ends the calling branch of the task.
+
+        It is no failure, also in a branch from `asyncio.create_task` that nobody awaits.
+        """
+        self.tasks.server._clusterkit_runner.expect(NoTurn)  # noqa: SLF001
+        return NoTurn()
+
+    def is_failure(self, error: BaseException) -> bool:
+        """Return whether the task's code has failed with an error, and was not cancelled.
+
+        A library may raise the `CancelledError` of another task, or a panic; see `is_crash`.
+        """
+        return isinstance(error, Exception) or (
+            not self.is_cancelled
+            and not self.tasks.server._clusterkit_runner.is_cancelling()  # noqa: SLF001
+            and not any(isinstance(one, NoTurn) for one in leaves(error))
+            and is_crash(error)
+        )
 
     def cancel(self) -> None:
         """Cancel the method, as soon as it is not in a turn."""
@@ -190,7 +211,7 @@ class Run(TaskRun):
             self.tasks.stopped(self)
 
     def _fail(self, error: BaseException) -> None:
-        errors = [one for one in leaves(error) if not isinstance(one, NoTurn)]
+        errors = [e for e in leaves(error) if not isinstance(e, NoTurn | Interrupted)]
         if not errors:
             return
         self.outcome, self.error = "failed", error

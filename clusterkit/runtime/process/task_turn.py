@@ -14,7 +14,6 @@ import trio
 from clusterkit.actors.tasks import current_task_turn
 from clusterkit.actors.time_limits import raising_line
 from clusterkit.runtime.crash_barrier import leaves
-from clusterkit.runtime.process.task_run import NoTurn
 
 if TYPE_CHECKING:
     from types import TracebackType
@@ -88,7 +87,7 @@ class TaskTurn:
 
     def _refusal(self) -> BaseException:
         if self.run.outcome is None:
-            return NoTurn()
+            return self.run.no_turn()
         return RuntimeError(
             f"the task {self.run.label} has ended, so it gets no turn; its hook needs none"
         )

@@ -14,7 +14,6 @@ from clusterkit.actors.turn import current_turn
 from clusterkit.entities.durable import outcome
 from clusterkit.errors import Rejected
 from clusterkit.runtime.faults import ungrouped
-from clusterkit.runtime.process.task_run import NoTurn
 from clusterkit.runtime.process.task_turn import TaskTurn
 
 if TYPE_CHECKING:
@@ -57,7 +56,7 @@ class DurableTaskTurn(TaskTurn):
             await self._tasks.wait(self._settled)
             if not self._has_succeeded:  # the entity restarts
                 self.run.cut()
-                raise NoTurn
+                raise self.run.no_turn()
         if error is not None and error is not raised:
             raise error from error.__cause__  # so that `except Rejected` catches it
 
