@@ -36,7 +36,6 @@ from clusterkit.errors import (
 from clusterkit.names import to_seconds
 from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.runtime.faults import is_final_rejection, text_of, ungrouped
-from clusterkit.runtime.process.task_run import NoTurn
 from clusterkit.store.rows import check_text
 from clusterkit.store.step_rows import (
     CANCELLED,
@@ -111,9 +110,7 @@ class StepRunner:
         self._commits: dict[trio.Event, None] = {}
         self._changed_at = 0
         self._is_refused = False  # whether `begin_turn` has found the task ended
-        self._replays = (
-            self._count
-        )  # it rises with each verb that finds its step finished
+        self._replays = self._count  # it rises with each verb whose step is stored
         self._checked_replays = 0  # its value when the last finished check began
         self._confirmed_at = -inf  # when the last confirmed turn began
         self._current_until = -inf  # until when that turn can stand for a check
@@ -145,13 +142,15 @@ class StepRunner:
                     await trio.lowlevel.checkpoint_if_cancelled()
                 step = self._current(name, "step")
                 is_final = tries is not None and step.tries + 1 >= tries
-                outcome: bytes | Exception
+                outcome: bytes | BaseException
                 try:
                     with StepTry(self, name, "step", step.tries + 1):
                         value = await result_of(function(*args))
                         is_final = True  # a second try would repeat its effect
                         outcome = codec.encode(value)
-                except Exception as error:  # noqa: BLE001 - it is a failed try
+                except BaseException as error:  # a failed try, or a cancellation
+                    if not self.run.is_failure(error):
+                        raise
                     outcome = error
                     is_final |= any(isinstance(e, ConfigError) for e in leaves(error))
                 await self._commit(
@@ -193,6 +192,8 @@ class StepRunner:
             while name not in self.record.steps:
                 step = self._current(name, "sleep", seconds)
                 if step.due <= self._now():
+                    if self._has_replayed:
+                        await self._check()
                     await self._commit(partial(self._conclude, name, step, b"null"))
                 elif step != self.record.open_steps.get(name):
                     await self._commit(partial(self._save, name, step))
@@ -203,7 +204,7 @@ class StepRunner:
     def _verb(self, name: str, *functions: object) -> Iterator[str]:
         """Surround a verb, which has a function or none; yield its checked name."""
         name = self._claim(name, functions)
-        self._replays += name in self.record.steps
+        self._replays += name in self.record.steps or name in self.record.open_steps
         self._open.add(name)
         try:
             yield name
@@ -276,7 +277,7 @@ class StepRunner:
                 value = await result_of(function(*args))
                 return None if is_condition and not value else codec.encode(value)
 
-        def conclude(turn: Turn, outcome: bytes | Exception | None) -> None:
+        def conclude(turn: Turn, outcome: bytes | BaseException | None) -> None:
             waiting = step._replace(retry=0)
             if outcome is not None:
                 self._conclude(name, step, outcome, turn)
@@ -295,12 +296,18 @@ class StepRunner:
         self,
         name: str,
         step: Step,
-        outcome: bytes | Exception,
+        outcome: bytes | BaseException,
         turn: Turn,
         *,
         is_final: bool = False,
     ) -> None:
         """Store the result or the error of a try."""
+        is_full = self.record.result_bytes >= MAX_RESULT  # by steps beside this one
+        if is_full and step.verb == "step" and isinstance(outcome, bytes):
+            outcome = EncodeError(
+                f"the task has {MAX_RESULT >> 20} MiB of results already; keep their "
+                "content elsewhere, and return references"
+            )
         if isinstance(outcome, bytes):
             self._save(name, step._replace(status=DONE, retry=0, result=outcome), turn)
             return
@@ -387,7 +394,7 @@ class StepRunner:
     def _require_alive(self) -> None:
         # Not `record.is_running`: the turn that has cancelled the task may yet be undone.
         if not self._is_alive or self._is_refused:
-            raise NoTurn
+            raise self.run.no_turn()
 
     def begin_turn(self, settled: trio.Event) -> Turn | None:
         """Begin a turn, and set an event after its commit; None if the task is over."""
@@ -445,7 +452,7 @@ class StepRunner:
     async def _check(self) -> None:
         """Wait until the store confirms that no other host has changed the entity.
 
-        That host may have finished the step. The wait also lets a stored failure in another
+        That host may have finished the step. The wait also lets a stored outcome in another
         branch cancel this one, as it did in the earlier run.
         """
         replays = self._replays

@@ -34,12 +34,12 @@ class StepTurn(TaskTurn):
     def __init__(
         self,
         runner: StepRunner,
-        conclude: Callable[[Turn, bytes | Exception | None], None],
+        conclude: Callable[[Turn, bytes | BaseException | None], None],
     ) -> None:
         super().__init__(runner.run)
         self._runner = runner
         self._conclude = conclude
-        self._outcome: bytes | Exception | None = None
+        self._outcome: bytes | BaseException | None = None
         self._has_outcome = False
         self._settled = trio.Event()
 
@@ -50,7 +50,9 @@ class StepTurn(TaskTurn):
         try:
             try:
                 self._outcome = await function()
-            except Exception as error:  # noqa: BLE001 - it is a failed try
+            except BaseException as error:  # a failed try, or a cancellation
+                if not self.run.is_failure(error):
+                    raise
                 self._outcome = error
             self._has_outcome = True
         finally:
