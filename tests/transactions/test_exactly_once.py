@@ -9,6 +9,7 @@ import subprocess
 import sys
 import threading
 from contextlib import asynccontextmanager, closing
+from contextvars import Context
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial, wraps
@@ -245,8 +246,8 @@ async def test_under_repeatable_read_a_second_run_fails_and_changes_nothing(shop
     others = []
 
     async def start_other(_):
-        others.append(asyncio.create_task(once("a", shop.selling())))
-        while not shop.sql("select from pg_locks where not granted") == [()]:  # noqa: SIM201
+        others.append(asyncio.create_task(once("a", shop.selling()), context=Context()))
+        while not shop.sql("select 1 from pg_locks where not granted"):
             await asyncio.sleep(0.005)
 
     async with shop.open(isolation_level="REPEATABLE READ") as once:
