@@ -6,7 +6,8 @@ from clusterkit.errors.cluster_error import ClusterError
 class EncodeError(ClusterError):
     """A value cannot be sent; the message names the path to it.
 
-    Send plain data, one of the extension types, or an instance of a registered class.
+    Send plain data, one of the extension types, or an instance of a class that is
+    registered, or that a handler's annotation names.
     Nothing was sent.
     """
 

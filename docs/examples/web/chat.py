@@ -20,11 +20,10 @@ from fastapi import Body, Depends, FastAPI, Query
 from fastapi.responses import FileResponse
 
 import clusterkit
-from clusterkit import Log, LogEntry, Rejected, TaskRun, aio, call, feed, register, task
+from clusterkit import Log, LogEntry, Rejected, TaskRun, aio, call, feed, task
 from clusterkit.aio import web
 
 
-@register
 @dataclass
 class Line:
     role: str  # "user" or "model"
@@ -38,7 +37,6 @@ class Talk:
     draft: str = ""  # the answer that follows the last line
 
 
-@register
 @dataclass
 class Snapshot:
     last_number: int  # a watcher reads the history up to here

@@ -12,18 +12,16 @@ from typing import Annotated
 
 from fastapi import Depends, FastAPI, WebSocket
 
-from clusterkit import ActorRef, IdempotentRef, aio, call, feed, register
+from clusterkit import ActorRef, IdempotentRef, aio, call, feed
 from clusterkit.aio import web
 from clusterkit.errors import Rejected
 
 
-@register
 @dataclass
 class Results:
     votes: dict[str, int] = field(default_factory=dict)
 
 
-@register
 @dataclass
 class Voted:
     choice: str
