@@ -25,6 +25,7 @@ from clusterkit.names import OWNER, Duration, to_seconds
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
+    from uuid import UUID
 
     from clusterkit.actors.durable import DurableEntity
     from clusterkit.actors.feeds import Feed
@@ -102,7 +103,7 @@ class ActorRef(Generic[S_co]):
         seconds = to_seconds(timeout)
         return ActorRef(self._runtime, self.name, self.node, seconds)
 
-    def idempotent(self: ActorRef[D], key: str) -> IdempotentRef[D]:
+    def idempotent(self: ActorRef[D], key: str | int | UUID) -> IdempotentRef[D]:
         """Return a reference whose call or post takes effect once for a key.
 
             await ann.idempotent(request_id).call(Account.transfer, "bob", 30)
@@ -112,15 +113,18 @@ class ActorRef(Generic[S_co]):
         Another handler or other arguments raise `KeyReused`. A key counts for one entity.
         After `RemoteFault` or `NoSuchEntity` the key is still free.
 
-        A repeat must have equal arguments. So take care with a field whose default is the
-        current time or a random id: it differs in each repeat.
+        A repeat must have equal arguments. The defaults that a pydantic model draws for its
+        unset fields do not count, such as a random id or the current time. The host may run
+        a `default_factory` to tell such a default from a change in place. Those of a
+        dataclass do count, and so does a value that a validator assigns.
 
         The store keeps each answer for a day, so keep answers small. If a call without a
         key changes something, the store keeps its answer for up to ten minutes after the
         call's deadline.
 
         Args:
-            key: Text of 1 to 512 bytes of UTF-8, without NUL.
+            key: Text of 1 to 512 bytes of UTF-8, without NUL. An `int` or a `UUID` becomes
+                its text.
 
         Raises:
             ConfigError: The key is not valid.

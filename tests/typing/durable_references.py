@@ -44,7 +44,7 @@ async def on_trio(node: ClusterNode) -> None:
     await ann.post(Account.deposit, "5")  # type: ignore[arg-type]
     await ann.post(Account.note, 5)  # type: ignore[arg-type]
     await ann.post(Cart.add, "tea")  # type: ignore[arg-type]
-    ann.idempotent(5)  # type: ignore[arg-type]
+    ann.idempotent(5.5)  # type: ignore[arg-type]
 
 
 def in_threads() -> None:

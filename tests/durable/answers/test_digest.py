@@ -13,7 +13,7 @@ from hypothesis import given, strategies as st
 from pydantic import BaseModel
 
 from clusterkit import call, register
-from clusterkit.entities.durable.answers.digest import digest_of
+from clusterkit.entities.durable.answers.digest import digests_of
 from clusterkit.errors import BadArguments
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.turn import CallHeader
@@ -47,7 +47,7 @@ class DigestColour(Enum):
 
 def digest(*args, handler=pay, **kwargs):
     head = CallHeader("pay", bytes(12), 1, 1, 0)
-    return digest_of(Codec(2**20), head, handler.handler, args, kwargs)
+    return digests_of(Codec(2**20), head, handler.handler, args, kwargs).whole
 
 
 def shuffled(value, rng):

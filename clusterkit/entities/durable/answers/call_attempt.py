@@ -11,30 +11,33 @@ of a list.
 from __future__ import annotations
 
 from hashlib import blake2b
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
+from clusterkit.entities.durable.answers.digest import Digests
 from clusterkit.errors import BadArguments
 from clusterkit.wire import messages as m, turn
 
 if TYPE_CHECKING:
     from clusterkit.wire.messages import Record
 
+_NO_DIGESTS: Final = Digests(b"", b"")
+
 
 class CallAttempt:
     """The header of an attempt, and what the `DeduplicationCache` has found for it.
 
     Attributes:
-        digest: A hash of the handler and the arguments, if the call has an idempotency key.
+        digests: Hashes of the handler and the arguments, if the call has an idempotency key.
         found: The stored answer that it gets in place of a run of its handler.
         is_duplicate: Whether that is the answer of an earlier attempt of this call.
         takes_key: Whether it is the first call with its idempotency key.
     """
 
-    __slots__ = ("digest", "found", "header", "is_duplicate", "takes_key")
+    __slots__ = ("digests", "found", "header", "is_duplicate", "takes_key")
 
     def __init__(self, header: turn.CallHeader) -> None:
         self.header = header
-        self.digest = b""
+        self.digests = _NO_DIGESTS
         self.found: bytes | None = None
         self.is_duplicate = self.takes_key = False
 
@@ -46,7 +49,7 @@ class CallAttempt:
         header = self.header
         if header.key is None:
             return message_id("call", entity, header.caller.hex(), header.number)
-        return message_id("key", entity, header.key, self.digest.hex())
+        return message_id("key", entity, header.key, self.digests.given.hex())
 
 
 def unwrap(record: Record) -> CallAttempt | None:

@@ -29,8 +29,12 @@ from clusterkit.entities.durable.answers.caller_row import (
     pack_rows,
     unpack_rows,
 )
-from clusterkit.entities.durable.answers.digest import digest_of
-from clusterkit.entities.durable.answers.idempotency_keys import IdempotencyKeys
+from clusterkit.entities.durable.answers.digest import Digests, digests_of
+from clusterkit.entities.durable.answers.idempotency_keys import (
+    IdempotencyKeys,
+    key_row,
+    read_key_row,
+)
 from clusterkit.entities.durable.answers.statements import (
     ANSWERED,
     CALLERS,
@@ -43,7 +47,7 @@ from clusterkit.entities.durable.outcome import Refusal
 from clusterkit.errors import ActorDown, KeyReused, NotSaved, StoreError
 from clusterkit.runtime.faults import is_final_rejection
 from clusterkit.runtime.process.mailbox import abandoned
-from clusterkit.store.answer_rows import FIRST_CALL, KEY_LIFE, MARGIN
+from clusterkit.store.answer_rows import KEY_LIFE, MARGIN
 from clusterkit.wire import messages as m
 from clusterkit.wire.turn import LINGER, LONGEST_CALL, WrongTime
 
@@ -241,37 +245,35 @@ class DeduplicationCache:
         data = await self._keys.find(header.key)
         turn.is_repeatable = True
         codec, kwargs = activation.runtime.kernel.codec, record[m.KWARGS] or {}
-        digest_as = partial(
-            digest_of, codec, handler=handler, args=record[m.ARGS], kwargs=kwargs
+        digests_as = partial(
+            digests_of, codec, handler=handler, args=record[m.ARGS], kwargs=kwargs
         )
-        attempt.digest = digest_as(header)
+        attempt.digests = digests_as(header)
         if data is None:
             attempt.takes_key = True
-            self._keys.reserve(header.key, _first_call(attempt))
+            self._keys.reserve(header.key, key_row(attempt))
             return None
-        digest, caller, number = FIRST_CALL.unpack_from(data)
+        digests, first_call, answer = read_key_row(data)
         # Another release may read the same arguments differently.
-        if (caller, number) != (header.caller, header.number):
-            self._refuse_other_call(attempt, digest, digest_as)
+        if first_call != (header.caller, header.number):
+            self._refuse_other_call(attempt, digests, digests_as)
         # The stored answer, or an error if a renamed field would lose its value.
         return unless_renamed(
-            activation.runtime,
-            turn.origin,
-            data[FIRST_CALL.size :],
-            activation.kind.retired,
+            activation.runtime, turn.origin, answer, activation.kind.retired
         )
 
     def _refuse_other_call(
         self,
         attempt: CallAttempt,
-        digest: bytes,
-        digest_as: Callable[[CallHeader], bytes],
+        digests: Digests,
+        digests_as: Callable[[CallHeader], Digests],
     ) -> None:
         header = attempt.header
-        if digest == attempt.digest:
+        if set(digests).intersection(attempt.digests):
             return
         why = "another handler or other arguments; give each request a key of its own"
-        if digest == digest_as(header._replace(is_post=not header.is_post)):
+        as_other_kind = digests_as(header._replace(is_post=not header.is_post))
+        if set(digests).intersection(as_other_kind):
             first, this = ("call", "post") if header.is_post else ("post", "call")
             why = (
                 f"another kind of message: first a {first}, now a {this}; repeat it as "
@@ -296,7 +298,7 @@ class DeduplicationCache:
         if not turn.is_repeatable or attempt.is_duplicate or turn.answer is None:
             return
         if attempt.takes_key and self._is_kept_by_key(turn) and keys and header.key:
-            data = _first_call(attempt) + turn.answer
+            data = key_row(attempt, turn.answer)
             keys.add(turn, header.key, _end_of(header) + KEY_LIFE, data)
         elif (
             turn.has_changes
@@ -356,10 +358,6 @@ class DeduplicationCache:
         if now >= self._pruned_at + PRUNE_INTERVAL:
             self._rows = {c: r for c, r in self._callers.items() if r.expires > now}
             self._pruned_at = now
-
-
-def _first_call(attempt: CallAttempt) -> bytes:
-    return FIRST_CALL.pack(attempt.digest, attempt.header.caller, attempt.header.number)
 
 
 def _end_of(header: CallHeader) -> int:

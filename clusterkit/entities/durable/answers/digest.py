@@ -4,6 +4,10 @@ Two ways to write one call have the same digest: by position or by keyword, with
 a default, in any order of a set or a dict. A value that equals its default is left out, so
 the digest also outlasts a release that adds a parameter or a field with a default.
 
+A pydantic model may *draw* a default, such as a random id or the current time. So a call
+has a second digest, without the fields that its caller has left unset. A call is a repeat
+if it shares a digest with the first one.
+
 Digests are stored. Any change of this form makes repeated calls raise `KeyReused`.
 
 The *canonical form* of a value is the bytes that are hashed. A letter tags each part:
@@ -13,11 +17,13 @@ The *canonical form* of a value is the bytes that are hashed. A letter tags each
 from __future__ import annotations
 
 from contextlib import suppress
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime, timedelta
 from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
-from functools import lru_cache
+from enum import Enum
+from functools import lru_cache, partial
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from uuid import UUID
 
 from clusterkit.errors import BadArguments, EncodeError, MessageTooLarge
 from clusterkit.store.answer_rows import DIGEST_BYTES
@@ -26,13 +32,13 @@ from clusterkit.wire.messages import LEAVES
 from clusterkit.wire.validation import MAX_DEPTH
 from clusterkit.wire.values import arrays
 from clusterkit.wire.values.class_codecs import OPTIONAL, OptionalValue
-from clusterkit.wire.values.class_fields import fields_of
+from clusterkit.wire.values.class_fields import fields_of, is_model
 from clusterkit.wire.values.registration import record_parts
 from clusterkit.wire.values.stream_values import encode_value
 from clusterkit.wire.values.subclasses import as_base
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import Container, Iterable, Mapping, Sequence
 
     from clusterkit.actors.handlers import Handler
     from clusterkit.wire.codec import Codec
@@ -50,15 +56,29 @@ _EXACT: Final = Context(MAX_PREC, Emin=MIN_EMIN, Emax=MAX_EMAX)
 _CONTAINERS: Final = (list, tuple, dict, set, frozenset)
 """Default factories that always return the same value, an empty container."""
 
+_IMMUTABLE: Final = (str, bytes, int, float, date, timedelta, Decimal, UUID, Enum)
 
-def digest_of(
+
+class Digests(NamedTuple):
+    """The digests of a call. They are equal unless a model has drawn a default.
+
+    Attributes:
+        whole: That of all values. It is the only one that older releases compare.
+        given: That of the values without drawn defaults.
+    """
+
+    whole: bytes
+    given: bytes
+
+
+def digests_of(
     codec: Codec,
     header: CallHeader,
     handler: Handler | None,
     args: Sequence[Any],
     kwargs: Mapping[str, Any],
-) -> bytes:
-    """Return the digest of a call.
+) -> Digests:
+    """Return the digests of a call.
 
     Raises:
         BadArguments: An argument could not be sent to another node.
@@ -67,13 +87,19 @@ def digest_of(
     try:
         passed = _bound(handler, args, kwargs)
         defaults = {} if handler is None else _parameters(handler)[1]
-        whole = form.fields(passed, defaults, 0)
+        whole = given = form.fields(passed, defaults, 0)
+        if form.has_unset:
+            given = _WithoutDrawn(codec).fields(passed, defaults, 0)
     except _ERRORS as error:
         raise BadArguments(
             f"a call with an idempotency key needs arguments that can be sent: {error}"
         ) from None
     what = _joined(b"l", (b"v", pack(header.event), b"v", pack(header.is_post)))
-    return blake2b(what + whole, digest_size=DIGEST_BYTES).digest()
+    return Digests(_hash(what + whole), _hash(what + given))
+
+
+def _hash(form: bytes) -> bytes:
+    return blake2b(form, digest_size=DIGEST_BYTES).digest()
 
 
 def _bound(
@@ -114,11 +140,15 @@ def _field_defaults(cls: Any) -> dict[str, Any]:
 
 
 class _Canonical:
-    """Writes values as bytes that are the same for equal values, in every process."""
+    """Writes values as bytes that are the same for equal values, in every process.
+
+    Attributes:
+        has_unset: Whether it has written a field of a model that was left unset.
+    """
 
     def __init__(self, codec: Codec) -> None:
         self._codec = codec
-        self._in_default = False
+        self._in_default = self.has_unset = False
 
     def of(self, value: Any, level: int) -> bytes:
         """Return the canonical form of a value at a level of nesting."""
@@ -134,7 +164,7 @@ class _Canonical:
         if cls is dict:
             return self.fields(value, {}, level)
         if (parts := record_parts(value, is_stored=True)) is not None:
-            return self._instance(cls, *parts, level=level)
+            return self._instance(value, *parts, level=level)
         plain = as_base(value)
         if self._in_default and (plain is not value or arrays.is_numpy(value)):
             # In stored digests, no argument equals such a default.
@@ -142,7 +172,11 @@ class _Canonical:
         return b"v" + encode_value(self._codec, _normal(arrays.canonical(plain)))
 
     def fields(
-        self, passed: Mapping[Any, Any], defaults: Mapping[Any, Any], level: int
+        self,
+        passed: Mapping[Any, Any],
+        defaults: Mapping[Any, Any],
+        level: int,
+        unset: Container[str] = (),
     ) -> bytes:
         """Return the form of a mapping, without the entries that equal their defaults."""
         entries = []
@@ -150,6 +184,7 @@ class _Canonical:
             form = self.of(value, level)
             if name not in defaults or not self._is_form_of(defaults[name], form):
                 entries.append(self.of(name, level) + form)
+                self.has_unset |= name in unset
         return _joined(b"d", sorted(entries))
 
     def _is_form_of(self, default: Any, form: bytes) -> bool:
@@ -161,17 +196,92 @@ class _Canonical:
         finally:
             self._in_default = outer
 
-    def _instance(self, cls: Any, name: str, content: Any, *, level: int) -> bytes:
+    def _instance(self, value: Any, name: str, content: Any, *, level: int) -> bytes:
         if type(content) is not dict:
             return b"i" + self.of(name, level) + self.of(content, level)
-        # Leave out what the class sets by itself, such as private attributes.
+        cls: type = type(value)
+        own, unset = self._own(value, content), _unset(value, content)
+        form = self.fields(own, _field_defaults(cls), level, unset)
+        return b"i" + self.of(name, level) + form
+
+    def _own(self, instance: Any, content: dict[Any, Any]) -> dict[Any, Any]:
+        """Leave out what the class sets by itself, such as private attributes."""
+        cls: type = type(instance)
         defaults = _field_defaults(cls)
-        own = {
+        return {
             field: value
             for field, value in content.items()
             if type(value) is not OptionalValue and not (defaults and field == OPTIONAL)
         }
-        return b"i" + self.of(name, level) + self.fields(own, defaults, level)
+
+
+class _WithoutDrawn(_Canonical):
+    """Also leaves out the defaults that models have drawn."""
+
+    def _own(self, instance: Any, content: dict[Any, Any]) -> dict[Any, Any]:
+        own, unset = super()._own(instance, content), _unset(instance, content)
+        return {
+            name: value
+            for name, value in own.items()
+            if name not in unset or not self._is_drawn(instance, name, value)
+        }
+
+    def _is_drawn(self, model: Any, name: str, value: Any) -> bool:
+        """Return whether an unset field still has its default.
+
+        A change in place leaves a field unset. So a mutable value is compared with two
+        other results of its factory: the first that this process saw, and a new one.
+        """
+        if value is None or isinstance(value, _IMMUTABLE):
+            return True
+        try:
+            info = type(model).model_fields[name]
+            if info.default_factory in (None, *_CONTAINERS):
+                return False  # `fields` compares it with its default
+            draw = partial(
+                info.get_default, call_default_factory=True, validated_data=vars(model)
+            )
+            cls: type = type(model)
+            first = _first_draws(cls)
+            if name not in first:
+                first[name] = draw()
+            return self._is_like(value, first[name], draw())
+        except Exception:  # noqa: BLE001 - a factory may raise anything; the value then counts
+            return False
+
+    def _is_like(self, value: Any, one: Any, other: Any) -> bool:
+        """Return whether a value differs from two draws only where these differ."""
+        ours, first, second = map(self._items, (value, one, other))
+        if ours is None or first is None or second is None:
+            form = self.of(other, 0)
+            return self.of(value, 0) == form or self.of(one, 0) != form
+        if type(value) is not type(other) or len(ours) != len(second):
+            return False
+        return all(
+            key in ours and self._is_like(ours[key], first[key], second[key])
+            for key in first.keys() & second.keys()
+        )
+
+    def _items(self, value: Any) -> dict[Any, Any] | None:
+        """Return what a container or an instance holds, by key; None for other values."""
+        cls = type(value)
+        if cls is list or cls is tuple:
+            return dict(enumerate(value))
+        if cls is set or cls is frozenset:
+            return dict.fromkeys(value)
+        content = value if cls is dict else (record_parts(value) or [None])[-1]
+        return self._own(value, content) if type(content) is dict else None
+
+
+@lru_cache(maxsize=1024)
+def _first_draws(_: type) -> dict[str, Any]:
+    """Return the map that keeps the first result of each default factory of a model."""
+    return {}
+
+
+def _unset(instance: Any, content: dict[Any, Any]) -> Container[str]:
+    """Return the fields of a model that were neither passed nor assigned."""
+    return content.get(OPTIONAL, ()) if is_model(type(instance)) else ()
 
 
 def _normal(value: Any) -> Any:

@@ -1,6 +1,6 @@
 """`IdempotencyKeys`: finds and stores the idempotency keys of one entity.
 
-Each key has a row, with the digest and the answer of its first call. While the keys are
+Each key has a row, with the digests and the answer of its first call. While the keys are
 few, a Bloom filter of their ids stays in memory, so a new key seldom needs a read. With
 many keys, one read serves all calls that wait in the mailbox.
 """
@@ -14,12 +14,17 @@ from typing import TYPE_CHECKING, Final
 from zlib import crc32
 
 from clusterkit.entities.durable.answers.call_attempt import header_of
+from clusterkit.entities.durable.answers.digest import Digests
 from clusterkit.entities.durable.answers.statements import ANSWERED, KNOWN_KEYS
+from clusterkit.store.answer_rows import DIGEST_BYTES, FIRST_CALL
+from clusterkit.wire import messages as m
+from clusterkit.wire.frame import array_header, pack
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
     from clusterkit.entities.durable.activation import DurableActivation
+    from clusterkit.entities.durable.answers.call_attempt import CallAttempt
     from clusterkit.entities.durable.turn import Turn
 
 MAX_KNOWN: Final = 1024
@@ -30,6 +35,11 @@ FILTER_BITS: Final = 4096
 
 LOOK_AHEAD: Final = 1000
 """Messages in the mailbox whose keys one read looks up."""
+
+_FIELDS: Final = {m.REPLY: 3, m.FAULT: 5}
+"""The fields of an answer before the second digest. A fault's last are its attributes."""
+
+_PACKED_DIGEST: Final = len(pack(bytes(DIGEST_BYTES)))
 
 
 class IdempotencyKeys:
@@ -105,6 +115,30 @@ class IdempotencyKeys:
         self._read = found | {
             row_id: data for row_id, expires, data in rows if expires > now
         }
+
+
+def key_row(attempt: CallAttempt, answer: bytes = b"") -> bytes:
+    """Return the data of a key, for its first call.
+
+    A second digest becomes a further field of the answer, which older releases ignore.
+    """
+    (whole, given), header = attempt.digests, attempt.header
+    if answer and given != whole:
+        count = _FIELDS[answer[1]]
+        attributes = b"" if answer.startswith(array_header(count)) else pack({})
+        answer = array_header(count + 1) + answer[1:] + attributes + pack(given)
+    first = whole if answer else given  # without an answer it is never stored
+    return FIRST_CALL.pack(first, header.caller, header.number) + answer
+
+
+def read_key_row(data: bytes) -> tuple[Digests, tuple[bytes, int], bytes]:
+    """Return the digests of a key's first call, its caller and number, and its answer."""
+    whole, caller, number = FIRST_CALL.unpack_from(data)
+    given, answer = whole, data[FIRST_CALL.size :]
+    if answer and answer.startswith(array_header((count := _FIELDS[answer[1]]) + 1)):
+        given = answer[-DIGEST_BYTES:]
+        answer = array_header(count) + answer[1:-_PACKED_DIGEST]
+    return Digests(whole, given), (caller, number), answer
 
 
 def _bits(row_id: str) -> int:
