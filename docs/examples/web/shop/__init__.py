@@ -8,5 +8,5 @@ alembic -c shop/alembic.ini upgrade head
 psql $DATABASE -c "insert into products values (1, 'tea', 300, 10)"
 CLUSTERKIT_NAME=one uvicorn shop.app:app
 
-`python -m pytest shop` needs httpx, too. Give it an empty database as DATABASE.
+`python -m pytest shop` also needs httpx, aiosqlite and an empty DATABASE.
 """
