@@ -117,14 +117,19 @@ class Tab:
 
 
 def parsed(body):
-    """Return the data of all events and the last id, as the HTML standard reads them."""
-    events, data, seen, last = [], [], None, None
+    """Return the data that `onmessage` gets, and the last id.
+
+    Like Firefox, and unlike the HTML standard, it takes an id only from an event with data.
+    """
+    events, data, name, seen, last = [], [], "", None, None
     for line in re.split(r"\r\n|\r|\n", body.decode())[:-1]:
         field, _, value = line.partition(":")
-        assert field in ("", "data", "id", "retry"), line
+        assert field in ("", "data", "event", "id", "retry"), line
         if not line:
-            events += ["\n".join(data)] if data else []
-            data, last = [], seen
+            events += ["\n".join(data)] if data and not name else []
+            data, name, last = [], "", seen if data else last
+        elif field == "event":
+            name = value
         elif field == "data":
             data.append(value.removeprefix(" "))
         elif field == "id":

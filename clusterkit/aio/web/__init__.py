@@ -7,7 +7,7 @@
         exception_handlers=web.ERRORS,
     )
 
-    @app.get("/chats/{key}/events")
+    @app.get("/chats/{key}/events", response_class=web.EventStream)
     async def events(
         chat: Annotated[ActorRef[Chat], Depends(web.entity(Chat))],
     ) -> web.EventStream:

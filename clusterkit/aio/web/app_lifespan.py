@@ -64,7 +64,7 @@ def _with_signatures_of(
             async with when_connected(create(*args, **options)) as facade:
                 # Listen from the start, so that a stream that begins after the shutdown
                 # signal also ends.
-                with server_shutdown():
+                with server_shutdown({}):
                     yield {"node": facade}
 
         return run

@@ -15,7 +15,6 @@ from typing import (
     TypeVar,
     overload,
 )
-from uuid import UUID
 
 from starlette.requests import HTTPConnection
 
@@ -25,7 +24,7 @@ from clusterkit.aio.client import AioClient
 from clusterkit.aio.node import AioNode
 from clusterkit.aio.web.statuses import fastapi, refuse
 from clusterkit.errors import ConfigError
-from clusterkit.names import entity_name
+from clusterkit.names import entity_name, key_text
 from clusterkit.runtime.addressing import kind_and_key
 
 if TYPE_CHECKING:
@@ -203,13 +202,8 @@ def _result_of(option: str, solved: dict[str, object]) -> str:
             f"{option}= works only inside FastAPI's Depends(…); elsewhere, use "
             "node.entity(…) and its idempotent(…)"
         )
-    match value := solved[option]:
-        case str():
-            return str.__str__(value)  # a member of an enum would show its name
-        case int() if not isinstance(value, bool):
-            return str(int(value))
-        case UUID():
-            return str(value)
+    if isinstance(value := key_text(solved[option]), str):
+        return str.__str__(value)  # a member of an enum would show its name
     raise ConfigError(
         f"the dependency in {option}= must return text, an int or a UUID, not an instance "
         f"of {type(value).__name__}; let it raise HTTPException if it has no value"

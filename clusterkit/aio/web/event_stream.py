@@ -42,13 +42,19 @@ LAST_WRITE_TIMEOUT: Final = 1.0
 
 _RETRY: Final = b"retry: 1000\n\n"
 _PING: Final = b": ping\n\n"
-_FORGET_ID: Final = b"id: none\n\n"
+_FORGET_ID: Final = b"id: none\nevent: reset\ndata: null\n\n"
+"""The HTML standard needs only the `id`, but Firefox takes an id only from an event with
+data. The name of the event keeps it from `onmessage`."""
 
 
 class EventStream(Response):
     """A response that sends a feed to a browser's `EventSource`.
 
-        return web.EventStream(chat, Chat.events)
+        @app.get("/chats/{key}/events", response_class=web.EventStream)
+        async def events(chat: ChatRef) -> web.EventStream:
+            return web.EventStream(chat, Chat.events)
+
+    `response_class` is optional. It makes FastAPI's OpenAPI say `text/event-stream`.
 
     Each message is a JSON object with `id`, `type` (the name of the value's class),
     `snapshot` and `value`. A browser that reconnects sends `Last-Event-ID`, and gets what
@@ -57,7 +63,8 @@ class EventStream(Response):
     pydantic writes the value, as for a view of FastAPI. So the aliases, serializers and
     excluded fields of a model count. Outside of models, bytes become URL-safe base64, numpy
     arrays become lists, and NaN becomes `null`. A value that has no JSON is logged as
-    `event_not_json`, and the browser starts again with a snapshot.
+    `event_not_json`. The browser then gets an event named `reset`, which `onmessage` does
+    not see, and starts again with a snapshot.
 
     It subscribes before it sends its headers, so `ERRORS` turns an error into a status.
     But an `EventSource` gives up at an error status, and most errors end with an outage or
@@ -66,8 +73,9 @@ class EventStream(Response):
     after a second.
 
     After 15 seconds of silence it sends a comment, so that proxies keep the connection. The
-    stream ends if the browser leaves, and when uvicorn or Hypercorn begins to shut down. A
-    browser that reads nothing for 30 seconds is dropped, and logged as `browser_stalled`.
+    stream ends if the browser leaves, and when uvicorn or Hypercorn begins to shut down for
+    any reason. A browser that reads nothing for 30 seconds is dropped, and logged as
+    `browser_stalled`.
 
     Args:
         ref: The actor.
@@ -75,6 +83,7 @@ class EventStream(Response):
         who: The name among the feed's `watchers`. One that is not valid gets the status 422.
         since: The id of the last update that the page has. `Last-Event-ID` overrides it.
         headers: Further headers of the response.
+        status_code: The status. An `EventSource` accepts only 200.
     """
 
     media_type: str | None = "text/event-stream"
@@ -88,9 +97,10 @@ class EventStream(Response):
         who: str | None = None,
         since: str | None = None,
         headers: Mapping[str, str] | None = None,
+        status_code: int = 200,  # FastAPI reads this default for OpenAPI
     ) -> None:
         # Not `super().__init__`, which would announce an empty body.
-        self.status_code = 200
+        self.status_code = status_code
         self.background = None
         self.init_headers(headers)
         self.headers.setdefault("cache-control", "no-store, no-transform")
@@ -105,7 +115,7 @@ class EventStream(Response):
         writer = _Writer(connection, send)
         start = {"status": self.status_code, "headers": self.raw_headers}
         async with AsyncExitStack() as stack:
-            shutdown = stack.enter_context(server_shutdown())
+            shutdown = stack.enter_context(server_shutdown(scope))
             updates = await self._subscribe(connection, stack)
             with suppress(OSError):  # ASGI raises it when the browser disconnects
                 await send({"type": "http.response.start", **start})

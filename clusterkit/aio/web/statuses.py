@@ -8,13 +8,16 @@ from __future__ import annotations
 
 import logging
 from importlib import import_module
+from inspect import isawaitable
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
+from starlette.concurrency import run_in_threadpool
 from starlette.exceptions import HTTPException, WebSocketException
 from starlette.responses import JSONResponse
 from starlette.websockets import WebSocket, WebSocketState
 
 from clusterkit import errors
+from clusterkit.aio.web.limits import INVALID, LIMIT_ERRORS, limit_status
 from clusterkit.errors import ClusterError, Rejected
 from clusterkit.logs import log
 
@@ -31,7 +34,6 @@ except ModuleNotFoundError as missing:  # Starlette alone is enough
 logger = logging.getLogger("clusterkit.bridge")
 
 CONFLICT: Final = 409
-INVALID: Final = 422  # FastAPI's status for an invalid parameter
 NO_EFFECT: Final = 503
 MAY_HAVE_EFFECT: Final = 504
 
@@ -72,6 +74,8 @@ def status_of(error: BaseException) -> int:
         and error.type == errors.StoreDown.__name__
     ):
         return MAY_HAVE_EFFECT  # from the start of an entity, or from within a handler
+    if (status := limit_status(error)) is not None:
+        return status
     status = next((s for cls, s in _STATUSES.items() if isinstance(error, cls)), 500)
     if isinstance(error, Rejected):
         own = getattr(error, "http_status", status)
@@ -117,8 +121,11 @@ async def _respond(connection: HTTPConnection, error: ClusterError) -> Any:
         detail = "the cursor does not fit this query; begin at the first page"
     elif isinstance(error, Rejected):
         detail = str(error).removeprefix(f"{error.to} {error.event}: ")
-    elif status not in _DETAILS:  # a crash, which the framework logs and answers
-        raise error
+    elif limit_status(error) is not None:
+        detail = "a value of the request is too large, or not allowed"
+        log_failure(connection, error)
+    elif status not in _DETAILS:
+        return await _pass_on(connection, error)
     else:
         detail = _DETAILS[status]
         log_failure(connection, error)
@@ -129,6 +136,17 @@ async def _respond(connection: HTTPConnection, error: ClusterError) -> Any:
         detail = _invalid(connection, detail, error.code)
     headers = {"retry-after": "1"} if status == NO_EFFECT else None
     return JSONResponse({"detail": detail, "code": error.code}, status, headers)
+
+
+async def _pass_on(connection: HTTPConnection, error: ClusterError) -> Any:
+    """Leave a crash to the framework, or to the application's handler for a base class."""
+    handlers, _ = connection.scope.get("starlette.exception_handlers", ({}, {}))
+    for cls in type(error).__mro__:
+        if (handler := handlers.get(cls, _respond)) is not _respond:
+            # A plain function may block. An async one only returns its coroutine.
+            response = await run_in_threadpool(handler, connection, error)
+            return await response if isawaitable(response) else response
+    raise error
 
 
 async def _accept(socket: WebSocket) -> None:
@@ -152,7 +170,7 @@ def is_open(socket: WebSocket) -> bool:
 
 
 ERRORS: Final[dict[Any, Any]] = dict.fromkeys(
-    [*_STATUSES, errors.RemoteFault], _respond
+    [*_STATUSES, *LIMIT_ERRORS, errors.RemoteFault], _respond
 )
 """Exception handlers that answer the errors of calls with HTTP statuses.
 
@@ -160,9 +178,12 @@ The body is `{"detail": …, "code": …}`, with the `code` of the error.
 
 - 404: `NoSuchEntity`.
 - 409: `Rejected`, unless its class has another `http_status`.
-- 422: `KeyReused` and `BadCursor`. A key or `Idempotency-Key` that is not valid also gets
-  this status, but has no `code`. In FastAPI the `detail` is a list with one error, as
-  OpenAPI says; its `msg` has the text.
+- 413: a message, a state or an entry of a log would be too large.
+- 422: `KeyReused`, `BadCursor`, and a value past another limit, in the view or in the
+  handler: an integer that is too large, too deep nesting, a lone surrogate, a key that is
+  not valid, or the bounds of a page. In FastAPI the `detail` is a list with one error, as
+  OpenAPI says; its `msg` has the text. The refusals of `entity` and `idempotent` have no
+  `code`.
 - 503, with `Retry-After`: the call has had no effect. These errors are `MailboxFull`,
   `OutboxFull`, `NoSuchActor`, `NodeUnknown`, `Moved`, `NewerState` and `LockTimeout`. So
   are `NodeDown`, `NotSaved` and `StoreDown` if their `outcome` is known.

@@ -81,7 +81,7 @@ async def send_events(
         The program continues after the block.
     """
     updates = await messages.subscription(socket, ref, feed, since, who)
-    with server_shutdown() as shutdown:
+    with server_shutdown(socket.scope) as shutdown:
         async with updates:
             if socket.application_state is WebSocketState.CONNECTING:
                 await socket.accept()
