@@ -75,6 +75,11 @@ def _groups(now):
         ),
         "logs of another kind": ("log", 50_000, "'gone', 'o' || i, 'h', 1, 1, 0, 'h'"),
         "their anchors": ("reminder", 50_000, f"'gone/next', 'o' || i {anchor}"),
+        "a log from an edited dump": ("log", 1, "'gone', 'a', 'h', 1, 1, 0, 'h'"),
+        "its control row": ("reminder", 1, "'gone/next', 'a', '1', 0, -1, 0, 0"),
+        "its edited anchor": (
+            "reminder", 1, "'gone/next', 'a' || {newline}, '1', 0, -1, 0, 0",
+        ),
         "locks": ("lock", 200_000, f"'lock/o' || i, 1, {now}"),
         "claims": (
             "claim", 200_000, f"'lock/o' || i, 1, 'b', 1, {2 * HOUR}, {{now}} + {HOUR}",
