@@ -66,7 +66,7 @@ def remedy(value: Any) -> str:
             advice = (
                 f"name it in a handler's annotation, imported at run time, or {advice}"
             )
-        return name_clash(kind.__name__, kind) or f"{unknown}; {advice}"
+        return f"{unknown}; {name_clash(kind.__name__, kind) or advice}"
     for base in kind.__mro__:
         if (base in LEAVES or base in _CONTAINERS) and _is_equal(value, base):
             return f"{name} is not plain {base.__name__}; send {base.__name__}(value)"
