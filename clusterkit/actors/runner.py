@@ -6,7 +6,9 @@ On trio these are plain calls. `aio.handler_runner` has the runner for asyncio.
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
+
+import trio
 
 from clusterkit.actors.callables import result_of
 
@@ -17,6 +19,16 @@ if TYPE_CHECKING:
     from clusterkit.actors.server import GenServer
 
 R = TypeVar("R")
+
+
+class Event(Protocol):
+    """What the events of trio and asyncio have in common."""
+
+    def set(self) -> None:
+        """Wake those who wait."""
+
+    async def wait(self) -> object:
+        """Wait until it is set."""
 
 
 class Runner:
@@ -50,6 +62,10 @@ class Runner:
     ) -> Awaitable[R]:
         """Run an async function of the node for a method of the actor, as `save` does."""
         return function(*args)
+
+    def new_event(self) -> Event:
+        """Return an event that the node sets, and that a method awaits without `ask`."""
+        return trio.Event()
 
     def is_cancelling(self) -> bool:
         """Return whether the code runs in an asyncio task that was asked to cancel."""

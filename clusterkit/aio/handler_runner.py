@@ -117,6 +117,10 @@ class HandlerRunner(Runner):
         """Run an async function of the node on trio; see `LoopBinding.run_on_trio`."""
         return binding_for(server).run_on_trio(function, *args)
 
+    def new_event(self) -> asyncio.Event:
+        """Return an event of asyncio. The node may set it, since it has the same thread."""
+        return asyncio.Event()
+
     def is_cancelling(self) -> bool:
         """Return whether the code runs in an asyncio task that was asked to cancel."""
         task = _running_task()

@@ -55,6 +55,7 @@ from clusterkit.wire.state.result import MAX_RESULT, result_codec
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
+    from clusterkit.actors.runner import Event
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
     from clusterkit.entities.durable.tasks.task_record import TaskRecord
     from clusterkit.entities.durable.turn import Turn
@@ -93,6 +94,7 @@ class StepRunner:
         tasks: The tasks of its entity.
         record: The record of its task, which has the stored steps.
         run: The run of that task.
+        new_event: Makes an event for `begin_turn`, which the task's own loop can await.
     """
 
     def __init__(self, tasks: DurableTasks, record: TaskRecord, run: Run) -> None:
@@ -102,12 +104,13 @@ class StepRunner:
         self._runtime = tasks.activation.runtime
         self._now = tasks.activation.durables.tables.now
         self._is_secret = is_secret(type(tasks.server), run.name)
+        self.new_event = tasks.server._clusterkit_runner.new_event  # noqa: SLF001
         self._names: set[str] = set()
         self._count = len(record.steps.keys() | record.open_steps.keys())
         self._open: set[str] = set()  # the verbs that have not returned
         self._waiting: set[str] = set()  # those of them that pause, sleep or watch
         self._blocked: dict[str, trio.Event] = {}  # those that are blocked in `_wait`
-        self._commits: dict[trio.Event, None] = {}
+        self._commits: dict[Event, None] = {}
         self._changed_at = 0
         self._is_refused = False  # whether `begin_turn` has found the task ended
         self._replays = self._count  # it rises with each verb whose step is stored
@@ -396,7 +399,7 @@ class StepRunner:
         if not self._is_alive or self._is_refused:
             raise self.run.no_turn()
 
-    def begin_turn(self, settled: trio.Event) -> Turn | None:
+    def begin_turn(self, settled: Event) -> Turn | None:
         """Begin a turn, and set an event after its commit; None if the task is over."""
 
         def settle(error: NotSaved | None) -> None:
@@ -413,7 +416,7 @@ class StepRunner:
         turn.observe(settle)
         return turn
 
-    def _queue(self, change: Callable[[Turn], None], settled: trio.Event) -> None:
+    def _queue(self, change: Callable[[Turn], None], settled: Event) -> None:
         async def run_turn() -> None:
             if (turn := self.begin_turn(settled)) is not None:
                 change(turn)
@@ -424,7 +427,7 @@ class StepRunner:
     async def _commit(self, change: Callable[[Turn], None]) -> None:
         """Call a function in a turn, and wait for its commit. A cancellation leaves it queued."""
         self._require_alive()
-        self._queue(change, settled := trio.Event())
+        self._queue(change, settled := self.new_event())
         await self.wait_for(settled)
 
     @property
@@ -463,12 +466,12 @@ class StepRunner:
                 break
         self._checked_replays = replays
 
-    async def wait_for(self, settled: trio.Event) -> None:
+    async def wait_for(self, settled: Event) -> None:
         """Wait for the event of `begin_turn`; raise `NoTurn` if the task is over."""
         self._commits[settled] = None
         try:
             if self._is_alive:
-                await self.tasks.wait(settled)
+                await settled.wait()
         finally:
             del self._commits[settled]
         self._require_alive()

@@ -8,8 +8,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-import trio
-
 from clusterkit.actors.turn import current_turn
 from clusterkit.entities.durable import outcome
 from clusterkit.runtime.process.task_turn import TaskTurn
@@ -41,7 +39,7 @@ class StepTurn(TaskTurn):
         self._conclude = conclude
         self._outcome: bytes | BaseException | None = None
         self._has_outcome = False
-        self._settled = trio.Event()
+        self._settled = runner.new_event()
 
     async def call(self, function: Callable[[], Awaitable[bytes | None]]) -> None:
         """Run the function in the turn, and wait until the store confirms that."""
