@@ -104,7 +104,8 @@ class StepRunner:
         self._runtime = tasks.activation.runtime
         self._now = tasks.activation.durables.tables.now
         self._is_secret = is_secret(type(tasks.server), run.name)
-        self.new_event = tasks.server._clusterkit_runner.new_event  # noqa: SLF001
+        loop = tasks.server._clusterkit_runner  # noqa: SLF001
+        self.new_event: Callable[[], Event] = loop.new_event
         self._names: set[str] = set()
         self._count = len(record.steps.keys() | record.open_steps.keys())
         self._open: set[str] = set()  # the verbs that have not returned
