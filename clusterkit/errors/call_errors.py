@@ -187,6 +187,9 @@ class NoSuchEntity(Rejected):
 
     Unlike other rejections it is not final, since a message may overtake the one that
     creates the entity. A post or a step is tried again, and no idempotency key stores it.
+
+    Attributes:
+        http_status: Its status in `aio.web.ERRORS`, 404.
     """
 
     code = "no_such_entity"

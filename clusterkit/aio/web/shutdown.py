@@ -12,6 +12,7 @@ import asyncio
 import signal
 import threading
 from contextlib import contextmanager
+from inspect import getcoroutinelocals
 from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
@@ -110,9 +111,10 @@ def _servers_of(task: asyncio.Task[Any]) -> list[Any]:
     while (frame := getattr(awaited, "cr_frame", None)) is not None:
         match frame.f_globals.get("__name__"), frame.f_code.co_name:
             case "uvicorn.server", "serve":
-                return list(getattr(frame.f_locals.get("self"), "servers", ()))
+                server = getcoroutinelocals(awaited).get("self")
+                return list(getattr(server, "servers", ()))
             case "hypercorn.asyncio.run", "worker_serve":
-                return list(frame.f_locals.get("servers", ()))
+                return list(getcoroutinelocals(awaited).get("servers", ()))
         awaited = awaited.cr_await
     return []
 
