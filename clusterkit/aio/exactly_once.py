@@ -1,12 +1,12 @@
 """`ExactlyOnce`: an application's SQL takes effect once, however often its turn runs.
 
-This module checks the turn or step that calls it. `transactions.once_table` has the SQL.
+`entities.durable.once_ids` checks the calling turn or step, and `transactions.once_table`
+has the SQL.
 """
 
 from __future__ import annotations
 
 import asyncio
-import re
 from datetime import timedelta
 from functools import partial
 from inspect import isawaitable, iscoroutine
@@ -15,8 +15,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, TypeVar, o
 import trio
 
 from clusterkit.actors.turn import current_turn
-from clusterkit.entities.durable.posts.post import SECOND
-from clusterkit.entities.durable.tasks.step_try import current_try
+from clusterkit.entities.durable.once_ids import check_id
 from clusterkit.errors import ConfigError
 from clusterkit.names import Duration, to_seconds
 from clusterkit.store.rows import check_text
@@ -28,16 +27,11 @@ from clusterkit.wire.values.registration import register_annotations
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine
 
-    from clusterkit.entities.durable.turn import Turn
-
 P = ParamSpec("P")
 R = TypeVar("R")
 
 MAX_ID: Final = 500
 MAX_KEEP: Final = timedelta(days=36_500).total_seconds()
-
-_POST_ID: Final = re.compile(r"post-\d+-(?P<posted>[0-9a-f]+)")
-"""What `Post.message_id` returns."""
 
 
 class ExactlyOnce:
@@ -147,9 +141,14 @@ class ExactlyOnce:
         async def work(db: Any) -> bytes:
             return codec.encode(await self._result(function(db, *args, **kwargs)))
 
-        turn: Turn | None = current_turn.get()
+        if inside_once.get():
+            raise ConfigError(
+                "ExactlyOnce is used inside a function that it runs, so two transactions "
+                "would commit apart; call the inner function with the same db"
+            )
+        turn = current_turn.get()
         turn = None if turn is None or turn.has_ended else turn
-        used = self._check(key, turn)
+        used = check_id(key, turn, self._keep)
         used.add(key)
         try:
             if turn is not None and turn.is_held:
@@ -174,45 +173,8 @@ class ExactlyOnce:
             else "this ExactlyOnce has an async library; pass it an async def"
         )
 
-    def _check(self, key: str, turn: Turn | None) -> set[str]:
-        """Refuse an id that cannot work. Return the ids that this turn or try has used."""
-        if inside_once.get():
-            raise ConfigError(
-                "ExactlyOnce is used inside a function that it runs, so two transactions "
-                "would commit apart; call the inner function with the same db"
-            )
-        work = current_try() or turn
-        if work is None:
-            return set()
-        if work is turn:
-            self._check_message(key, turn)
-        if work.once_ids is None:
-            work.once_ids = set()
-        if key in work.once_ids:
-            raise ConfigError(
-                f"ExactlyOnce got the id {key!r} twice in one turn or step, and would skip "
-                'the second function; add a suffix, as in f"{self.message_id}/stock"'
-            )
-        return work.once_ids
 
-    def _check_message(self, key: str, turn: Turn) -> None:
-        name = turn.activation.name
-        if turn.has_random_id_in(key):
-            raise ConfigError(
-                f"self.message_id is random in this turn of {name}, so ExactlyOnce cannot "
-                "recognise a repeat; use it in a post, a reminder or run.step(…)"
-            )
-        post = turn.has_stable_id and _POST_ID.fullmatch(turn.message_id)
-        now = turn.activation.durables.tables.now
-        if post and now() - int(post["posted"], 16) > self._keep * SECOND:
-            raise ConfigError(
-                f"this post to {name} is older than keep={self._keep:g} s, so ExactlyOnce "
-                "may have forgotten it; check whether its SQL has taken effect, and then "
-                "drop the post, or raise keep and retry it"
-            )
-
-
-async def _wait_for_earlier(turn: Turn) -> None:
+async def _wait_for_earlier(turn: Any) -> None:
     runtime = turn.activation.runtime
     if runtime.binding and runtime.binding.loop is asyncio.get_running_loop():
         await runtime.binding.run_on_trio(turn.wait_for_earlier)

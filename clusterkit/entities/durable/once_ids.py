@@ -1,0 +1,54 @@
+"""Checks the ids that a turn or a step passes to `ExactlyOnce`."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Final
+
+from clusterkit.entities.durable.posts.post import SECOND
+from clusterkit.entities.durable.tasks.step_try import current_try
+from clusterkit.errors import ConfigError
+
+if TYPE_CHECKING:
+    from clusterkit.entities.durable.turn import Turn
+
+_POST_ID: Final = re.compile(r"post-\d+-(?P<posted>[0-9a-f]+)")
+"""What `Post.message_id` returns."""
+
+
+def check_id(key: str, turn: Turn | None, keep: float) -> set[str]:
+    """Refuse an id that cannot work. Return the ids that this turn or try has used.
+
+    Raises:
+        ConfigError: The id is random or used twice, or the post is older than `keep`.
+    """
+    work = current_try() or turn
+    if work is None:
+        return set()
+    if work is turn:
+        _check_message(key, turn, keep)
+    if work.once_ids is None:
+        work.once_ids = set()
+    if key in work.once_ids:
+        raise ConfigError(
+            f"ExactlyOnce got the id {key!r} twice in one turn or step, and would skip "
+            'the second function; add a suffix, as in f"{self.message_id}/stock"'
+        )
+    return work.once_ids
+
+
+def _check_message(key: str, turn: Turn, keep: float) -> None:
+    name = turn.activation.name
+    if turn.has_random_id_in(key):
+        raise ConfigError(
+            f"self.message_id is random in this turn of {name}, so ExactlyOnce cannot "
+            "recognise a repeat; use it in a post, a reminder or run.step(…)"
+        )
+    post = turn.has_stable_id and _POST_ID.fullmatch(turn.message_id)
+    now = turn.activation.durables.tables.now
+    if post and now() - int(post["posted"], 16) > keep * SECOND:
+        raise ConfigError(
+            f"this post to {name} is older than keep={keep:g} s, so ExactlyOnce "
+            "may have forgotten it; check whether its SQL has taken effect, and then "
+            "drop the post, or raise keep and retry it"
+        )
