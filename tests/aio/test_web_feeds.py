@@ -298,7 +298,7 @@ async def test_a_key_or_name_that_is_not_valid_is_refused_so_that_a_page_can_tel
             answer, socket = await site.http.get(url), site.connect(url)
             await socket.view
             assert answer.status_code == 422
-            assert "valid" in answer.json()["detail"][0]["msg"]
+            assert "valid" in answer.json()["detail"]
             assert [m.get("code") for m in socket.sent] == [None, 4422]
 
 

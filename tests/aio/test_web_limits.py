@@ -88,15 +88,6 @@ USES = [
 ]
 
 
-def assert_fits_openapi(answer):
-    [error] = answer.json()["detail"]
-    assert {k: type(v) for k, v in error.items()} == {
-        "loc": list,
-        "msg": str,
-        "type": str,
-    }
-
-
 def site_of(lifespan):
     app = FastAPI(lifespan=lifespan, exception_handlers=web.ERRORS)
 
@@ -130,10 +121,10 @@ async def test_each_limit_has_its_status(tmp_path, monkeypatch, side):
     assert dict(enumerate(answer.status_code for answer in answers)) == dict(
         enumerate(status for status, _ in USES)
     )
-    assert refused.json()["detail"][0]["loc"] == ["path", "key"]
+    assert refused.status_code == 422
     for answer in [refused, *answers]:
         if answer.status_code == 422:
-            assert_fits_openapi(answer)
+            assert type(answer.json()["detail"]) is str
 
 
 @on_asyncio
@@ -155,7 +146,18 @@ async def test_other_errors_reach_the_handlers_for_their_base_classes():
     async with serving(app) as site:
         answers = [await site.http.get(f"/{n}") for n in range(3)]
     assert [answer.status_code for answer in answers] == [501, 502, 422]
-    assert_fits_openapi(answers[2])
+
+
+@on_asyncio
+async def test_openapi_describes_both_bodies_of_a_422():
+    app, mounted = site_of(web.lifespan("one", **HERE)), site_of(None)
+    app.mount("/v2", mounted)
+    for _ in range(2):
+        async with serving(app):
+            for one in app, mounted:
+                schema = one.openapi()["components"]["schemas"]["HTTPValidationError"]
+                forms = schema["properties"]["detail"]["anyOf"]
+                assert [form["type"] for form in forms] == ["array", "string"]
 
 
 def test_openapi_describes_an_event_stream():

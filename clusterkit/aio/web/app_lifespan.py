@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, Protocol, overload
 
 from clusterkit.aio.asgi_middleware import when_connected
 from clusterkit.aio.creation import create_client, create_cluster
+from clusterkit.aio.web.openapi import extend_openapi
 from clusterkit.aio.web.shutdown import server_shutdown
 
 if TYPE_CHECKING:
@@ -60,7 +61,8 @@ def _with_signatures_of(
         create: Callable[..., Any] = client if "nodes" in options else node
 
         @asynccontextmanager
-        async def run(_: object) -> AsyncIterator[dict[str, Any]]:
+        async def run(app: object) -> AsyncIterator[dict[str, Any]]:
+            extend_openapi(app)
             async with when_connected(create(*args, **options)) as facade:
                 # Listen from the start, so that a stream that begins after the shutdown
                 # signal also ends.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from hashlib import sha256
+from importlib import import_module
 from inspect import Parameter, Signature
 from typing import (
     TYPE_CHECKING,
@@ -22,7 +23,7 @@ from clusterkit.actors.durable import DurableEntity
 from clusterkit.actors.entity import Entity
 from clusterkit.aio.client import AioClient
 from clusterkit.aio.node import AioNode
-from clusterkit.aio.web.statuses import fastapi, refuse
+from clusterkit.aio.web.statuses import refuse
 from clusterkit.errors import ConfigError
 from clusterkit.names import entity_name, key_text
 from clusterkit.runtime.addressing import kind_and_key
@@ -31,6 +32,13 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from clusterkit.actors.ref import ActorRef, IdempotentRef
+
+try:
+    fastapi: Any = import_module("fastapi")
+except ModuleNotFoundError as missing:  # Starlette alone is enough
+    if missing.name != "fastapi":
+        raise
+    fastapi = None
 
 T = TypeVar("T")
 K = TypeVar("K", bound=Entity)
@@ -106,7 +114,7 @@ def entity(
         try:
             entity_name(kind, text)
         except ConfigError as error:
-            await refuse(connection, str(error), () if key else ("path", param))
+            await refuse(connection, str(error))
         ref: ActorRef[K] = node.entity(cls, text)
         return ref
 
@@ -173,18 +181,16 @@ def idempotent(
     async def find(
         connection: HTTPConnection, **solved: object
     ) -> IdempotentRef[D] | ActorRef[D]:
-        ref, where = await plain(connection, **solved), ("header", HEADER)
+        ref = await plain(connection, **solved)
         keys = {_unquoted(text) for text in connection.headers.getlist(HEADER)}
         if not keys and not required:
             return ref
         if len(keys) != 1:
-            await refuse(
-                connection, f"send one header {HEADER}, not {len(keys)}", where
-            )
+            await refuse(connection, f"send one header {HEADER}, not {len(keys)}")
         try:
             shared = ref.idempotent(header := keys.pop())
         except ConfigError as error:
-            await refuse(connection, str(error), where)
+            await refuse(connection, str(error))
         if per is None:
             return shared
         # The header has no NUL, so no two pairs give the same text.

@@ -7,7 +7,6 @@ any other error names nodes, addresses or tables, and only goes to the log.
 from __future__ import annotations
 
 import logging
-from importlib import import_module
 from inspect import isawaitable
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
@@ -23,13 +22,6 @@ from clusterkit.logs import log
 
 if TYPE_CHECKING:
     from starlette.requests import HTTPConnection
-
-try:
-    fastapi: Any = import_module("fastapi")
-except ModuleNotFoundError as missing:  # Starlette alone is enough
-    if missing.name != "fastapi":
-        raise
-    fastapi = None
 
 logger = logging.getLogger("clusterkit.bridge")
 
@@ -93,24 +85,12 @@ def log_failure(connection: HTTPConnection, error: BaseException) -> None:
     )
 
 
-async def refuse(
-    connection: HTTPConnection, text: str, where: tuple[str, ...] = ()
-) -> NoReturn:
+async def refuse(connection: HTTPConnection, detail: str) -> NoReturn:
     """Reject invalid input with the status 422, or with the close code 4422."""
     if not isinstance(connection, WebSocket):
-        detail = _invalid(connection, text, "value_error", where)
         raise HTTPException(INVALID, detail) from None
     await _accept(connection)
     raise WebSocketException(CLOSE_CODES + INVALID) from None
-
-
-def _invalid(
-    connection: HTTPConnection, text: str, code: str, where: tuple[str, ...] = ()
-) -> Any:
-    """Return the `detail` of a 422. FastAPI's OpenAPI says that it is a list of errors."""
-    if fastapi is not None and isinstance(connection.scope.get("app"), fastapi.FastAPI):
-        return [{"loc": where, "msg": text, "type": code}]
-    return text
 
 
 async def _respond(connection: HTTPConnection, error: ClusterError) -> Any:
@@ -132,8 +112,6 @@ async def _respond(connection: HTTPConnection, error: ClusterError) -> Any:
     if isinstance(connection, WebSocket):
         await _close(connection, status, error.code)
         return None
-    if status == INVALID and not isinstance(error, Rejected):
-        detail = _invalid(connection, detail, error.code)
     headers = {"retry-after": "1"} if status == NO_EFFECT else None
     return JSONResponse({"detail": detail, "code": error.code}, status, headers)
 
@@ -181,8 +159,7 @@ The body is `{"detail": …, "code": …}`, with the `code` of the error.
 - 413: a message, a state or an entry of a log would be too large.
 - 422: `KeyReused`, `BadCursor`, and a value past another limit, in the view or in the
   handler: an integer that is too large, too deep nesting, a lone surrogate, a key that is
-  not valid, or the bounds of a page. In FastAPI the `detail` is a list with one error, as
-  OpenAPI says; its `msg` has the text. The refusals of `entity` and `idempotent` have no
+  not valid, or the bounds of a page. The refusals of `entity` and `idempotent` have no
   `code`.
 - 503, with `Retry-After`: the call has had no effect. These errors are `MailboxFull`,
   `OutboxFull`, `NoSuchActor`, `NodeUnknown`, `Moved`, `NewerState` and `LockTimeout`. So

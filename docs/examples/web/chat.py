@@ -111,7 +111,7 @@ ChatRef = Annotated[clusterkit.ActorRef[Chat], Depends(web.entity(Chat))]
 Number = Annotated[int, Query(ge=1, lt=2**63)]
 
 
-@app.get("/chats/{key}/events")
+@app.get("/chats/{key}/events", response_class=web.EventStream)
 async def events(chat: ChatRef) -> web.EventStream:
     return web.EventStream(chat, Chat.events)
 

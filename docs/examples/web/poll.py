@@ -49,7 +49,7 @@ app = FastAPI(
 ThePoll = Annotated[ActorRef[Poll], Depends(web.entity(Poll))]
 
 
-@app.get("/polls/{key}/results")
+@app.get("/polls/{key}/results", response_class=web.EventStream)
 async def results(poll: ThePoll) -> web.EventStream:
     return web.EventStream(poll, Poll.results)
 
