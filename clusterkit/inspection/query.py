@@ -8,9 +8,9 @@ from enum import Enum
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.actors.class_keywords import kind_of
-from clusterkit.actors.durable import DurableEntity, indexes_of
+from clusterkit.actors.durable import DurableEntity, indexes_of, state_codec
 from clusterkit.errors import ConfigError
-from clusterkit.wire.state.index import MAX_FIELDS
+from clusterkit.wire.state.index import MAX_FIELDS, index_field
 from clusterkit.wire.state.json_text import bytes_of, plain_of
 from clusterkit.wire.state.schema import Mismatch, ReadContext
 
@@ -189,8 +189,9 @@ def _checked_order(order: object) -> tuple[str | None, bool]:
 
 
 def _no_index(
-    cls: type[Entity], equal: Collection[str], order: str | None
+    cls: type[DurableEntity[Any]], equal: Collection[str], order: str | None
 ) -> ConfigError:
+    """Return the error for a missing index; raise one if a field can have no index."""
     if not equal and order is None:
         return ConfigError(
             f"find needs values to search for, or an order; keys({cls.__name__}) lists "
@@ -201,6 +202,9 @@ def _no_index(
             f"a query can use {MAX_FIELDS} fields, as many as an index has; filter the "
             "pages by the others, or use SQL on the view ck_entity"
         )
+    state = state_codec(cls)._schema  # noqa: SLF001
+    for name in (*equal, *([order] if order else [])):
+        index_field(name, state, f"{cls.__name__} cannot be found by {name!r:.100}")
     has = ", ".join(declaration(index.names, None) for index in indexes_of(cls))
     return ConfigError(
         f"{cls.__name__} has no index for this query; declare one in its class statement: "

@@ -23,6 +23,15 @@ _NICKNAMES: Final = {
 _CYCLES: Final = ((60, "hour"), (24, "day"), (31, "month"), (12, "year"), (7, "week"))
 """For each field, how many values it has, and the time after which they repeat."""
 
+_BOUNDS: Final = ((0, 59), (0, 23), (1, 31), (1, 12), (0, 6))
+_NUMBERS: Final = {
+    name: number
+    for names in (
+        "MON TUE WED THU FRI SAT",
+        "JAN FEB MAR APR MAY JUN JUL AUG SEP OCT NOV DEC",
+    )
+    for number, name in enumerate(names.split(), 1)
+}
 _LONG_NAME: Final = (
     r"\b((SUN|MON|TUES?|WED(NES)?|THU(RS?)?|FRI|SAT(UR)?)(DAYS?)?|JANUARY|FEBRUARY|MARCH"
     r"|APRIL|JUNE|JULY|AUGUST|SEPT(EMBER)?|OCTOBER|NOVEMBER|DECEMBER)\b"
@@ -53,6 +62,7 @@ def parse_cron_line(text: str) -> str:
         # It searches 50 years, and the rarest day, such as Monday 29 February, takes 40.
         first = next(CronSim(line, datetime(2000, 1, 1, tzinfo=UTC)), None)
     except CronSimError as error:
+        _check_ranges(text, fields)
         raise _refusal(text, f"has a {str(error).lower()}; {_FIELDS}") from None
     if first is None:
         raise _refusal(text, f"is never due, since no date matches it; {_FIELDS}")
@@ -83,6 +93,20 @@ def _check_form(text: str, fields: list[str]) -> None:
         if any(int(step) > most for step in re.findall(r"/([0-9]+)", field)):
             problem = f"has a step above {most}, but cron counts anew each {unit}"
             raise _refusal(text, f"{problem}; give such an interval as a timedelta")
+
+
+def _check_ranges(text: str, fields: list[str]) -> None:
+    for field, (lowest, highest) in zip(fields, _BOUNDS, strict=True):
+        for ends in re.findall(r"(\w+)-(\w+)", field):
+            first, last = (
+                int(e) if e.isdecimal() else _NUMBERS.get(e, -1) for e in ends
+            )
+            if lowest <= last < first <= highest:
+                problem = (
+                    f"has the range {'-'.join(ends).lower()}, but a range must rise"
+                )
+                both = f"{first}-{highest},{lowest}-{last}"
+                raise _refusal(text, f"{problem}; split it in two, as in {both}")
 
 
 def _refusal(text: str, problem: str) -> ConfigError:

@@ -131,8 +131,9 @@ def indexes_of(declared: object, state: Schema, owner: str) -> tuple[Index, ...]
                 f"an index of {owner} can have up to {MAX_FIELDS} different fields, not "
                 f"{names!r:.100}"
             )
+    refusal = f"{owner} cannot have an index on"
     return tuple(
-        Index(tuple(_field(name, state, owner) for name in names))
+        Index(tuple(index_field(n, state, f"{refusal} {n!r:.100}") for n in names))
         for names in dict.fromkeys(items)
     )
 
@@ -142,8 +143,12 @@ def _is_item(item: object) -> bool:
     return bool(names) and all(isinstance(name, str) for name in names)
 
 
-def _field(name: str, state: Schema, owner: str) -> IndexField:
-    refusal = f"{owner} cannot have an index on {name!r:.100}"
+def index_field(name: str, state: Schema, refusal: str) -> IndexField:
+    """Return a field of a state, as an index holds it.
+
+    Raises:
+        ConfigError: The state lacks it, or no index can hold it. `refusal` begins the text.
+    """
     schemas = [
         _schema_in(member, name, refusal)
         for member in state.choices()
