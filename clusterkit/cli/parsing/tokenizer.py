@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import re
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from clusterkit.cli.errors import UsageError
 from clusterkit.cli.parsing.command_table import COMMANDS
@@ -20,13 +20,25 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 
+_PART: Final = re.compile(
+    r"""'(?P<single>[^']*)'|"(?P<double>(?:[^"\\]|\\.)*)"|\\(?P<escaped>[^\w\n])"""
+    r"""|(?P<bare>[^\s'"\\]+)""",
+    re.DOTALL,
+)
+"""A part of a word. A shell would drop the backslash in `a\\b`, which is hardly meant."""
+
+
+class _Open(UsageError):
+    """A quote or bracket is open, and the next line may close it."""
+
+
 def commands_of(text: str) -> Iterator[str]:
     """Yield the commands of a typed or pasted text, one for each line.
 
     A quote or bracket that is still open continues on the next line.
     """
     begun = ""
-    for line in text.splitlines():
+    for line in re.split(r"\r\n?|\n", text):
         begun = f"{begun}\n{line}" if begun else line
         if _is_whole(begun):
             if begun.strip():
@@ -41,20 +53,21 @@ def _is_whole(text: str) -> bool:
         return True
     try:
         split(text)
-    except UsageError:
-        return False
+    except UsageError as error:
+        return not isinstance(error, _Open)
     return True
 
 
 def split(line: str) -> list[str]:
-    """Return the words of a line.
+    r"""Return the words of a line.
 
-    An object or list is one word, as typed. Text in double quotes is parsed as JSON,
-    except where the command expects JSON; text in single quotes is taken literally. A
-    word `#` begins a comment, which ends with the line.
+    An object or list is one word, as typed. So is text in double quotes where the command
+    expects JSON. Other quotes work as in a shell, also inside of a word, but double quotes
+    take the `\uXXXX` of JSON. A word `#` begins a comment, which ends with the line.
 
     Raises:
-        UsageError: A quote or bracket is not closed, or is typographic.
+        UsageError: A quote or bracket is not closed, a quote is typographic, or a
+            backslash can be read in two ways.
     """
     words: list[str] = []
     at = 0
@@ -88,24 +101,45 @@ def _takes_json(words: list[str]) -> bool:
 
 def _word(line: str, at: int, *, as_json: bool) -> tuple[str, int]:
     """Return the word that begins at `at`, and the position after it."""
-    first = line[at]
-    if re.match(f"[{TYPOGRAPHIC}]", first):
-        text = line[at:].partition("\n")[0]
-        raise UsageError(f"{text}: {STRAIGHT}")
-    if first == "'":
-        end = line.find("'", at + 1)
-        if end < 0:
-            raise UsageError("a quote ' is not closed")
-        return line[at + 1 : end], end + 1
-    if first in '{["':
+    if line[at] in '{["':
         try:
             value, end = json.JSONDecoder().raw_decode(line, at)
         except (ValueError, RecursionError) as error:
-            why = json_mistake(error)
-            raise UsageError(f"{line[at:]} is not JSON: {why}") from None
-        kept = as_json or first != '"'
-        return line[at:end] if kept else value, end
-    end = at
-    while end < len(line) and not line[end].isspace():
-        end += 1
-    return line[at:end], end
+            if as_json or line[at] != '"':
+                raise _Open(f"{line[at:]} is not JSON: {json_mistake(error)}") from None
+        else:
+            if not line[end : end + 1].strip():
+                is_kept = as_json or line[at] != '"'
+                return line[at:end] if is_kept else _text(line[at:end], value), end
+            if line[at] != '"':
+                raise UsageError(
+                    f"write a space after {line[at:end]}, or quote the word"
+                )
+    return _shell_word(line, at)
+
+
+def _text(typed: str, value: str) -> str:
+    """Return the value of a JSON text, unless a shell would read it in another way."""
+    if {*re.findall(r"\\(.)", typed)} - {*'"\\u'}:
+        raise UsageError(f"{typed}: write a backslash twice, or use single quotes")
+    return value
+
+
+def _shell_word(line: str, begin: int) -> tuple[str, int]:
+    word, at = "", begin
+    while line[at : at + 1].strip():
+        part = _PART.match(line, at)
+        # Only a quote that begins a word goes on in the next line. Two lines with a name
+        # like o'brien must not become one.
+        if part is None and line[at] == "\\":
+            raise UsageError("write a backslash twice, or its word in single quotes")
+        if part is None and at == begin:
+            raise _Open(f"a quote {line[at]} is not closed")
+        if part is None:
+            raise UsageError(f"a quote {line[at]} is not closed; write \\{line[at]}")
+        kind = part.lastgroup or ""
+        text, at = part[kind], part.end()
+        if kind == "bare" and re.search(f"(^|/)[{TYPOGRAPHIC}]", text):
+            raise UsageError(f"{text}: {STRAIGHT}")
+        word += re.sub(r'\\(["\\])', r"\1", text) if kind == "double" else text
+    return word, at

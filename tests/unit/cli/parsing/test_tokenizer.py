@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import random
+import shlex
+
 import pytest
 from hypothesis import given, strategies as st
 
@@ -89,3 +92,68 @@ def test_pasted_text_has_one_command_a_line(text, commands):
 def test_a_lone_number_sign_begins_a_comment(line, words):
     assert split(line) == words
     assert list(commands_of(f"{line}\nping")) == [line, "ping"]
+
+
+def test_quotes_are_read_as_by_a_shell_or_refused():
+    rng, read = random.Random(0), 0
+    pieces = [
+        "a",
+        "n",
+        "é",
+        "/",
+        "5",
+        " ",
+        " ",
+        "'",
+        '"',
+        "\\",
+        "''",
+        '""',
+        '"a b"',
+        "'a b'",
+    ]
+    for _ in range(4000):
+        line = "get " + "".join(rng.choices(pieces, k=rng.randint(1, 8)))
+        try:
+            words = split(line)
+        except UsageError:
+            # Without a backslash, only what a shell refuses.
+            if "\\" not in line:
+                with pytest.raises(ValueError, match="No closing quotation"):
+                    shlex.split(line)
+            continue
+        assert words == shlex.split(line), line
+        read += 1
+    assert read > 1000
+
+
+@given(st.lists(st.text(), max_size=4))
+def test_words_that_are_quoted_for_a_shell_come_back(words):
+    assert split(shlex.join(["get", *words])) == ["get", *words]
+
+
+def test_quotes_work_inside_of_a_target_or_an_argument():
+    line = r"""call tally/"ann b" e name='a b' o\'brien "a"'b' "caf\u00e9" """
+    words = ["tally/ann b", "e", "name=a b", "o'brien", "ab", r'"caf\u00e9"']
+    assert split(line)[1:] == words
+    assert split(r'find "caf\u00e9"') == ["find", "café"]
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "call a/o'brien e",
+        r"call a/C\n e",
+        r'find "C:\new"',
+        "call a/“b” e",
+        "call a e [1]2",
+    ],
+)
+def test_a_doubtful_line_is_refused_without_the_next(line):
+    assert list(commands_of(f"{line}\n{line}")) == [line, line]
+    with pytest.raises(UsageError):
+        split(line)
+
+
+def test_only_line_ends_part_commands():
+    assert list(commands_of("call c e 'a\u2028b\f'")) == ["call c e 'a\u2028b\f'"]
