@@ -13,6 +13,11 @@ _AROUND: Final = "".join(
 _QUOTES: Final = {'"': '"', "'": "'", "“": "”", "„": "“", "\u2018": "\u2019", "«": "»"}
 
 
+def trimmed(text: str) -> str:
+    """Return text without white space, or a byte order mark, around it."""
+    return text.strip(_AROUND)
+
+
 def unquoted(text: str) -> str:
     """Return a typed value without quotes and white space around it.
 

@@ -80,7 +80,7 @@ def test_classes_are_built_at_any_depth():
 
 
 def test_what_fits_or_needs_no_class_stays_as_it_is():
-    rest = [str(UUID(int=1)), "many", {"capacity": 1}, "too much"]
+    rest = [str(UUID(int=1)), 3, {"capacity": 1}, "too much"]
     moment = datetime(2026, 1, 2, tzinfo=UTC)
     assert built("book", "2026-01-02T00:00:00Z", *rest) == [moment, *rest]
 

@@ -1,25 +1,42 @@
 """Builds the values that a handler declares from the JSON that an operator has typed.
 
 Typed input is new, unlike a stored state. So constructors and validators run, and a field
-that a dataclass lacks is a mistake.
+that a class lacks is a mistake. Unlike in `check_arguments`, no type stands for another.
+
+Until its type is known, a number with a fraction is a `Decimal`, which keeps its digits.
 """
 
 from __future__ import annotations
 
 import inspect
 import json
-from collections.abc import Iterable, Mapping
+import sys
+from collections import deque
+from collections.abc import Iterable, Mapping, Set as AbstractSet
+from contextlib import suppress
+from decimal import Decimal
+from enum import Enum
+from importlib import import_module
 from itertools import chain, repeat
-from types import UnionType
-from typing import TYPE_CHECKING, Any, Final, Union, get_args, get_origin
+from math import isinf
+from types import NoneType, UnionType
+from typing import TYPE_CHECKING, Any, Final, Literal, Union, get_args, get_origin
 
-from clusterkit.actors.typecheck.annotations import MAX_DEPTH, compile_test, plain_type
+from clusterkit.actors.typecheck.annotations import compile_test, plain_type
 from clusterkit.actors.typecheck.values import annotation_text, shortened
 from clusterkit.errors import BadArguments
-from clusterkit.wire.state.leaves import leaf_of
+from clusterkit.names import NodeInfo
+from clusterkit.text.quotes import trimmed
+from clusterkit.text.spelling import did_you_mean
+from clusterkit.wire.state.leaves import constants, leaf_of
 from clusterkit.wire.state.schema import ReadContext
 from clusterkit.wire.values.class_fields import fields_of, is_named_tuple
-from clusterkit.wire.values.declared_types import evaluated, is_typed_dict
+from clusterkit.wire.values.declared_types import (
+    evaluated,
+    is_typed_dict,
+    qualifiers_of,
+)
+from clusterkit.wire.values.registration import current_registration
 
 if TYPE_CHECKING:
     from clusterkit.actors.handlers import Handler
@@ -27,11 +44,16 @@ if TYPE_CHECKING:
 _SEQUENCES: Final = (tuple, set, frozenset)
 """What a list of JSON becomes, if that is declared."""
 
+_BOOLEANS: Final = {"true": True, "false": False, "1": True, "0": False}
 
-def built_arguments(handler: Handler, args: list[Any]) -> list[Any]:
-    """Return the arguments, with an instance in place of the JSON for each.
 
-    An argument that fits its annotation stays as it is.
+def built_arguments(handler: Handler, args: list[Any], words: Any = None) -> list[Any]:
+    """Return the arguments, each with the type that the handler declares.
+
+    Args:
+        handler: The handler.
+        args: The arguments as JSON.
+        words: How each was typed. An earlier release does not send them.
 
     Raises:
         BadArguments: One cannot be built. The text says where, and why.
@@ -42,112 +64,286 @@ def built_arguments(handler: Handler, args: list[Any]) -> list[Any]:
         for p in handler.parameters
         if p.kind not in (p.KEYWORD_ONLY, p.VAR_KEYWORD)
     )
-    built = [_argument(p, v, names) for p, v in zip(parameters, args, strict=False)]
+    spelt = chain(words if type(words) is list else (), repeat(None))
+    built = [
+        _argument(*each, names) for each in zip(parameters, args, spelt, strict=False)
+    ]
     return built + args[len(built) :]
 
 
-def _argument(parameter: inspect.Parameter, value: Any, names: dict[str, Any]) -> Any:
-    if parameter.annotation is parameter.empty or value is parameter.default:
-        return value
-    test = compile_test(parameter.annotation, names)
-    if test is None or test.misfit(value) is None:
-        return value
+def _argument(
+    parameter: inspect.Parameter, value: Any, word: Any, names: dict[str, Any]
+) -> Any:
+    annotation, name = parameter.annotation, parameter.name
+    if annotation is parameter.empty:
+        is_switch = type(parameter.default) is bool and type(value) is str
+        return _BOOLEANS.get(trimmed(value).lower(), value) if is_switch else value
+    if value is None and parameter.default is None:
+        return None
     try:
-        annotation = evaluated(parameter.annotation, names)
-        if not _is_beyond_json(annotation):
-            return value  # whether the handler takes it is up to `check_arguments`
+        annotation = plain_type(evaluated(annotation, names))
     except Exception:  # noqa: BLE001 - as in `compile_test`, such an annotation takes all
         return value
-    return _built(annotation, value, parameter.name)
+    value, text = _as_typed(value, word)
+    # A word such as 1.10 is text if no number fits. An object is text only for a `str`,
+    # or a mistake in it would pass.
+    may_be_text = type(value) not in (dict, list) or annotation in (str, str | None)
+    try:
+        return _built(annotation, value, name, is_word=True)
+    except BadArguments:
+        if text is not None and may_be_text:
+            with suppress(BadArguments):
+                return _built(annotation, text, name, is_word=True)
+        raise
 
 
-def _is_beyond_json(annotation: Any, depth: int = 0) -> bool:
-    """Return whether an annotation names a class that has to be built."""
-    annotation = plain_type(annotation)
-    cls = get_origin(annotation) or annotation
-    if isinstance(cls, type) and cls.__module__ != "builtins":
-        if leaf_of(cls, enum_values=False) is not None:
-            return True
-        if fields_of(cls) is not None:
-            return not is_typed_dict(cls)
-    inside = get_args(annotation) if depth < MAX_DEPTH else ()
-    return any(_is_beyond_json(each, depth + 1) for each in inside)
+def _as_typed(value: Any, word: Any) -> tuple[Any, str | None]:
+    """Return a value with the digits of its word, and the text that it may stand for."""
+    if value is None or type(value) is str:
+        return value, None
+    with suppress(ValueError, ArithmeticError, RecursionError):
+        # Guards have seen the value, so a word that says something else does not count.
+        if type(word) is str and json.loads(bare := trimmed(word)) == value:
+            return json.loads(bare, parse_float=Decimal), word.removeprefix("\ufeff")
+    if type(value) is float:
+        return Decimal(repr(value)), None
+    return value, json.dumps(value) if type(value) in (int, bool) else None
 
 
-def _built(annotation: Any, value: Any, path: str) -> Any:
+def _plain(value: Any) -> Any:
+    """Return a value as `json.loads` does."""
+    if type(value) is dict:
+        return {key: _plain(item) for key, item in value.items()}
+    if type(value) is list:
+        return [*map(_plain, value)]
+    return float(value) if type(value) is Decimal else value
+
+
+def _built(annotation: Any, value: Any, path: str, *, is_word: bool = False) -> Any:
     annotation = plain_type(annotation)
     origin, inside = get_origin(annotation), get_args(annotation)
     if origin in (Union, UnionType):
-        return _first_that_fits(inside, value, path)
+        return _first_that_fits(inside, value, path, is_word=is_word)
     cls = origin or annotation
+    if is_word and cls in (bytes, bytearray) and type(value) is not dict:
+        raise BadArguments(f'{path} is {cls.__name__}; write it as {{"base64": "…"}}')
+    if is_word and cls is bool and type(value) is str:
+        value = _BOOLEANS.get(trimmed(value).lower(), value)
     try:
-        if isinstance(cls, type):
-            value = _instance(cls, inside, value, path)
+        if cls is NodeInfo:
+            return cls.parse(value) if type(value) is str else cls.from_json(value)
+        if origin is Literal:
+            leaf = constants(annotation_text(annotation), inside, enum_values=False)
+            return leaf.read(_plain(value), ReadContext())
+        if compile_test(annotation, {}) is None or not isinstance(cls, type):
+            return _plain(value)
+        return _instance(cls, inside, value, path)
     except BadArguments:
         raise
     except Exception as error:  # noqa: BLE001 - a constructor may raise anything
         raise BadArguments(_problems(error, cls, path)) from None
-    test = compile_test(annotation, {})
-    if test is not None and (found := test.misfit(value)) is not None:
-        raise BadArguments(f"{path}{found.path} is {found.expected}, not {found.given}")
-    return value
 
 
-def _first_that_fits(members: tuple[Any, ...], value: Any, path: str) -> Any:
-    if value is None and type(None) in members:
-        return None
-    problems = []
-    for member in members:
+def _first_that_fits(
+    members: tuple[Any, ...], value: Any, path: str, *, is_word: bool
+) -> Any:
+    """Return a value as the member that JSON has for it, else as the first that fits."""
+    own, problems = float if type(value) is Decimal else type(value), []
+    for member in sorted(members, key=lambda m: (_class_of(m) is not own, m is bool)):
         try:
-            return _built(member, value, path)
+            return _built(member, value, path, is_word=is_word)
         except BadArguments as error:
-            problems += [str(error)] * (member is not type(None))
+            problems += [str(error)] * (member is not NoneType)
     raise BadArguments("; or ".join(problems))
 
 
+def _class_of(annotation: Any) -> Any:
+    return get_origin(plain := plain_type(annotation)) or plain
+
+
+def _misfit(cls: type, value: Any, path: str) -> BadArguments:
+    given = float if type(value) is Decimal else type(value)
+    return BadArguments(
+        f"{path} is {annotation_text(cls)}, not {annotation_text(given)}"
+    )
+
+
 def _instance(cls: Any, inside: tuple[Any, ...], value: Any, path: str) -> Any:
-    """Return an instance of a class; the value itself if that has the wrong form."""
-    if (fields := fields_of(cls)) is not None:
-        if "__pydantic_validator__" in vars(cls):
-            return cls.__pydantic_validator__.validate_json(json.dumps(value))
-        if is_named_tuple(cls) and type(value) is list and len(value) <= len(fields):
-            value = dict(zip(fields, value, strict=False))
-        if type(value) is not dict:
-            return value
-        declared = {name: field.annotation for name, field in fields.items()}
-        return cls(
-            **{
-                k: _built(declared.get(k, Any), v, f"{path}.{k}")
-                for k, v in value.items()
-            }
-        )
-    if cls in (int, float, bool, str, type(None)):
-        return value
+    if cls in (NoneType, bool, int, float, str):
+        return _scalar(cls, value, path)
+    if "__pydantic_validator__" in vars(cls) or cls.__module__.startswith("pydantic."):
+        return _validated(cls, value, path)
+    if fields_of(cls) is not None:
+        return _record(cls, inside, value, path)
     if (leaf := leaf_of(cls, enum_values=False)) is not None:
-        return leaf.read(value, ReadContext())
-    return _container(cls, inside, value, path)
+        return leaf.read(_stored_form(cls, value), ReadContext())
+    if (registered := current_registration(cls)) is not None:
+        return registered[1].build(_plain(value), None)  # type: ignore[arg-type]
+    return (_array if cls.__module__ == "numpy" else _other)(cls, inside, value, path)
 
 
-def _container(cls: type, inside: tuple[Any, ...], value: Any, path: str) -> Any:
-    if type(value) is dict and issubclass(cls, Mapping) and len(inside) == 2:
-        keys, items = inside
-        return {
-            _key(keys, k, path): _built(items, v, f"{path}[{k!r}]")
-            for k, v in value.items()
-        }
-    if type(value) is list and issubclass(cls, Iterable):
-        is_fixed = cls is tuple and ... not in inside
-        kinds = chain(inside, repeat(Any)) if is_fixed else repeat((*inside, Any)[0])
-        pairs = enumerate(zip(kinds, value, strict=False))
-        built = [_built(kind, v, f"{path}[{i}]") for i, (kind, v) in pairs]
-        return cls(built) if cls in _SEQUENCES else built
+def _scalar(cls: type, value: Any, path: str) -> Any:
+    if type(value) is Decimal and cls in (int, float) and isinf(value):
+        raise BadArguments(f"{path} is too large")
+    if cls is float and type(value) in (int, Decimal):
+        return float(value)
+    if cls is float and value in ("NaN", "Infinity", "-Infinity", "nan", "inf", "-inf"):
+        return float(value)
+    is_whole = cls is int and type(value) is Decimal and value == int(value)
+    if is_whole or (cls is bool and type(value) is int and value in (0, 1)):
+        return cls(value)
+    if type(value) is not cls:
+        raise _misfit(cls, value, path)
     return value
 
 
+def _stored_form(cls: type, value: Any) -> Any:
+    """Return the form of a value that the schema of a class without parts reads."""
+    if cls is Decimal:
+        return str(value) if type(value) in (Decimal, float) else value
+    if cls in (bytes, bytearray) and type(value) is dict and [*value] == ["base64"]:
+        return value["base64"]
+    if issubclass(cls, Enum) and type(value) is str:
+        is_value = any(member.value == value for member in cls)
+        return value if is_value else cls.__members__.get(value, value)
+    return _plain(value)
+
+
+def _record(cls: Any, inside: tuple[Any, ...], value: Any, path: str) -> Any:
+    """Return a dataclass, a class of attrs, a named tuple or a `TypedDict`."""
+    fields = fields_of(cls) or {}
+    if is_named_tuple(cls) and type(value) is list and len(value) <= len(fields):
+        value = dict(zip(fields, value, strict=False))
+    if type(value) is not dict:
+        raise _misfit(cls, value, path)
+    variables = dict(zip(getattr(cls, "__parameters__", ()), inside, strict=False))
+    declared = {n: _filled(field.annotation, variables) for n, field in fields.items()}
+    if is_typed_dict(cls):  # the other classes refuse these mistakes themselves
+        _check_known(value, fields, path)
+        for name in fields.keys() - value.keys():
+            marks = qualifiers_of(declared[name])[1]
+            is_usual = name in cls.__required_keys__ and "NotRequired" not in marks
+            if is_usual or "Required" in marks:
+                raise BadArguments(f"{path} lacks the field {name!r}")
+    return cls(
+        **{k: _built(declared.get(k, Any), v, f"{path}.{k}") for k, v in value.items()}
+    )
+
+
+def _filled(annotation: Any, variables: dict[Any, Any]) -> Any:
+    """Return an annotation with types in place of the variables of a generic class."""
+    if variables and get_origin(annotation) and annotation.__parameters__:
+        return annotation[tuple(variables.get(v, v) for v in annotation.__parameters__)]
+    return variables.get(annotation, annotation) if variables else annotation
+
+
+def _check_known(given: Iterable[str], known: Iterable[str], path: str) -> None:
+    for key in given:
+        if key not in known:
+            near = did_you_mean(key, known)
+            raise BadArguments(f"{path} has no field {shortened(repr(key))}{near}")
+
+
+def _other(cls: Any, inside: tuple[Any, ...], value: Any, path: str) -> Any:
+    """Return a container, a subclass of a scalar, or JSON that fits an abstract class."""
+    for base in (int, float, str):
+        if issubclass(cls, base):
+            return cls(_scalar(base, value, path))
+    if type(value) is dict and issubclass(cls, Mapping):
+        keys, items, *_ = *inside, Any, Any
+        pairs = {
+            _key(keys, k, path): _built(items, v, f"{path}[{k!r}]")
+            for k, v in value.items()
+        }
+        if len(pairs) < len(value):
+            raise BadArguments(f"{path} has the same key in two spellings")
+        return pairs
+    is_list = issubclass(cls, Iterable) and not issubclass(cls, Mapping)
+    if type(value) is list and is_list:
+        is_fixed = cls is tuple and bool(inside) and ... not in inside
+        if is_fixed and len(value) != len(inside):
+            raise BadArguments(f"{path} has {len(inside)} items, not {len(value)}")
+        kinds = inside if is_fixed else repeat((*inside, Any)[0])
+        each = enumerate(zip(kinds, value, strict=False))
+        built = [_built(kind, v, f"{path}[{i}]") for i, (kind, v) in each]
+        if cls in _SEQUENCES:
+            return cls(built)
+        return set(built) if issubclass(cls, AbstractSet) else built
+    if issubclass(cls, Iterable) or not isinstance(_plain(value), cls):
+        raise _misfit(cls, value, path)
+    return _plain(value)
+
+
 def _key(annotation: Any, key: str, path: str) -> Any:
-    """Return the key of a map. In JSON a number has to be written as text there."""
-    is_number = plain_type(annotation) is int
-    return int(key) if is_number else _built(annotation, key, f"a key of {path}")
+    """Return the key of a map. In JSON any key has to be written as text."""
+    try:
+        return _built(annotation, key, f"a key of {path}")
+    except BadArguments:
+        with suppress(ValueError, BadArguments):
+            return _built(annotation, json.loads(key, parse_float=Decimal), path)
+        raise
+
+
+def _array(cls: Any, inside: tuple[Any, ...], value: Any, path: str) -> Any:
+    """Return an array or a scalar of numpy."""
+    numpy, plain = sys.modules["numpy"], _plain(value)
+    is_array = cls is numpy.ndarray
+    dtype = (*get_args(inside[1]), None)[0] if inside[1:] and is_array else None
+    dtype = dtype if is_array else cls
+    is_exact = dtype in numpy.sctypeDict.values()  # unlike `numpy.floating`
+    given, built = numpy.array(plain), numpy.array(plain, dtype if is_exact else None)
+    is_rounded = built.dtype.kind in "fc" and given.dtype.kind in "if"
+    is_same = built.dtype.kind in "mM" or built.tolist() == plain
+    if is_array != (type(plain) is list) or given.dtype.kind == "O":
+        raise _misfit(cls, value, path)
+    if not (is_rounded or is_same):
+        raise BadArguments(f"{path} has a value that is no {built.dtype.name}")
+    return built if is_array else built[()]
+
+
+def _validated(cls: Any, value: Any, path: str) -> Any:
+    adapter = import_module("pydantic").TypeAdapter(cls)
+    built = adapter.validate_json(json.dumps(_plain(value)))
+    _check_kept(built, value, path)
+    return built
+
+
+def _check_kept(built: Any, given: Any, path: str) -> None:
+    """Refuse what pydantic has dropped without a word: unknown fields, and digits."""
+    if getattr(built, "__pydantic_root_model__", False):
+        built = built.root
+    if type(built) is type(given) is Decimal and Decimal(repr(float(given))) != given:
+        raise BadArguments(f'{path} would be rounded; write it as "{given}"')
+    if type(given) is list and isinstance(built, (list, tuple, deque, AbstractSet)):
+        for index, (item, each) in enumerate(zip(built, given, strict=False)):
+            _check_kept(item, each, f"{path}[{index}]")
+    if type(given) is dict and (kept := _by_key(built, given)) is not None:
+        _check_known(given, kept, path)
+        for key, each in given.items():
+            _check_kept(kept[key], each, f"{path}.{key}")
+
+
+def _by_key(built: Any, given: dict[str, Any]) -> Mapping[str, Any] | None:
+    """Return the parts of an instance by the keys that set them; None if any key may."""
+    if isinstance(built, Mapping):  # its keys may have been converted
+        is_converted = len(built) == len(given) and built.keys() != given.keys()
+        return dict(zip(given, built.values(), strict=True)) if is_converted else built
+    cls = type(built)
+    infos = getattr(cls, "__pydantic_fields__", None) or fields_of(cls)
+    validators = getattr(
+        getattr(cls, "__pydantic_decorators__", 0), "model_validators", {}
+    )
+    if infos is None or any(v.info.mode != "after" for v in validators.values()):
+        return None
+    config = getattr(cls, "model_config", getattr(cls, "__pydantic_config__", {}))
+    by_name = config.get("populate_by_name") or config.get("validate_by_name")
+    kept = dict.fromkeys(given if config.get("extra") == "allow" else ())
+    for name, info in infos.items():
+        alias = getattr(info, "validation_alias", None) or name
+        for choice in (*getattr(alias, "choices", [alias]), *[name] * bool(by_name)):
+            key, *deeper = getattr(choice, "path", [choice])
+            kept[key] = None if deeper else getattr(built, name, None)
+    return kept
 
 
 def _problems(error: Exception, cls: type, path: str) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections import Counter
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
@@ -18,6 +19,7 @@ from clusterkit.names import (
     split_target,
 )
 from clusterkit.node.commands.spec import Kind
+from clusterkit.text.quotes import trimmed
 from clusterkit.text.syntax_hints import json_mistake
 
 if TYPE_CHECKING:
@@ -103,12 +105,20 @@ def _address(word: str) -> str:
 
 def _json(word: str) -> Any:
     """Parse JSON; a word that does not begin like an object, list or text is text."""
+    bare = trimmed(word)
     try:
-        return json.loads(word, parse_constant=_no_constant)
+        return json.loads(bare, parse_constant=_no_constant, object_pairs_hook=_object)
     except (ValueError, RecursionError) as error:
-        if word[:1] and word[0] in _BEGINS_JSON:
-            raise ConfigError(f"{word} is not JSON: {json_mistake(error)}") from None
-        return word
+        if bare[:1] and bare[0] in _BEGINS_JSON:
+            raise ConfigError(f"{bare} is not JSON: {json_mistake(error)}") from None
+        return word.removeprefix("\ufeff")
+
+
+def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    if len(found := dict(pairs)) < len(pairs):
+        [(key, _)] = Counter(key for key, _ in pairs).most_common(1)
+        raise ValueError(f"an object has the key {key!r} twice; delete one")
+    return found
 
 
 def _no_constant(word: str) -> None:

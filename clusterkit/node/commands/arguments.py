@@ -6,13 +6,19 @@ node sends them as a program would.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from math import floor
 from typing import TYPE_CHECKING, Any
 
 from clusterkit.cluster.reserved_names import NODE
-from clusterkit.errors import BadArguments, CallError, LinkError, RemoteFault
+from clusterkit.errors import (
+    BadArguments,
+    CallError,
+    NoSuchActor,
+    NoSuchHandler,
+    RemoteFault,
+)
 from clusterkit.node.commands.entities import owner_of
-from clusterkit.node.commands.other_nodes import TIMEOUT
 from clusterkit.runtime.faults import text_of
 
 if TYPE_CHECKING:
@@ -24,10 +30,11 @@ if TYPE_CHECKING:
 def answer_build_arguments(
     server: GenServer, runtime: Runtime, host: EntityHost | None
 ) -> None:
-    """Add the handler to the actor `_node`. It starts no entity."""
+    """Add the handlers to the actor `_node`. They start no entity."""
 
-    @server.on_call("build_arguments")
-    async def build(actor: object, event: object, args: object) -> list[Any]:
+    async def build(
+        actor: object, event: object, args: object, words: object = None
+    ) -> list[Any]:
         from clusterkit.actors.typecheck.from_json import built_arguments  # noqa: PLC0415
 
         if not (type(actor) is type(event) is str and type(args) is list):
@@ -37,30 +44,37 @@ def answer_build_arguments(
         process = runtime.registry.get(actor)
         found = getattr(process, "server", None) or (kind and kind.cls)
         handler = getattr(found, "_clusterkit_handlers", {}).get(event)
-        return args if handler is None else built_arguments(handler, args)
+        return args if handler is None else built_arguments(handler, args, words)
+
+    # Two names, so that a caller can tell a release without `words` from a refusal.
+    server.on_call("read_arguments")(build)
+    server.on_call("build_arguments")(build)
 
 
 async def typed_arguments(
-    runtime: Runtime, node: str, actor: str, event: str, args: list[Any], timeout: float
+    runtime: Runtime, node: str, typed: tuple[str, str, list[Any], Any], timeout: float
 ) -> tuple[list[Any], float]:
     """Return the arguments for a message, and what is left of its timeout.
 
-    They stay as they are if the actor's node cannot be reached now, or runs an earlier
-    release.
+    Args:
+        runtime: Asks the actor's node.
+        node: That node; for an entity its owner counts.
+        typed: The actor, the event, the arguments as JSON, and their words or None.
+        timeout: Seconds.
 
     Raises:
         BadArguments: They cannot be built, or the instances cannot reach this node.
         NoSuchActor: The kind of an entity has no host.
+        CallError, LinkError: The actor's node has not answered.
     """
+    actor, event, args, _ = typed
     if "/" in actor:
         node = owner_of(runtime, actor)
-    if actor.startswith("_") or not any(type(a) in (dict, list, str) for a in args):
+    if actor.startswith("_") or not args:
         return args, timeout
-    began, values = runtime.now(), (actor, event, args)
+    began = runtime.now()
     try:
-        args = await runtime.call(
-            node, NODE, "build_arguments", values, {}, min(TIMEOUT, timeout / 2)
-        )
+        args = await _built_by(runtime, node, typed, timeout)
     except BadArguments as error:
         raise BadArguments(text_of(error.args[0]), to=actor, event=event) from None
     except RemoteFault as error:
@@ -69,6 +83,17 @@ async def typed_arguments(
             f"{error.message}; connect to {node} itself"
         )
         raise BadArguments(text, to=actor, event=event) from None
-    except (CallError, LinkError):
-        pass  # the message meets the same trouble, and waits or says so
+    except CallError as error:
+        error.to, error.event = actor if "/" in actor else f"{actor}@{node}", event
+        raise
     return args, timeout - floor((runtime.now() - began) * 10) / 10
+
+
+async def _built_by(
+    runtime: Runtime, node: str, typed: tuple[str, str, list[Any], Any], timeout: float
+) -> Any:
+    """Return what a node builds. The JSON stays if its release builds nothing."""
+    for name, values in (("read_arguments", typed), ("build_arguments", typed[:3])):
+        with suppress(NoSuchHandler, NoSuchActor):
+            return await runtime.call(node, NODE, name, values, {}, timeout)
+    return typed[2]

@@ -343,7 +343,12 @@ class CommandServer(CommandDispatcher):
 
     @command
     async def call(
-        self, target: str, event: str, args: list[Any], timeout: float
+        self,
+        target: str,
+        event: str,
+        args: list[Any],
+        timeout: float,
+        words: Any = None,
     ) -> Any:
         """Call an actor of this node or another, with this node as the caller."""
         if split_target(target)[0] == COMMAND:
@@ -358,16 +363,20 @@ class CommandServer(CommandDispatcher):
             raise Forbidden(f"only members may call {event}; use `show` or `entity`")
         runtime, tools = self._runtime, self._runtime.for_tools
         args, timeout = await typed_arguments(
-            runtime, node, actor, event, args, timeout
+            runtime, node, (actor, event, args, words), timeout
         )
         return json_value(await tools.call(node, actor, event, args, {}, timeout))
 
     @command
-    async def cast(self, target: str, event: str, args: list[Any]) -> None:
+    async def cast(
+        self, target: str, event: str, args: list[Any], words: Any = None
+    ) -> None:
         """Cast to an actor of this node or another, with this node as the sender."""
         runtime = self._runtime
         actor, node = parse_target(self._node.kernel, target)
-        args, _ = await typed_arguments(runtime, node, actor, event, args, TIMEOUT)
+        args, _ = await typed_arguments(
+            runtime, node, (actor, event, args, words), TIMEOUT
+        )
         if "/" in actor:
             await expect_entity_cast(runtime, actor, event, args)
         else:
