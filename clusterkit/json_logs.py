@@ -8,7 +8,7 @@ import logging
 from math import isfinite
 from typing import Final
 
-from clusterkit.logs import field_text, trace_fields
+from clusterkit.logs import field_text, message_of, trace_fields
 from clusterkit.text.tracebacks import shortened
 
 MAX_DEPTH: Final = 4
@@ -32,7 +32,7 @@ class JsonFormatter(logging.Formatter):
             "time": timestamp(record),
             "level": record.levelname,
             "logger": record.name,
-            "message": record.getMessage().rstrip(),
+            "message": message_of(record),
             **trace_fields(record),
         }
         extra = {k: v for k, v in vars(record).items() if k not in _NOT_EXTRA}

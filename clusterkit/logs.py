@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from clusterkit.errors import ENDS_PROGRAM
 from clusterkit.text.escapes import escaped
+from clusterkit.text.passwords import safe_head, without_passwords
 from clusterkit.text.tracebacks import escaped_traceback
 
 if TYPE_CHECKING:
@@ -76,7 +77,10 @@ def log(
         return
     given = {key: value for key, value in fields.items() if value is not None}
     text = " ".join(f"{k}={_quoted(v)}" for k, v in given.items() if k[0] != "_")
-    given = {key.removeprefix("_"): value for key, value in given.items()}
+    given = {
+        key.removeprefix("_"): without_passwords(value) if type(value) is str else value
+        for key, value in given.items()
+    }
     template, args = (f"{event} %s", (text,)) if text else (event, ())
     error = raised.error if isinstance(raised, Confidential) else raised
     info = None
@@ -160,17 +164,21 @@ def trace_fields(record: logging.LogRecord) -> dict[str, str]:
     return {} if trace == "0" else {"trace_id": trace, "span_id": span}
 
 
+def message_of(record: logging.LogRecord) -> str:
+    """Return the text of a record without passwords; `log` has hidden those of its own."""
+    text = record.getMessage().rstrip()
+    return text if record.name.startswith("clusterkit.") else without_passwords(text)
+
+
 def field_text(value: object) -> str:
-    """Return the text of any value, cut to 1,000 characters."""
+    """Return the text of any value without passwords, cut to 1,000 characters."""
     try:
         text = str(value)
     except ENDS_PROGRAM:
         raise
     except BaseException as error:  # noqa: BLE001 - the value may be an application's
         text = f"{type(value).__name__} (its text raised {type(error).__name__})"
-    if len(text) > _LONGEST:  # an error may quote what a stranger has sent
-        text = f"{text[:_LONGEST]}…"
-    return text
+    return safe_head(text, _LONGEST)  # an error may quote what a stranger has sent
 
 
 def _quoted(value: object) -> str:

@@ -9,7 +9,6 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from clusterkit.actors.display.values import without_passwords
 from clusterkit.entities.durable.tasks.task_record import RUNNING
 from clusterkit.entities.reminders.schedule import SECOND
 from clusterkit.errors import DecodeError
@@ -18,6 +17,7 @@ from clusterkit.locks.schedule import as_text
 from clusterkit.runtime.faults import text_of
 from clusterkit.store import step_rows as rows
 from clusterkit.store.schema import EXPIRING, exists
+from clusterkit.text.passwords import without_passwords
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

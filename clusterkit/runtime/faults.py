@@ -22,6 +22,7 @@ from clusterkit.errors import (
     subclasses,
 )
 from clusterkit.runtime.crash_barrier import is_crash, leaves
+from clusterkit.text.passwords import safe_head
 from clusterkit.text.tracebacks import MAX_TRACEBACK
 from clusterkit.wire import messages as m
 from clusterkit.wire.turn import Answered, WrongTime
@@ -68,8 +69,8 @@ class MiddlewareFailed(RemoteFault):
 def text_of(error: object, most: int = MAX_TEXT) -> str:
     """Return the text of any object, safe to send and to log.
 
-    The object may come from an application, so its `str()` may raise. What cannot be
-    encoded as UTF-8 is replaced, and text longer than `most` characters is cut.
+    The object may come from an application, so its `str()` may raise. Passwords and what
+    cannot be encoded as UTF-8 are replaced, and text longer than `most` characters is cut.
     """
     try:
         text = str(error)
@@ -80,9 +81,7 @@ def text_of(error: object, most: int = MAX_TEXT) -> str:
         if not is_crash(broken):
             raise
         text = f"(its text raised {type(broken).__name__})"
-    if len(text) > most:
-        text = f"{text[:most]}…"
-    return text.encode(errors="backslashreplace").decode()
+    return safe_head(text, most).encode(errors="backslashreplace").decode()
 
 
 def describe(error: BaseException) -> str:

@@ -11,6 +11,7 @@ from traceback import TracebackException, format_tb
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.text.escapes import MARGIN, continued, escaped
+from clusterkit.text.passwords import safe_head
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -29,10 +30,8 @@ def escaped_traceback(error: BaseException) -> str:
 
 
 def shortened(traceback: str) -> str:
-    """Return a traceback without its last line end, cut to `MAX_TRACEBACK`."""
-    if len(traceback) > MAX_TRACEBACK:
-        return f"{traceback[:MAX_TRACEBACK]}…"
-    return traceback.removesuffix("\n")
+    """Return a traceback without passwords and its last line end, cut to `MAX_TRACEBACK`."""
+    return safe_head(traceback.removesuffix("\n"), MAX_TRACEBACK)
 
 
 def _parts(error: BaseException) -> list[str]:

@@ -9,10 +9,10 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.actors.display.values import HIDDEN, without_passwords
 from clusterkit.actors.durable import DurableEntity, state_codec
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.errors import ConfigError
+from clusterkit.text.passwords import HIDDEN, has_mask, without_passwords
 from clusterkit.wire.state.schema import shown
 from clusterkit.wire.state.secrets import secret_paths
 
@@ -44,10 +44,10 @@ def masked_entry(codec: StateCodec, plain: Any) -> Any:
 
 
 def masked_urls(plain: Any) -> Any:
-    """Return a copy of a state with a mask for the password of each URL."""
+    """Return a copy of a state with a mask for the password of each URL or DSN."""
     texts = ((path, _at(plain, path)) for path in secret_paths(None, plain))
-    urls = {p: without_passwords(t) for p, t in texts if type(t) is str and "://" in t}
-    return _with(plain, urls)
+    urls = {p: without_passwords(t) for p, t in texts if type(t) is str}
+    return _with(plain, {p: text for p, text in urls.items() if HIDDEN in text})
 
 
 def unmasked(cls: type[GenServer] | None, edited: Any, stored: Any) -> Any:
@@ -71,7 +71,7 @@ def unmasked(cls: type[GenServer] | None, edited: Any, stored: Any) -> Any:
             continue
         if _MASK.fullmatch(value):
             origin = path if masks.get(path) == value else numbered.get(value)
-        elif f":{HIDDEN}@" in value:
+        elif has_mask(value):
             if (url := _url_behind(value, path, urls)) is not None:
                 values[path] = url
                 continue
@@ -95,7 +95,7 @@ def _urls_by_mask(plain: Any, masks: dict[Path, str]) -> dict[str, dict[Path, st
     for path in secret_paths(None, plain):
         text = _at(plain, path)
         is_shown = not any(path[:n] in masks for n in range(len(path) + 1))
-        if type(text) is str and "://" in text and is_shown:
+        if type(text) is str and is_shown:
             urls.setdefault(without_passwords(text), {})[path] = text
     return urls
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import datetime as dt
 import json
-import re
 from collections import OrderedDict, deque
 from decimal import Decimal
 from enum import Enum
@@ -28,14 +27,12 @@ from clusterkit.actors.display.objects import (
     package_of,
 )
 from clusterkit.actors.ref import ActorRef
+from clusterkit.text.passwords import HIDDEN as HIDDEN, LOOK_AHEAD, without_passwords  # noqa: PLC0414
 from clusterkit.wire.values import arrays
 from clusterkit.wire.values.class_fields import unshown_fields
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
-
-HIDDEN: Final = "**********"
-"""Stands for a secret."""
 
 MORE: Final = "…"
 """Begins the note for what is left out; in an object it is the note's key."""
@@ -65,13 +62,10 @@ _LIMITS: Final = (
 """The first with which a value fits applies, so one long field crowds out no other."""
 
 _MAX_BITS: Final = 1024
-_LOOK_AHEAD: Final = 1024
-"""Characters behind a cut that are searched too, for a secret that the cut would split."""
 
 _MIN_SECRET: Final = 8
 """A shorter one counts only as a whole text, since it may be part of any word."""
 
-_URL_PASSWORD: Final = re.compile(r"(://[^\s:/@]*:)[^\s/]+@")
 _RECORDS: Final = ("__dataclass_fields__", "__attrs_attrs__", "__pydantic_root_model__")
 _SEQUENCES: Final[tuple[Any, ...]] = (list, tuple, deque, set, frozenset)
 _NEUTRAL: Final = frozenset({"builtins", "abc", "typing"})
@@ -81,11 +75,6 @@ _PRINTABLE: Final = ("pathlib", "ipaddress", "fractions", "zoneinfo")
 """Packages whose own classes are shown as `str` shows them."""
 
 _NUMPY_TEXTS: Final = ("datetime64", "timedelta64", "complex")
-
-
-def without_passwords(text: str) -> str:
-    """Return text with a mask for the password of each URL."""
-    return _URL_PASSWORD.sub(rf"\1{HIDDEN}@", text)
 
 
 def shown(
@@ -189,7 +178,7 @@ class _Walk:
 
     @property
     def _reach(self) -> int:
-        return self._limits.text + _LOOK_AHEAD
+        return self._limits.text + LOOK_AHEAD
 
     def _text(self, text: str, length: int, unit: str = "characters") -> str:
         for secret in self._secrets:

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import sys
 from shutil import get_terminal_size
 from typing import TYPE_CHECKING, Any, Final, TextIO
@@ -23,6 +22,7 @@ from clusterkit.errors import ClusterError, ConfigError, Rejected
 from clusterkit.frozen import frozen
 from clusterkit.node.commands.spec import View
 from clusterkit.text.escapes import continued, escaped
+from clusterkit.text.passwords import without_passwords
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -32,12 +32,6 @@ if TYPE_CHECKING:
 
 OK: Final = 0
 REFUSED: Final = 1
-
-
-_CREDENTIALS: Final = (
-    r"(?i)(postgres\S*?://[^\s:/]*:(?!password@|\d+/[^\s@]*\s)|[?&]\w*password=)\S+"
-)
-"""A URL from its password on. Errors quote a word that stands in the wrong place."""
 
 
 class OutputLost(Exception):
@@ -69,11 +63,8 @@ class Failure:
         """
         match error:
             case Rejected(args=(str(text), int(status))):
-                return cls(text, error.code, status)
-        message = str(error)
-        if isinstance(error, (HintedError, ConfigError)):
-            message = re.sub(_CREDENTIALS, r"\1…", message)
-        return cls(message, error.code, error.exit_status)
+                return cls(without_passwords(text), error.code, status)
+        return cls(without_passwords(str(error)), error.code, error.exit_status)
 
     def line(self, **members: Any) -> str:
         """Return the error as a line of JSON, perhaps with further members."""

@@ -15,7 +15,7 @@ from clusterkit.cli.output.printer import REFUSED, discard
 from clusterkit.cli.run.log_writer import FLUSH_TIMEOUT, LogWriter
 from clusterkit.cli.startup import PROGRAM
 from clusterkit.json_logs import JsonFormatter, timestamp
-from clusterkit.logs import trace_fields
+from clusterkit.logs import message_of, trace_fields
 from clusterkit.text.escapes import continued
 from clusterkit.text.tracebacks import escaped_traceback
 
@@ -38,7 +38,7 @@ class LineFormatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         """Return the line for a record."""
-        first, newline, rest = record.getMessage().rstrip().partition("\n")
+        first, newline, rest = message_of(record).partition("\n")
         fields = trace_fields(record) | self._own
         ids = "".join(f" {key}={value}" for key, value in fields.items())
         text = f"{record.levelname} {record.name} {first}{ids}{newline}{rest}"

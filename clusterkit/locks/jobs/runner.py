@@ -29,6 +29,7 @@ from clusterkit.locks.lock import Lock
 from clusterkit.locks.schedule import as_datetime
 from clusterkit.logs import LogThrottle, log
 from clusterkit.runtime.crash_barrier import split_crash
+from clusterkit.text.passwords import safe_head
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -304,7 +305,7 @@ class JobRunner:
             log(logger, logging.ERROR, "job_failed", error, **fields)
             if further is not None:
                 raise further from None
-            text = "".join(format_exception_only(error)).strip()[:1000]
+            text = safe_head("".join(format_exception_only(error)).strip(), 999)
             return text.encode(errors="replace").decode()
         return ""
 

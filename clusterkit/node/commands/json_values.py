@@ -20,6 +20,7 @@ from uuid import UUID
 from clusterkit.actors.ref import ActorRef
 from clusterkit.core import HashRing
 from clusterkit.errors import EncodeError
+from clusterkit.text.passwords import HIDDEN
 from clusterkit.wire.values import arrays
 from clusterkit.wire.values.registration import record_parts
 
@@ -30,8 +31,6 @@ if TYPE_CHECKING:
 
 MAX_DEPTH: Final = 64
 """Deepest nesting, as for messages. It also ends a local value that contains itself."""
-
-_HIDDEN: Final = "**********"
 
 # The first row that matches counts. `Enum` comes first: a member may also be text or
 # a number.
@@ -74,7 +73,7 @@ def json_value(value: Any, room: int = MAX_DEPTH) -> Any:
         EncodeError: It has a value of another type, or is nested too deeply.
     """
     if hasattr(type(value), "get_secret_value"):
-        return _HIDDEN
+        return HIDDEN
     for kind, shown in _SCALARS:
         if isinstance(value, kind):
             return shown(value)
@@ -106,7 +105,7 @@ def _public_content(model: Any) -> Any:
         if field.repr and not field.exclude and hasattr(model, name)
     }
     if model.__pydantic_root_model__:
-        return shown.get("root", _HIDDEN)
+        return shown.get("root", HIDDEN)
     extra = model.model_extra or {}
     return shown | {name: extra[name] for name in extra if name not in shown}
 

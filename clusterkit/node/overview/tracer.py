@@ -18,6 +18,7 @@ from clusterkit.node.overview.trace_rows import TraceBatch, TracedMessage
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.faults import describe, is_an_answer, text_of
 from clusterkit.runtime.middleware.outcome import when_settled
+from clusterkit.text.passwords import safe_head
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -172,6 +173,9 @@ class _Short(reprlib.Repr):
             and len(x) > MAX_TEXT
         ):
             return f"<{type(x).__name__} of {len(x)}>"
+        # `reprlib` cuts out the middle, and so what marks a password as one.
+        if type(x) is str:
+            x = safe_head(x, MAX_TEXT)
         return super().repr1(x, level)
 
 

@@ -1,0 +1,84 @@
+"""The one rule for passwords in text, which `show`, the dashboard, logs and errors follow.
+
+A password may have any character, also one that ought to be escaped. Where a text can be
+read in two ways, the rule hides too much. Its time is linear in the length of the text.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+HIDDEN: Final = "**********"
+"""Stands for a secret."""
+
+LOOK_AHEAD: Final = 1024
+"""Characters behind a cut that are searched too, for a secret that the cut would split."""
+
+_SLASHES: Final = r":\\?/\\?/"  # JSON may escape them
+_USER: Final = r"[^\s:/\[]{0,256}:"
+_WEB_PORT: Final = rf"(?<!http)(?<!https)(?<!ws)(?<!wss)|(?!{_SLASHES}{_USER}\d+[/?#])"
+_ONE_WORD: Final = rf"(?:(?!{_SLASHES}[^\s/@]*:)\S){{1,1024}}"
+_BEFORE_PATH: Final = r"(?=@[\w.:,\[\]-]{0,256}+/[^\s@]{0,1024}+(?!@))"
+_NAMES: Final = (
+    r"pass(?:word|wd|phrase)|pwd|secret|(?:api|access|account|secret|private)[_-]?key"
+    r"|(?:access|auth|session|security)[_-]?token"
+)
+_QUOTED: Final = (
+    r"""'(?:[^'\\\n]|\\.|'')*+'|"(?:[^"\\\n]|\\.|"")*+"|\{(?:[^}\n]|\}\}){0,1024}+\}"""
+)
+_FORMS: Final = (
+    # scheme://user:password@host. The manual's own example stays.
+    (
+        rf"(?:{_WEB_PORT}){_SLASHES}(?!user:password@host){_USER}",
+        (
+            rf"{_ONE_WORD}{_BEFORE_PATH}"
+            rf"|(?!\d+\b)(?:(?!{_SLASHES}).){{1,256}}?{_BEFORE_PATH}|{_ONE_WORD}(?=@)"
+            rf"|(?!\d+\b)(?:(?!{_SLASHES})[^\n@]){{1,256}}(?=@)"
+            r"|(?!\d*(?![^\s/?#,;'\")])|\d+\W|\W?port\b)\S+"
+        ),  # cut before its host
+    ),
+    # A token in place of the user.
+    (rf"(?:https?|wss?|rediss?|nats){_SLASHES}", r"[^\s:/?#]{1,1024}(?=@)"),
+    # Oracle's JDBC, and Go's form for MySQL.
+    (r"jdbc:oracle:\w{1,9}:[^\s/@:]{1,256}/", r"[^\n]{1,256}?(?=@[^\s@]*(?!\S))"),
+    (r"(?<![^\s'\"=])[\w.-]{1,64}:(?!\\?/\\?/)", r"\S{1,256}(?=@(?:tcp|unix)\()"),
+    # A query. A part without = belongs to the value before it.
+    (
+        rf"[?&][\w.-]{{0,40}}?(?:{_NAMES}|pass|token|key|sig|signature)=",
+        r"(?:[^\s&]|&(?![\w.-]{1,64}=))+",
+    ),
+    # Keywords: ODBC and JDBC end a value with a semicolon, libpq with a space.
+    (rf"; ?[\w.-]{{0,40}}?(?:{_NAMES}) ?= ?", rf"{_QUOTED}|[^;\n]+"),
+    (
+        rf"(?:{_NAMES}) ?=(?!=) ?",
+        rf"{_QUOTED}|(?:\*{{10}}|[^\s;\\]{{1,256}} [^;=\n]{{1,256}})(?=;)|(?:\\.|\S)+",
+    ),
+)
+"""For each form, the patterns of what stands before a password and of the password."""
+
+_PASSWORD: Final = "(?i)" + "|".join(f"({a})(?:{b})" for a, b in _FORMS)
+
+
+def without_passwords(text: str) -> str:
+    """Return text with a mask for each password of a URL or a connection string.
+
+    >>> without_passwords("postgresql://me:a/b@db/shop?sslpassword=c&user=me")
+    'postgresql://me:**********@db/shop?sslpassword=**********&user=me'
+    """
+    if not ("=" in text or "@" in text or ":/" in text):
+        return text
+    return re.sub(_PASSWORD, lambda found: found[found.lastindex or 0] + HIDDEN, text)
+
+
+def safe_head(text: str, most: int) -> str:
+    """Return text without passwords, cut after `most` characters."""
+    head = without_passwords(text[: most + LOOK_AHEAD])
+    is_cut = len(head) > most or len(text) > most + LOOK_AHEAD
+    return f"{head[:most]}…" if is_cut else head
+
+
+def has_mask(text: str) -> bool:
+    """Return whether a text has a mask where a password would stand."""
+    filled = text.replace(HIDDEN, "x")
+    return filled != text and HIDDEN in without_passwords(filled)
