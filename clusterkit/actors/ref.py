@@ -115,8 +115,9 @@ class ActorRef(Generic[S_co]):
 
         A repeat must have equal arguments. The defaults that a pydantic model draws for its
         unset fields do not count, such as a random id or the current time. The host may run
-        a `default_factory` to tell such a default from a change in place. Those of a
-        dataclass do count, and so does a value that a validator assigns.
+        a `default_factory` to tell such a default from a change in place. A value that a
+        validator assigns does count. So does the default of a dataclass, which cannot be told
+        from a passed value; give such a field `init=False`.
 
         The store keeps each answer for a day, so keep answers small. If a call without a
         key changes something, the store keeps its answer for up to ten minutes after the
@@ -417,8 +418,10 @@ class ActorRef(Generic[S_co]):
         runtime = self._runtime
         node: Any = runtime.node
         page = {"after": after, "before": before, "limit": limit}
-        read = partial(node._read_log, self.name, log, page, self._timeout)  # noqa: SLF001
-        return read() if runtime.thread.ours else runtime.foreign.run(read)
+        read = partial(node._read_log, self.name, log, page)  # noqa: SLF001
+        if runtime.thread.ours:
+            return read(self._timeout)
+        return runtime.foreign.run(self.name, read, self._timeout)
 
     def cast(
         self, handler: CastHandler[S_co, P], /, *args: P.args, **kwargs: P.kwargs

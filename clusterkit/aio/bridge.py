@@ -192,7 +192,12 @@ class AsyncioReferences(ForeignThread):
         self._bridge.callbacks()
         return AioSubscription(self._bridge, options)
 
-    def run(self, function: Callable[[], Awaitable[Any]]) -> Any:
-        """Return a coroutine that runs an async function in the node's thread."""
+    def run(
+        self,
+        entity: str,
+        function: Callable[..., Awaitable[Any]],
+        timeout: float | None,
+    ) -> Any:
+        """Return a coroutine for a request about an entity; see `BaseBridge.run_within`."""
         self._bridge.callbacks()
-        return self._bridge.run(function)
+        return self._bridge.run_within(entity, function, timeout=timeout)

@@ -179,7 +179,9 @@ class AioMessaging(MessagingFacade[Bridge, M], FindAll):
         """Return a page of the entities with these values; see `ClusterNode.find`."""
         find = partial(self._target.find, cls, order=order, limit=limit, after=after)
         find = partial(find, at_least=at_least, below=below)
-        page: Page[Found[Any]] = await self._bridge.run(find, where, timeout=timeout)
+        page: Page[Found[Any]] = await self._bridge.run_within(
+            cls, find, where, timeout=timeout
+        )
         return page
 
     async def keys(
@@ -194,7 +196,7 @@ class AioMessaging(MessagingFacade[Bridge, M], FindAll):
     ) -> Page[str]:
         """Return a page of the stored keys of a kind; see `ClusterNode.keys`."""
         keys = partial(self._target.keys, kind, prefix=prefix, limit=limit, after=after)
-        page: Page[str] = await self._bridge.run(keys, timeout=timeout)
+        page: Page[str] = await self._bridge.run_within(kind, keys, timeout=timeout)
         return page
 
     async def erase(
@@ -207,7 +209,7 @@ class AioMessaging(MessagingFacade[Bridge, M], FindAll):
     ) -> bool:
         """Erase an entity; return whether it had a state. See `ClusterNode.erase`."""
         erase = partial(self._target.erase, kind, key)
-        return bool(await self._bridge.run(erase, timeout=timeout))
+        return bool(await self._bridge.run_within(kind, erase, timeout=timeout))
 
     @overload
     def events(self) -> AioEvents[Event]: ...

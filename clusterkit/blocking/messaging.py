@@ -197,7 +197,7 @@ class BlockingMessaging(MessagingFacade[Bridge, M]):
         bridge, left = self._bridge.within(timeout, "durable_timeout")
         find = partial(bridge.node.find, cls, order=order, limit=limit, after=after)
         find = partial(find, at_least=at_least, below=below)
-        page: Page[Found[Any]] = bridge.run(find, where, timeout=left)
+        page: Page[Found[Any]] = bridge.run_within(cls, find, where, timeout=left)
         return page
 
     @overload
@@ -256,7 +256,7 @@ class BlockingMessaging(MessagingFacade[Bridge, M]):
         """Return a page of the stored keys of a kind; see `ClusterNode.keys`."""
         bridge, left = self._bridge.within(timeout, "durable_timeout")
         keys = partial(bridge.node.keys, kind, prefix=prefix, limit=limit, after=after)
-        page: Page[str] = bridge.run(keys, timeout=left)
+        page: Page[str] = bridge.run_within(kind, keys, timeout=left)
         return page
 
     def erase(
@@ -269,7 +269,8 @@ class BlockingMessaging(MessagingFacade[Bridge, M]):
     ) -> bool:
         """Erase an entity; return whether it had a state. See `ClusterNode.erase`."""
         bridge, left = self._bridge.within(timeout, "durable_timeout")
-        return bool(bridge.run(partial(bridge.node.erase, kind, key), timeout=left))
+        erase = partial(bridge.node.erase, kind, key)
+        return bool(bridge.run_within(kind, erase, timeout=left))
 
     @overload
     def events(self) -> BlockingEvents[Event]: ...

@@ -220,8 +220,8 @@ class BlockingRef(Generic[S_co]):
         """Return entries of a durable entity's log; see `ActorRef.read`."""
         bridge, left = self._bridge.within(self._timeout, "durable_timeout")
         page = {"after": after, "before": before, "limit": limit}
-        read = partial(bridge.node._read_log, self.name, log, page, left)  # noqa: SLF001
-        entries: list[LogEntry[R]] = bridge.run(read)
+        read = partial(bridge.node._read_log, self.name, log, page)  # noqa: SLF001
+        entries: list[LogEntry[R]] = bridge.run_within(self.name, read, timeout=left)
         return entries
 
 

@@ -138,6 +138,29 @@ class BaseBridge(ABC, Generic[IsAsync]):
             return self.execute(request, _limit(kwargs.get("timeout")))
         return self.execute(request)
 
+    def run_within(
+        self,
+        kind: object,
+        function: Callable[..., Awaitable[Any]],
+        /,
+        *args: Any,
+        timeout: Duration | None,
+    ) -> Any:
+        """Like `run`, for a request to the hosts of a kind. It ends as a call to them does.
+
+        Args:
+            kind: A class of entities, a kind, or the name of an entity.
+            function: Takes `args` and `timeout`, and checks them.
+            args: Its arguments.
+            timeout: Its timeout.
+        """
+        thread = self.thread
+        args_, _ = thread.copier.for_method(args, {})
+        name = str(getattr(kind, "_clusterkit_kind", kind))
+        default = thread.runtime.durable.longest_call(name)
+        request = RunAsync(partial(function, *args_, timeout=timeout))
+        return self.execute(request, default if timeout is None else _limit(timeout))
+
     def _message(
         self, target: Target, event: str, args: Sequence[Any], kwargs: Mapping[str, Any]
     ) -> tuple[Arguments, Mapping[str, Any]]:

@@ -125,7 +125,7 @@ class ForeignThread:
     subscribe: Callable[..., Any] = _refuse
 
     run: Callable[..., Coroutine[Any, Any, Any]] = _refuse
-    """Runs an async function in the node's thread."""
+    """Runs a request about an entity in the node's thread, with a timeout."""
 
 
 _guards: WeakSet[ThreadGuard] = WeakSet()

@@ -6,13 +6,15 @@ from contextlib import contextmanager
 
 import pytest
 
-from clusterkit import aio, call, feed
+from clusterkit import Config, Log, aio, call, feed
 from clusterkit.errors import CallTimeout, ConfigError
 from clusterkit.events import EventsLost
 from tests.aio.running import HERE, Gate, Store, on_asyncio
 
 
 class Counter(aio.DurableEntity[int], kind="counter"):
+    history = Log(int)
+
     @call
     def add(self) -> int:
         self.state += 1
@@ -123,3 +125,29 @@ async def test_a_multi_call_ends_while_a_handler_holds_the_nodes_thread():
             gate.__exit__()
             await held
     assert "holds the node's thread" in str(answer.error)
+
+
+@pytest.mark.usefixtures("short_grace")
+@on_asyncio
+async def test_so_does_each_request_to_the_hosts_of_a_kind():
+    uses = (
+        lambda node: node.find(Counter, {"n": 1}, timeout=0.01),
+        lambda node: node.keys(Counter),
+        lambda node: node.erase("counter", "a", timeout=0.01),
+        lambda node: node.entity(Counter, "a").within(0.01).read(Counter.history),
+        lambda node: node.entity(Counter, "a").read(Counter.history),
+    )
+    config = Config(call_timeout=0.02, durable_timeout=0.02)
+    with Gate() as gate:
+        actors = {"s": Store(gate)}
+        async with aio.create_cluster(
+            "a", **HERE, actors=actors, config=config
+        ) as node:
+            held = asyncio.create_task(node.call("s", "hold", timeout=60))
+            await asyncio.to_thread(gate.reached.wait)
+            for use in uses:
+                for wait in use(node), asyncio.to_thread(use, node.blocking):
+                    with pytest.raises(CallTimeout, match="holds the node's thread"):
+                        await asyncio.wait_for(wait, 10)
+            gate.__exit__()
+            await held
