@@ -123,8 +123,9 @@ class TaskRun:
 
         Raises:
             Rejected: The function has raised this. It is not tried again.
-            StepFailed: Its last try has failed, it has raised `ConfigError`, or its result
-                cannot be stored. That includes a result for which the task has no room left.
+            StepFailed: Its last try has failed, it has raised a `ConfigError` without
+                `may_pass`, or its result cannot be stored. That includes a result for
+                which the task has no room left.
             ConfigError: The task is not durable, has used the name, or has too many steps;
                 this code is in a step or a turn; or the annotation is missing or cannot be
                 stored. The function has not run.

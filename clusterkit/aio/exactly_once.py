@@ -19,7 +19,7 @@ from clusterkit.entities.durable.once_ids import check_id
 from clusterkit.errors import ConfigError
 from clusterkit.names import Duration, to_seconds
 from clusterkit.store.rows import check_text
-from clusterkit.transactions.once_table import OnceTable, inside_once
+from clusterkit.transactions.once_table import OnceTable, is_inside_once
 from clusterkit.transactions.sources import source_of
 from clusterkit.wire.state.result import result_codec
 from clusterkit.wire.values.registration import register_annotations
@@ -117,12 +117,14 @@ class ExactlyOnce:
         Raises:
             ConfigError: The id is random or used twice, the post is older than `keep`,
                 the engine is in autocommit mode, or the database user lacks a right.
+                After the last of these, a step is tried again.
             EncodeError: The result does not fit its annotation; all is rolled back.
             Exception: Whatever the function or the driver raised. An error of the
                 function rolls back everything, so a repeat runs it again.
 
         Cancellation:
-            The transaction may still commit. A repeat then gets its result.
+            It rolls back; a blocking function first runs to its end. If the function has
+            already returned, the transaction may still commit, and a repeat gets its result.
         """
         if trio.lowlevel.in_trio_task():
             raise ConfigError(
@@ -130,6 +132,8 @@ class ExactlyOnce:
                 "aio.DurableEntity, or write `await aio.run(exactly_once, …)`"
             )
         key = check_text(key, "the id for ExactlyOnce", MAX_ID)
+        if not key:
+            raise ConfigError("the id for ExactlyOnce is empty; pass self.message_id")
         if not callable(function):
             raise ConfigError(
                 f"ExactlyOnce needs a function, not a {type(function).__name__}; pass the "
@@ -138,10 +142,15 @@ class ExactlyOnce:
         register_annotations(function)
         codec = result_codec(function, is_secret=False)
 
-        async def work(db: Any) -> bytes:
-            return codec.encode(await self._result(function(db, *args, **kwargs)))
+        is_abandoned = False
 
-        if inside_once.get():
+        async def work(db: Any) -> bytes:
+            result = await self._result(function(db, *args, **kwargs))
+            if is_abandoned:  # no cancellation stops a thread, but it can roll back
+                raise asyncio.CancelledError
+            return codec.encode(result)
+
+        if is_inside_once():
             raise ConfigError(
                 "ExactlyOnce is used inside a function that it runs, so two transactions "
                 "would commit apart; call the inner function with the same db"
@@ -158,6 +167,7 @@ class ExactlyOnce:
                 return codec.decode(await asyncio.to_thread(_complete, run))
             return codec.decode(await run())
         except BaseException:
+            is_abandoned = True
             used.remove(key)  # the caller may try again
             raise
 

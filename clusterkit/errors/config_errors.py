@@ -9,8 +9,9 @@ class ConfigError(ClusterError, ValueError):
     """A setting or argument is missing or not allowed; correct it and start again.
 
     Attributes:
-        may_pass: Whether a later start may succeed without a correction: the file of a
-            cookie or certificate does not exist, or the certificate is not valid yet.
+        may_pass: Whether a later start or try may succeed with the same program and
+            settings: the file of a cookie or certificate does not exist, the certificate
+            is not valid yet, or your database lacks a right or the table of posts.
     """
 
     code = "config"

@@ -101,7 +101,8 @@ def execute(db: Any, statement: Statement) -> None:
     if is_instance(db, _SCOPED):
         db = db()
     if is_instance(db, _SESSION):
-        db.flush()
+        if not getattr(db, "_flushing", False):  # a hook of the flush may post
+            db.flush()
         db = db.connection()
     run: Callable[..., object] = partial(_run_on_cursor, db)
     if is_instance(db, *_ALCHEMY):

@@ -10,6 +10,7 @@ from __future__ import annotations
 from contextlib import suppress
 from contextvars import ContextVar
 from itertools import count
+from threading import Event
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import ConfigError
@@ -21,8 +22,8 @@ if TYPE_CHECKING:
 
     from clusterkit.transactions.sources import AppTransaction, Source
 
-inside_once: Final = ContextVar("inside_once", default=False)
-"""Whether the calling code is a function that `ExactlyOnce` runs."""
+_run_ended: Final[ContextVar[Event | None]] = ContextVar("once_ended", default=None)
+"""Tasks that the function starts inherit this, and may outlive its transaction."""
 
 SWEEP_EVERY: Final = 100
 SWEEP_ROWS: Final = 1000
@@ -37,6 +38,16 @@ _CREATION_LOCK: Final = f"select pg_advisory_xact_lock({int.from_bytes(b'ck_once
 _EXISTS: Final = "select 1 from pg_tables where schemaname = current_schema() and tablename = 'ck_once'"
 _UNDEFINED_TABLE: Final = "42P01"
 _NO_RIGHT: Final = ("42501", "3F000")  # the second: the user can see no schema
+_ROLLED_BACK: Final = (
+    "a function that ExactlyOnce runs must not roll back; raise an exception of your own "
+    "instead, or use a savepoint"
+)
+
+
+def is_inside_once() -> bool:
+    """Return whether the calling code belongs to an open transaction of `ExactlyOnce`."""
+    ended = _run_ended.get()
+    return ended is not None and not ended.is_set()
 
 
 class _NoTable(Exception):
@@ -60,27 +71,27 @@ class OnceTable:
         Raises:
             ConfigError: The database is of another kind, or its user lacks a right.
         """
-        with suppress(_NoTable):
+        token = _run_ended.set(ended := Event())  # also for hooks of the last flush
+        try:
+            with suppress(_NoTable):
+                return await self._run(key, work)
+            await self._create()
             return await self._run(key, work)
-        await self._create()
-        return await self._run(key, work)
+        finally:
+            ended.set()
+            _run_ended.reset(token)
 
     async def _run(self, key: str, work: Callable[[Any], Awaitable[bytes]]) -> bytes:
         async with self._source.begin() as transaction:
             if (result := await self._claim(transaction, key)) is None:
-                token = inside_once.set(True)
-                try:
-                    result = await work(transaction.db)
-                finally:
-                    inside_once.reset(token)
+                result = await work(transaction.db)
                 store = "update ck_once set result = $1 where id = $2 returning 1"
                 if not await transaction.fetch(store, result, key):
-                    raise ConfigError(
-                        "a function that ExactlyOnce runs must not roll back; raise an "
-                        "exception instead, or use a savepoint"
-                    )
+                    raise ConfigError(_ROLLED_BACK)
             if next(self._uses) % SWEEP_EVERY == 0:
                 await _sweep(transaction)
+        if result is None:  # the block has swallowed a `psycopg.Rollback`
+            raise ConfigError(_ROLLED_BACK)
         return bytes(result)
 
     async def _claim(self, transaction: AppTransaction, key: str) -> Any:
@@ -108,9 +119,8 @@ class OnceTable:
         async with self._source.begin() as transaction:
             statements = [*map(Dialect(transaction.engine, "ck_").render, _CREATE)]
             if transaction.engine == "postgresql":
-                await transaction.fetch(
-                    _CREATION_LOCK
-                )  # `if not exists` fails in a race
+                # `if not exists` fails in a race.
+                await transaction.fetch(_CREATION_LOCK)
                 if await transaction.fetch(_EXISTS):
                     return  # `create index` would wait for all runs that have begun
             try:
@@ -139,5 +149,6 @@ def _explain(error: Exception, verb: str, *remedy: str) -> None:
     if sqlstate_of(error) in _NO_RIGHT:
         raise ConfigError(
             f"this database user may not {verb} the table ck_once, which ExactlyOnce "
-            f"needs; let an administrator or a migration run `{'; '.join(remedy)}`"
+            f"needs; let an administrator or a migration run `{'; '.join(remedy)}`",
+            may_pass=True,
         ) from error

@@ -23,7 +23,7 @@ from clusterkit.runtime.send.turn_posts import check_arguments
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.location import check_identifier
 from clusterkit.transactions.drivers import WALL, check_connection, sqlstate_of
-from clusterkit.transactions.once_table import inside_once
+from clusterkit.transactions.once_table import is_inside_once
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.values.class_codecs import Findings
 from clusterkit.wire.values.stored_values import encode_stored
@@ -132,14 +132,16 @@ class PostInsert:
                     f"this database has no table {table}; connect to the database of the "
                     "store, and pass the prefix= and schema= of its URL to using(); if the "
                     "store is new, first start a host of durable entities on it, or run "
-                    "what `cluster-cli store sql` prints"
+                    "what `cluster-cli store sql` prints",
+                    may_pass=True,
                 ) from error
             if code == _INSUFFICIENT_PRIVILEGE:
                 schema = self._source.schema
                 usage = f'grant usage on schema "{schema}" to USER; ' * bool(schema)
                 raise ConfigError(
                     f"this database user may not insert into {table}; let an "
-                    f"administrator run `{usage}grant insert on {table} to USER`"
+                    f"administrator run `{usage}grant insert on {table} to USER`",
+                    may_pass=True,
                 ) from error
             raise
 
@@ -151,7 +153,7 @@ class PostInsert:
 
 def _refuse_in_turn() -> None:
     turn = current_turn.get()
-    if turn is not None and not turn.has_ended and not inside_once.get():
+    if turn is not None and not turn.has_ended and not is_inside_once():
         raise ConfigError(
             f"using() would post outside the turn of {turn.activation.name}, which could "
             "not undo that; post with self.node.entity(…), or inside a function that "

@@ -125,7 +125,8 @@ class _GuardedConnection:
         ):
             raise ConfigError(
                 "ExactlyOnce needs a transaction, but the connection is in autocommit "
-                'mode; give it an engine without isolation_level="AUTOCOMMIT"'
+                'mode; give it an engine without isolation_level="AUTOCOMMIT", and let '
+                "the function send no COMMIT or ROLLBACK"
             )
         return found
 
@@ -167,6 +168,8 @@ async def _django(connection: Any) -> AsyncIterator[AppTransaction]:
 
     db = connections[connection.alias]  # each thread has its own
     try:
+        if not db.in_atomic_block and not db.get_autocommit():
+            db.set_autocommit(True)  # or `atomic` would not commit
         with atomic(using=db.alias, durable=True):
             yield AppTransaction(db, db.vendor, partial(_fetch_by_cursor, db))
     finally:

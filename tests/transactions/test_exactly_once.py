@@ -280,11 +280,66 @@ async def test_a_function_can_neither_commit_nor_roll_back(shop):
     assert shop.stock == 9
 
 
+@with_each(["pool", "async-pool"])
+async def test_a_rollback_that_psycopg_swallows_is_an_error(shop):
+    from psycopg import Rollback
+
+    async with shop.open() as once:
+        with pytest.raises(ConfigError, match="must not roll back"):
+            await once("a", shop.selling(mock.Mock(side_effect=Rollback)))
+    assert shop.stock == 10
+
+
+@with_each(["django"])
+async def test_it_commits_although_django_has_autocommit_off(shop):
+    from django.db import connections
+
+    async with shop.open() as once:
+        connections.settings["default"]["AUTOCOMMIT"] = False
+        await once("a", shop.selling())
+    assert shop.stock == 9
+
+
+@with_each(["engine-pysqlite", "django"])
+async def test_a_cancelled_function_rolls_back_in_its_thread(shop):
+    has_begun, may_end = threading.Event(), threading.Event()
+
+    def hold(_):
+        has_begun.set()
+        may_end.wait(60)
+
+    async with shop.open() as once:
+        run = asyncio.create_task(once("a", shop.selling(hold), "cancelled"))
+        await asyncio.to_thread(has_begun.wait, 60)
+        run.cancel()
+        await asyncio.wait([run])
+        may_end.set()
+        assert await once("a", shop.selling(), "repeat") == Receipt("repeat")
+    assert shop.stock == 9
+
+
+@with_each(["async-maker-aiosqlite"])
+async def test_a_task_that_outlives_the_function_is_outside_of_it(shop):
+    tasks, has_ended = [], asyncio.Event()
+
+    async def later():
+        await has_ended.wait()
+        await once("b", shop.selling())
+
+    async with shop.open() as once:
+        spawn = shop.selling(lambda _: tasks.append(asyncio.create_task(later())))
+        await once("a", spawn)
+        has_ended.set()
+        await tasks[0]
+    assert shop.stock == 8
+
+
 @with_each(POSTGRES)
 async def test_a_missing_right_prints_the_sql_that_mends_it(shop):
     async def remedy(verb):
         with pytest.raises(ConfigError, match=f"may not {verb} the table") as caught:
             await once("a", shop.selling())
+        assert caught.value.may_pass
         return re.search("`(.*)`", str(caught.value))[1].replace("USER", shop.user)
 
     shop.sql(f"revoke create on schema {shop.user} from {shop.user}")
@@ -341,6 +396,8 @@ async def test_mistakes_name_their_remedy(shop):
             await once("a", (lambda db: None) if is_async else on_asyncio)
         with pytest.raises(ConfigError, match="must be text"):
             await once(7, shop.selling())
+        with pytest.raises(ConfigError, match="is empty"):
+            await once("", shop.selling())
         with pytest.raises(ConfigError, match="do not call it"):
             await once("a", None)
         for keep in (0, -1, "1", True, float("nan"), timedelta.max):

@@ -9,11 +9,11 @@ from functools import partial
 
 import pytest
 import trio
-from sqlalchemy import text
+from sqlalchemy import event, text
 from sqlalchemy.exc import IntegrityError
 from sqlalchemy.ext.asyncio import async_sessionmaker
 
-from clusterkit import DurableEntity, TaskRun, aio, call, task
+from clusterkit import DurableEntity, TaskRun, aio, blocking, call, task
 from clusterkit.errors import ConfigError
 from clusterkit.testing import simulate, simulated
 from tests.waiting import until
@@ -45,6 +45,19 @@ async def sell_and_post(db, *, fails=False) -> None:
     await aio.using(db).entity(Order, "told").post(Order.note, 7)
     if fails:
         raise ValueError
+
+
+async def post_at_commit(db) -> None:
+    def post(session):
+        blocking.using(session).entity(Order, "told").post(Order.note, 7)
+
+    event.listen(db.sync_session, "before_commit", post)
+
+
+async def sell_and_post_elsewhere(db) -> Sale:
+    sale, prefix = await sell(db), "ck_" if World.runs > 2 else "missing_"
+    await aio.using(db, prefix=prefix).entity(Order, "told").post(Order.note, 7)
+    return sale
 
 
 async def attempt(key, function=sell, **options):
@@ -109,6 +122,21 @@ class Order(aio.DurableEntity[list[int]], kind="order"):
     async def tell(self) -> None:
         await attempt(self.message_id, sell_and_post, fails=True)
         await attempt(self.message_id, sell_and_post)
+
+    @call
+    async def tell_at_commit(self) -> None:
+        await World.once(self.message_id, post_at_commit)
+
+    @call
+    async def start_telling(self) -> None:
+        await self.telling.start()
+
+    async def take_and_tell(self) -> Sale:
+        return await World.once(self.message_id, sell_and_post_elsewhere)
+
+    @task(durable=True)
+    async def telling(self, run: TaskRun) -> None:
+        await run.step("tell", self.take_and_tell)
 
     @call
     async def try_once(self) -> None:
@@ -239,6 +267,19 @@ async def test_a_post_inside_commits_or_rolls_back_with_the_sql(sim):
     told = sim.nodes["host"].entity(Order, "told")
     await trio.sleep(5)
     assert (await told.call(Order.notes), await sql("select n from stock")) == ([7], 9)
+
+
+@one_seed
+async def test_a_hook_of_the_session_may_post_at_the_commit(sim):
+    await (await open_shop(sim)).call(Order.tell_at_commit)
+    assert await notes_of(sim.nodes["host"].entity(Order, "told")) == [7]
+
+
+@one_seed
+async def test_a_step_is_tried_again_while_the_database_lacks_something(sim):
+    await (await open_shop(sim)).call(Order.start_telling)
+    assert await notes_of(sim.nodes["host"].entity(Order, "told")) == [7]
+    assert (World.runs, await sql("select n from stock")) == (3, 9)
 
 
 @pytest.mark.parametrize("cls", [Order, OnTrio])

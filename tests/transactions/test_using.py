@@ -173,6 +173,29 @@ def test_a_session_is_flushed_before_the_insert(request):
     assert [text.split()[2] for text in statements] == ["orders", "ck_post"]
 
 
+@pytest.mark.parametrize("hook", ["before_flush", "after_flush"])
+def test_a_hook_of_the_flush_may_post(hook, request):
+    import sqlalchemy as sa
+    from sqlalchemy import orm
+
+    class Order:
+        pass
+
+    def post(session, *_):
+        blocking.using(session).entity(Basket, "k").post(Basket.add, 1)
+
+    database, registry = Database("sqlite", request), orm.registry()
+    key = sa.Column("id", sa.Integer, primary_key=True)
+    registry.map_imperatively(Order, sa.Table("orders", registry.metadata, key))
+    engine = sa.create_engine(alchemy_url(database.url, "pysqlite"))
+    registry.metadata.create_all(engine)
+    with orm.Session(engine) as session, session.begin():
+        sa.event.listen(session, hook, post)
+        session.add(Order())
+    engine.dispose()
+    assert database.items() == [1]
+
+
 def test_wrong_arguments_insert_nothing(request):
     database = Database("sqlite", request)
     with closing(sqlite3.connect(database.url)) as db, db:

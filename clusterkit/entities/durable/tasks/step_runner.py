@@ -156,7 +156,7 @@ class StepRunner:
                     if not self.run.is_failure(error):
                         raise
                     outcome = error
-                    is_final |= any(isinstance(e, ConfigError) for e in leaves(error))
+                    is_final |= any(map(_is_mistake, leaves(error)))
                 await self._commit(
                     partial(self._conclude, name, step, outcome, is_final=is_final)
                 )
@@ -564,6 +564,10 @@ class StepRunner:
 def runner_of(run: Run | None) -> StepRunner | None:
     """Return what runs the steps of a durable task, unless its run is finished."""
     return run.steps if run and isinstance(run.steps, StepRunner) else None
+
+
+def _is_mistake(error: BaseException) -> bool:
+    return isinstance(error, ConfigError) and not error.may_pass
 
 
 def _checked_seconds(duration: object, what: str) -> float:
