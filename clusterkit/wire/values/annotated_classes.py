@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import ast
 import sys
+from collections.abc import Callable
 from contextlib import suppress
 from functools import lru_cache
 from typing import (
     TYPE_CHECKING,
     Annotated,
     Any,
+    Final,
     ForwardRef,
     Literal,
     NamedTuple,
@@ -29,12 +31,21 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 
+_OPAQUE: Final = ("Callable", "Literal", "Type", "type")
+"""Generics whose arguments are not the classes of their values."""
+
+
 class Annotation(NamedTuple):
-    """An annotation, with the global names and the class among which its text is read."""
+    """An annotation, with the global names and the class among which its text is read.
+
+    Attributes:
+        failed_at: How many global names there were when one that it needs was missing.
+    """
 
     value: Any
     names: dict[str, Any]
     owner: type | None
+    failed_at: int = -1
 
     @classmethod
     def of_class(cls, value: Any, owner: type) -> Annotation:
@@ -46,10 +57,20 @@ class Annotation(NamedTuple):
     def key(self) -> object:
         """What is equal for annotations that name the same classes."""
         try:
-            hash(self.value)
+            hash(shape := _shape(self.value))
         except TypeError:
             return id(self.value)
-        return self.value, id(self.names), self.owner
+        return shape, id(self.names), self.owner
+
+
+def _shape(value: Any) -> object:
+    """Return an annotation without its metadata, which is new in each closure."""
+    origin = get_origin(value)
+    if origin is Annotated:
+        return origin, _shape(get_args(value)[0])
+    if origin is None or origin is Callable:
+        return origin or value
+    return origin, *map(_shape, get_args(value))
 
 
 class AnnotatedClasses:
@@ -73,7 +94,8 @@ class AnnotatedClasses:
 
     def named(self, name: str) -> list[type]:
         """Return the classes that have a name, the oldest first."""
-        unread = self._unread.copy()
+        waiting = self._unread.copy().items()
+        unread = {key: one for key, one in waiting if one.failed_at != len(one.names)}
         seen: dict[object, Annotation] = {}
         undefined: dict[object, Annotation] = {}
         for annotation in unread.values():
@@ -114,7 +136,7 @@ def _classes_in(
     waiting = [top]
     while waiting:
         annotation = waiting.pop()
-        value, key = annotation.value, annotation.key
+        value, key, size = annotation.value, annotation.key, len(annotation.names)
         if key in seen:
             continue
         seen[key] = annotation
@@ -129,10 +151,13 @@ def _classes_in(
                 waiting += [Annotation.of_class(p, value) for p in _fields(value)]
             else:
                 parts = _parts(value)
-        except Exception:  # noqa: BLE001 - an annotation may raise anything; sending reports it
+        except Exception as error:  # noqa: BLE001 - an annotation may raise anything; sending reports it
             parts = _parts_of_text(value) if isinstance(value, str) else []
             if not parts:
-                undefined[key] = annotation
+                lacks_name = isinstance(value, str) and isinstance(error, NameError)
+                undefined[key] = annotation._replace(
+                    failed_at=size if lacks_name else -1
+                )
         waiting += [annotation._replace(value=part) for part in parts]
 
 
@@ -155,6 +180,8 @@ def _parts(value: Any) -> list[Any]:
     from clusterkit.wire.values.declared_types import aliased  # noqa: PLC0415 - slow to import
 
     origin, arguments = get_origin(value), get_args(value)
+    if origin is type or origin is Callable:  # no instance of its classes is sent
+        return []
     if origin is Literal:
         return [type(each) for each in arguments]
     if origin is Annotated:
@@ -176,6 +203,10 @@ def _parts_of_text(text: str) -> list[str]:
     """Split an annotation that cannot be evaluated, as one with a name for type checkers."""
     with suppress(SyntaxError, ValueError):  # it may be prose
         match ast.parse(text, mode="eval").body:
+            case ast.Subscript(ast.Name(name) | ast.Attribute(_, name)) if (
+                name in _OPAQUE
+            ):
+                return []
             case ast.Subscript(ast.Name("Annotated"), ast.Tuple([first, *_])):
                 return [ast.unparse(first)]
             case ast.Subscript(left, right) | ast.BinOp(left, _, right):

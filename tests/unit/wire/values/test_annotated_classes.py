@@ -97,6 +97,32 @@ def test_each_kind_of_member_counts_also_in_a_mixin(load, member):
     assert sent(shop.Item()) == shop.Item()
 
 
+@pytest.mark.parametrize(
+    "annotation", ["type[Item]", "Callable[[], Item]", "'absent.Literal[\"Item\"]'"]
+)
+def test_a_class_without_instances_in_the_message_cannot_be_decoded(load, annotation):
+    load(ITEM, SHOP.format(annotation))
+    assert registration.registered_class("Item") is None
+
+
+def test_a_missing_name_is_looked_up_again_only_if_there_are_new_names(load):
+    shop = load("tries = []", SHOP.format("'tries.append(1) or Later'"))
+    for _ in range(3):
+        assert registration.registered_class("Later") is None
+    assert shop.tries == [1]
+
+
+def test_new_metadata_in_a_closure_keeps_the_compiled_codecs(load):
+    closure = (
+        "def make():\n  def put(n: list[Annotated[int, object()]]): ...\n  return put"
+    )
+    make = load(closure).make
+    registration.register_annotations(make())
+    compiled = registration.derived
+    registration.register_annotations(make())
+    assert registration.derived is compiled
+
+
 def test_a_handler_of_one_instance_counts(load):
     shop = load(ITEM, "@GenServer().on_cast('put')\ndef put(item: Item) -> None: ...")
     assert sent(shop.Item()) == shop.Item()
