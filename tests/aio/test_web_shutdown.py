@@ -2,7 +2,7 @@
 
 import asyncio
 import socket
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 
 import httpx
 import hypercorn.asyncio
@@ -10,7 +10,8 @@ import pytest
 import uvicorn
 from starlette.applications import Starlette
 from starlette.responses import Response
-from starlette.routing import Route
+from starlette.routing import Route, WebSocketRoute
+from wsproto import ConnectionType, WSConnection, events
 
 from clusterkit import aio, call, feed
 from clusterkit.aio import web
@@ -32,7 +33,7 @@ class Room(aio.Entity, kind="room"):
 
 def run_uvicorn(app, listener):
     config = uvicorn.Config(
-        app, log_config=None, lifespan="off", ws="none", limit_max_requests=LIMIT
+        app, log_config=None, lifespan="off", ws="wsproto", limit_max_requests=LIMIT
     )
     server = uvicorn.Server(config)
     return server.serve([listener]), lambda: setattr(server, "should_exit", True)
@@ -94,3 +95,38 @@ async def test_each_server_of_a_loop_ends_its_own_feeds(run):
             await until(staying, "news")
             stop()
             await assert_ends(staying)
+
+
+async def next_event(reader, client, kind):
+    while True:
+        for event in client.events():
+            if isinstance(event, kind):
+                return event
+        client.receive_data(await reader.read(4096) or None)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("run", [run_uvicorn, run_hypercorn])
+@on_asyncio
+async def test_a_websocket_is_told_to_come_back(run):
+    async def watch(page):
+        async with web.send_events(page, node.entity(Room, "a"), Room.events):
+            await page.receive_text()
+
+    app = Starlette(routes=[WebSocketRoute("/", watch)])
+    client = WSConnection(ConnectionType.CLIENT)
+    async with (
+        aio.create_cluster("one", **HERE, entities=[Room]) as node,
+        asyncio.timeout(30),
+    ):
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            reader, writer = await asyncio.open_connection(*listener.getsockname())
+            serve, stop = run(app, listener)
+            serving = asyncio.create_task(serve)
+            with closing(writer):
+                writer.write(client.send(events.Request("127.0.0.1", "/")))
+                await next_event(reader, client, events.TextMessage)
+                stop()
+                closed = await next_event(reader, client, events.CloseConnection)
+            await serving
+    assert closed.code == 1012
