@@ -16,6 +16,7 @@ from math import inf
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 from clusterkit.errors import ConfigError
+from clusterkit.errors.limits import out_of_range, past_limit
 from clusterkit.frozen import frozen
 
 T = TypeVar("T")
@@ -122,7 +123,7 @@ def entity_name(kind: object, key: object) -> str:
         why = f"it has more than {MAX_KEY} bytes of UTF-8; use a hash of it"
     else:
         why = "it is empty"
-    raise ConfigError(f"key {key[:60]!r} is not valid: {why}")
+    raise past_limit(ConfigError(f"key {key[:60]!r} is not valid: {why}"))
 
 
 def is_place(text: str) -> bool:
@@ -176,8 +177,8 @@ def check_seconds(value: object, what: str, *, finite: bool = False) -> float:
         if not finite:
             return inf
     others = " or a timedelta" if finite else ", a timedelta or math.inf"
-    raise ConfigError(
-        f"{what} must be a number of seconds above 0{others}, not {value!r:.100}"
+    raise out_of_range(
+        f"{what} must be a number of seconds above 0{others}, not {value!r:.100}", value
     )
 
 
@@ -189,11 +190,14 @@ def check_timeout(timeout: object) -> float:
     """
     seconds = to_seconds(timeout)
     if not isinstance(seconds, (int, float)) or not seconds >= 0:
-        raise ConfigError(
-            f"a timeout must be a number of seconds or a timedelta, not {timeout!r}"
+        raise out_of_range(
+            f"a timeout must be a number of seconds or a timedelta, not {timeout!r}",
+            timeout,
         )
     if inf > seconds > _LONGEST:
-        raise ConfigError("the timeout is too large; use math.inf for no limit")
+        raise out_of_range(
+            "the timeout is too large; use math.inf for no limit", timeout
+        )
     return seconds
 
 

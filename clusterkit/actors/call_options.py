@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from clusterkit.actors.handler_errors import WrongMark, not_a_handler
 from clusterkit.actors.handlers import CallHandler, CastHandler, DecoratedMethod
 from clusterkit.errors import ConfigError
+from clusterkit.errors.limits import past_limit
 from clusterkit.names import OWNER, check_timeout, key_text
 from clusterkit.wire.turn import why_no_key
 
@@ -73,7 +74,8 @@ def checked_key(key: object, name: str, node: str | None) -> str:
     _require_entity("idempotent", name, node)
     key = key_text(key)
     if (why := why_no_key(key)) is not None:
-        raise ConfigError(f"an idempotency key {why}")
+        error = ConfigError(f"an idempotency key {why}")
+        raise past_limit(error) if isinstance(key, str) else error
     return str.__str__(key)  # a plain `str`, even if `key` is of a subclass
 
 

@@ -24,6 +24,7 @@ from clusterkit.actors.callables import is_async
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.actors.server import NoProcess
 from clusterkit.errors import ConfigError, DecodeError
+from clusterkit.errors.limits import out_of_range
 from clusterkit.frozen import frozen
 from clusterkit.wire.values.annotated_classes import Annotation
 from clusterkit.wire.values.class_codecs import Conversion
@@ -342,13 +343,15 @@ def check_page(after: object, before: object, limit: object) -> None:
     """Raise a `ConfigError` unless these are valid arguments of a read."""
     for name, number in ("after", after), ("before", before):
         if number is not None and not (type(number) is int and 0 <= number < 2**63):
-            raise ConfigError(
-                f"{name} must be the number of an entry, 0 or None, not {number!r:.100}"
+            raise out_of_range(
+                f"{name} must be the number of an entry, 0 or None, not {number!r:.100}",
+                number,
             )
     if type(limit) is not int or not 1 <= limit <= MAX_LIMIT:
-        raise ConfigError(
+        raise out_of_range(
             f"limit must be a whole number from 1 to {MAX_LIMIT:,}, not {limit!r:.100}; "
-            "read further pages with after= or before="
+            "read further pages with after= or before=",
+            limit,
         )
 
 

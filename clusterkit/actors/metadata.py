@@ -5,9 +5,11 @@ It is one more field at the end of the record, which earlier releases ignore.
 
 from __future__ import annotations
 
+from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import EncodeError
+from clusterkit.errors.limits import past_limit
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
@@ -43,10 +45,11 @@ def checked(entries: dict[str, str]) -> dict[str, str]:
         EncodeError: It is not text, or exceeds the limits.
     """
     if not _is_valid(entries):
-        raise EncodeError(
+        error = EncodeError(
             f"metadata must map text to text, with at most {MAX_ENTRIES} entries and "
             f"{MAX_CHARACTERS} characters; pass other values as arguments"
         )
+        raise past_limit(error) if _is_valid(entries, inf, inf) else error
     return dict(entries)
 
 
@@ -73,8 +76,10 @@ def stamp(records: list[Record], now: float) -> None:
             metadata_of(record).arrived = now
 
 
-def _is_valid(entries: object) -> bool:
-    if not isinstance(entries, dict) or len(entries) > MAX_ENTRIES:
+def _is_valid(
+    entries: object, most: float = MAX_ENTRIES, characters: float = MAX_CHARACTERS
+) -> bool:
+    if not isinstance(entries, dict) or len(entries) > most:
         return False
     texts = [*entries, *entries.values()]
-    return {*map(type, texts)} <= {str} and sum(map(len, texts)) <= MAX_CHARACTERS
+    return {*map(type, texts)} <= {str} and sum(map(len, texts)) <= characters

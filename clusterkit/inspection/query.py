@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.actors.class_keywords import kind_of
 from clusterkit.actors.durable import DurableEntity, indexes_of, state_codec
 from clusterkit.errors import ConfigError
+from clusterkit.errors.limits import out_of_range
 from clusterkit.wire.state.index import MAX_FIELDS, index_field
 from clusterkit.wire.state.json_text import bytes_of, plain_of
 from clusterkit.wire.state.schema import Mismatch, ReadContext
@@ -160,9 +161,10 @@ def checked_limit(limit: object) -> int:
         ConfigError: It is out of range.
     """
     if type(limit) is not int or not 1 <= limit <= MAX_LIMIT:
-        raise ConfigError(
+        raise out_of_range(
             f"limit must be a whole number from 1 to {MAX_LIMIT:,}, not {limit!r:.100}; "
-            "read more in several pages"
+            "read more in several pages",
+            limit,
         )
     return limit
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.errors import ConfigError
+from clusterkit.errors.limits import out_of_range
 from clusterkit.frozen import frozen
 from clusterkit.names import check_timeout, to_seconds
 from clusterkit.store.rows import check_text
@@ -112,8 +113,9 @@ def _check(
         raise ConfigError(f"the name of a {kind} must not be empty")
     seconds = to_seconds(ttl)
     if not is_between(seconds, MIN_TTL, MAX_TTL):
-        raise ConfigError(
+        raise out_of_range(
             f"ttl must be {MIN_TTL:g} to {MAX_TTL:,g} seconds, not {ttl!r:.100}; the "
-            "lease is renewed for as long as the work takes"
+            "lease is renewed for as long as the work takes",
+            ttl,
         )
     return name, seconds, check_timeout(timeout)

@@ -21,6 +21,7 @@ from clusterkit.errors import (
     rebuilt,
     subclasses,
 )
+from clusterkit.errors.limits import limit_of, past_limit
 from clusterkit.runtime.crash_barrier import is_crash, leaves
 from clusterkit.text.passwords import safe_head
 from clusterkit.text.tracebacks import MAX_TRACEBACK
@@ -125,8 +126,8 @@ def to_fault(error: BaseException, *, most: int | None = None) -> tuple[str, lis
     """Return the code and the details that an error is sent as.
 
     A `Rejected` keeps its own code and its arguments, other call errors their code and
-    text. Any other exception becomes a `fault` with the name of its class and its text.
-    A caller gets no traceback.
+    text. Any other exception becomes a `fault` with the name of its class, its text,
+    and the limit that an input has passed, if any. A caller gets no traceback.
 
     Args:
         error: The error.
@@ -134,8 +135,10 @@ def to_fault(error: BaseException, *, most: int | None = None) -> tuple[str, lis
             into text, and limits both their number and the characters of each text.
     """
     cut = MAX_TEXT if most is None else most
+    mark = [limit] if (limit := limit_of(error)) else []
     if isinstance(error, RemoteFault):
-        return RemoteFault.code, [text_of(error.type), text_of(error.message, cut)]
+        texts = text_of(error.type), text_of(error.message, cut)
+        return RemoteFault.code, [*texts, *mark]
     if isinstance(error, Rejected):
         args = list(error.args)
         if most is not None:
@@ -148,7 +151,7 @@ def to_fault(error: BaseException, *, most: int | None = None) -> tuple[str, lis
         if isinstance(error, NewerState) and error.is_final:
             return error.code, [text, True]
         return error.code, [text, error.outcome] if type(error) is NotSaved else [text]
-    return RemoteFault.code, [type(error).__name__, text_of(error, cut)]
+    return RemoteFault.code, [type(error).__name__, text_of(error, cut), *mark]
 
 
 def fault_forms(
@@ -211,8 +214,8 @@ def from_fault(
     if code == Rejected.code and len(details) >= 2 and isinstance(details[1], list):
         return _from_rejection(text_of(details[0]), details[1], where, beside)
     if code == RemoteFault.code:
-        name, message = [*map(text_of, details), "", ""][:2]
-        return RemoteFault(name, message, **where)
+        name, message, limit = [*map(text_of, details), "", "", ""][:3]
+        return past_limit(RemoteFault(name, message, **where), limit)
     if code in (Answered.code, WrongTime.code):
         return _from_turn(code, details, where)
     cls = subclasses(CallError).get(code)
@@ -278,6 +281,13 @@ def _rejection_class(code: str, name: object = None) -> type[Rejected]:
         name: The name of its class, if that has no code of its own.
     """
     found = subclasses(Rejected).get(code, Rejected)
+    if found is NoSuchEntity:  # a program may have had this code before we took it
+        own = (
+            c
+            for c in _below(Rejected)
+            if c.code == code and NoSuchEntity not in c.__mro__
+        )
+        found = next(own, found)
     if name is not None:
         named = (c for c in _below(found) if c.__name__ == name and c.code == code)
         found = next(named, found)

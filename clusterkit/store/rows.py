@@ -18,6 +18,7 @@ import trio
 from clusterkit.actors.turn import earlier_turns
 from clusterkit.core.backoff import Backoff
 from clusterkit.errors import ConfigError, Stale, StoreDown, StoreError, StoreReadOnly
+from clusterkit.errors.limits import past_limit
 from clusterkit.names import key_text
 from clusterkit.store.batch import BatchQueue
 from clusterkit.store.compare_and_set import (
@@ -57,16 +58,20 @@ def check_text(text: object, what: str, most: int = MAX_KEY) -> str:
     try:
         data = text.encode()
     except UnicodeEncodeError:
-        raise ConfigError(
-            f"{what} {text[:50]!r} has a surrogate; use valid Unicode"
+        raise past_limit(
+            ConfigError(f"{what} {text[:50]!r} has a surrogate; use valid Unicode")
         ) from None
     if len(data) > most:
-        raise ConfigError(
-            f"{what} {text[:50]!r}… has {len(data)} bytes, and at most {most} are "
-            "allowed; use a hash of it"
+        raise past_limit(
+            ConfigError(
+                f"{what} {text[:50]!r}… has {len(data)} bytes, and at most {most} are "
+                "allowed; use a hash of it"
+            )
         )
     if "\0" in text:
-        raise ConfigError(f"{what} {text[:50]!r} has a NUL character; escape it")
+        raise past_limit(
+            ConfigError(f"{what} {text[:50]!r} has a NUL character; escape it")
+        )
     # psycopg would write the name of an enum's member, and SQLite its value.
     return text if type(text) is str else data.decode()
 

@@ -53,6 +53,7 @@ from clusterkit.wire.values import arrays, extensions as ext, registration
 from clusterkit.wire.values.class_codecs import MISSING, OptionalValue, Reader
 from clusterkit.wire.values.compiled_instances import pack_instance, unpack_instance
 from clusterkit.wire.values.encoding_hints import (
+    marked,
     named_values,
     no_event,
     paths_in,
@@ -208,9 +209,11 @@ class Codec:
             except arrays.Long:  # the values have been checked
                 data = b"".join(self._pack_around(record, values))
         except arrays.TooLarge as error:
-            raise too_large(error.size, min(limit, self.max_message)) from None
+            large = too_large(error.size, min(limit, self.max_message))
+            raise marked(large, record, self.reader) from None
         except _PACK_ERRORS as error:
-            raise EncodeError(self._explain(record, error)) from error
+            refusal = EncodeError(self._explain(record, error))
+            raise marked(refusal, record, self.reader, error) from error
         size = len(data)
         if size > limit or size > self.max_message:
             return self._shortened(record, size, min(limit, self.max_message))
@@ -297,7 +300,7 @@ class Codec:
                 self._sends_optional = True
             if len(data) <= most:
                 return data
-        raise too_large(size, most)
+        raise marked(too_large(size, most), record, self.reader)
 
     def _pack_around(self, items: Any, values: Any) -> Iterator[Any]:
         """Yield the encoding of `items` in parts; long bytes and arrays are apart.
@@ -399,7 +402,7 @@ class Codec:
         # An optional value that is left out gets its class back from the constructor.
         is_allowed = findings and findings.takes_subclasses and not self._in_optional
         if base is None or findings is None or not is_allowed:
-            raise TypeError(remedy(value))
+            raise (OverflowError if type(value) is int else TypeError)(remedy(value))
         plain = base(value.items() if base is dict else value)
         check_value(plain, MAX_DEPTH + 1)
         findings.made_plain.add(type(value).__name__)

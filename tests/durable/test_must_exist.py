@@ -1,6 +1,8 @@
 """With `must_exist=True`, a key without a state raises `NoSuchEntity`, which is not final."""
 
 import json
+import subprocess
+import sys
 from dataclasses import dataclass
 from typing import Any
 
@@ -150,6 +152,15 @@ async def test_a_step_and_an_update_are_tried_until_the_entity_exists(sim):
 def test_a_caller_without_the_class_gets_a_rejection_with_the_status():
     sent = next(fault_forms(NoSuchEntity("gone"), print))
     assert sent == ["rejected", ["no_such_entity", ["gone"]], {"http_status": 404}]
+
+
+@pytest.mark.long
+def test_a_programs_own_class_with_that_code_keeps_it():
+    program = """from clusterkit import Rejected
+from clusterkit.runtime.faults import from_fault, to_fault
+class Unknown(Rejected): code = "no_such_entity"
+assert type(from_fault(*to_fault(Unknown()), {})) is Unknown"""
+    subprocess.run([sys.executable, "-c", program], check=True)
 
 
 @pytest.mark.parametrize("state", [int, Any, list[int], int | str, Purchase | None])

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 from clusterkit.actors.log import logs_of, refuse_renamed
 from clusterkit.config import MIB
 from clusterkit.errors import EncodeError
+from clusterkit.errors.limits import SIZE, past_limit
 from clusterkit.logs import log
 from clusterkit.store.log_rows import (
     ANCHORED,
@@ -99,9 +100,12 @@ class Logs:
         turn = activation.writing_turn(activation.entity, f"self.{name}.append()")
         entries, tables = self._join(turn), activation.durables.tables
         if len(entries) >= MAX_APPENDS or turn.size + len(data) > MAX_BYTES:
-            raise EncodeError(
-                f"a turn of {activation.name} can append at most {MAX_APPENDS:,} entries and "
-                f"{MAX_BYTES // MIB} MiB; post to self.ref, and append the rest in that turn"
+            raise past_limit(
+                EncodeError(
+                    f"a turn of {activation.name} can append at most {MAX_APPENDS:,} entries and "
+                    f"{MAX_BYTES // MIB} MiB; post to self.ref, and append the rest in that turn"
+                ),
+                SIZE,
             )
         if (head := self._heads.get(name)) is None:
             head = _EMPTY._replace(generation=tables.database.rng.getrandbits(62))

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final, cast as typed
 
 from clusterkit.entities.reminders.schedule import SECOND, Timing, calendar_of
 from clusterkit.errors import ConfigError
+from clusterkit.errors.limits import out_of_range, past_limit
 from clusterkit.locks.schedule import as_moment, encode_calendar, parse_schedule
 from clusterkit.names import MAX_KEY, is_key, to_seconds
 
@@ -56,9 +57,11 @@ def _cron(every: Any, zone: Any) -> str:
     # With a zone and no calendar, this raises the error that jobs have for that.
     text = encode_calendar(typed("Calendar", parse_schedule(every, zone)))
     if len(text) > MAX_CRON:
-        raise ConfigError(
-            f"the cron line of a reminder and its zone may have {MAX_CRON} characters, "
-            f"not {len(text)}; use ranges and steps, such as 0-30/2"
+        raise past_limit(
+            ConfigError(
+                f"the cron line of a reminder and its zone may have {MAX_CRON} characters, "
+                f"not {len(text)}; use ranges and steps, such as 0-30/2"
+            )
         )
     calendar_of(text)  # raises for a zone that cannot be found by its name
     return text
@@ -76,7 +79,9 @@ def _moment(at: object) -> int:
             "datetime.now(UTC), tzinfo=UTC, or .astimezone() for local time"
         )
     if abs(at.year - 1970) > MAX_YEARS:
-        raise ConfigError(f"at must be within {MAX_YEARS} years of 1970, not {at}")
+        raise past_limit(
+            ConfigError(f"at must be within {MAX_YEARS} years of 1970, not {at}")
+        )
     if at.tzname() == "LMT" and (localize := getattr(at.tzinfo, "localize", None)):
         # As `tzinfo=`, a zone of pytz has the offset of its oldest era, such as +00:53.
         at = typed("datetime", localize(at.replace(tzinfo=None)))
@@ -90,8 +95,9 @@ def _duration(what: str, value: Any, least: float) -> int:
         or not isinstance(seconds, (int, float))
         or not least <= seconds <= _MAX_SECONDS
     ):
-        raise ConfigError(
+        raise out_of_range(
             f"{what} must be seconds or a timedelta, from {least:g} s to {MAX_YEARS} "
-            f"years, not {value!r:.100}"
+            f"years, not {value!r:.100}",
+            value,
         )
     return round(seconds * SECOND)

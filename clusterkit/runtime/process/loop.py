@@ -26,6 +26,7 @@ from clusterkit.errors import (
     CallError,
     RemoteFault,
 )
+from clusterkit.errors.limits import limit_of, past_limit
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.faults import traceback_of
 from clusterkit.runtime.middleware.sampler import NO_PASS
@@ -467,7 +468,8 @@ class Loop:
         if record is not None:
             self.end_run()  # before the caller learns of the crash and sends more
         if record is not None and record[m.KIND] in m.ASKS:
-            self.answer_crash(record, origin, RemoteFault(type(error).__name__, text))
+            fault = past_limit(RemoteFault(type(error).__name__, text), limit_of(error))
+            self.answer_crash(record, origin, fault)
         return type(error).__name__
 
     def answer_crash(self, record: list[Any], origin: Any, fault: RemoteFault) -> None:

@@ -13,7 +13,7 @@ from itertools import count
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.errors import ConfigError
+from clusterkit.errors.limits import out_of_range
 from clusterkit.names import to_seconds
 from clusterkit.net.timer import ScopeTimer
 
@@ -128,8 +128,8 @@ class Timers:
         """Queue a message for `handle_info` later; see `GenServer.send_after`."""
         seconds = to_seconds(delay)
         if not isinstance(seconds, (int, float)) or not seconds >= 0:
-            raise ConfigError(
-                f"a timer needs a delay in seconds, 0 or more, not {delay!r}"
+            raise out_of_range(
+                f"a timer needs a delay in seconds, 0 or more, not {delay!r}", delay
             )
         self.runtime.thread.require()
         due = self.runtime.now() + seconds

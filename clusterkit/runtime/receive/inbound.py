@@ -16,6 +16,7 @@ import trio
 
 from clusterkit.actors.metadata import stamp
 from clusterkit.errors import ClusterError, MailboxFull, NodeDown, NoSuchActor
+from clusterkit.errors.limits import SIZE, past_limit
 from clusterkit.events import Refused, Undelivered
 from clusterkit.logs import LogThrottle, log
 from clusterkit.names import MAX_ACTOR_NAME
@@ -179,7 +180,7 @@ class Inbound:
                 self._fail(peer, entry.about, self._down(peer, "unknown"))
         for entry in failed.too_large:
             if entry.kind in m.ASKS:
-                error = too_large(len(entry.data), peer.max_message)
+                error = past_limit(too_large(len(entry.data), peer.max_message), SIZE)
                 self._fail(peer, entry.about, error)
         if any(e.kind in m.OF_STREAMS for e in (*failed.lost, *failed.too_large)):
             self.streams.lose(peer, lambda: self._down(peer, "unknown"))

@@ -25,6 +25,7 @@ from clusterkit.errors import (
     NodeDown,
     NoSuchActor,
 )
+from clusterkit.errors.limits import SIZE, past_limit
 from clusterkit.names import OWNER
 from clusterkit.runtime.drop_counts import MAX_TEXT
 from clusterkit.runtime.fastpath.inline import take_now
@@ -281,7 +282,7 @@ class Outbound:
         if (wait := runtime.link_room.admit_cast(envelope, link)) is not None:
             return wait
         if len(data) > link.max_message:  # known once the link is up
-            raise too_large(len(data), link.max_message)
+            raise past_limit(too_large(len(data), link.max_message), SIZE)
         link.post(data, m.CAST, actor, flow=actor)
         link.wake()
         return None

@@ -12,6 +12,7 @@ from types import NoneType
 from typing import TYPE_CHECKING, Any, Final
 from uuid import UUID
 
+from clusterkit.errors.limits import past_limit
 from clusterkit.wire.state import times
 from clusterkit.wire.state.schema import Mismatch, Schema, Unsupported, shown
 from clusterkit.wire.values.subclasses import as_base
@@ -66,7 +67,9 @@ class _Int(_Native):
         if type(value) is not int:
             value = _exact(self, value)
         if not _BELOW < value < _ABOVE:
-            raise Mismatch(f"the integer has more than {MAX_DIGITS:,} digits")
+            raise past_limit(
+                Mismatch(f"the integer has more than {MAX_DIGITS:,} digits")
+            )
         return f"{value}"
 
 

@@ -14,6 +14,7 @@ from traceback import walk_tb
 from types import NoneType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self, TypeAlias
 
+from clusterkit.errors.limits import past_limit
 from clusterkit.wire.validation import DEEPER
 
 if TYPE_CHECKING:
@@ -160,7 +161,7 @@ class Schema(ABC):
 
 def too_deep() -> Mismatch:
     """Return the error for a container that exceeds the depth limit."""
-    return Mismatch(f"the value contains itself, or is {DEEPER}")
+    return past_limit(Mismatch(f"the value contains itself, or is {DEEPER}"))
 
 
 @contextmanager

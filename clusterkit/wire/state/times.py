@@ -14,6 +14,7 @@ from fractions import Fraction
 from typing import TYPE_CHECKING, Any, Final
 from zoneinfo import ZoneInfo, available_timezones
 
+from clusterkit.errors.limits import past_limit
 from clusterkit.wire.state.schema import Mismatch, shown
 
 if TYPE_CHECKING:
@@ -50,7 +51,9 @@ def _text_of_datetime(moment: datetime) -> str:
         in_utc = moment.astimezone(UTC)
         back = in_utc.astimezone(zone)
     except OverflowError:
-        raise Mismatch(f"{moment} is out of range in UTC; give it that zone") from None
+        raise past_limit(
+            Mismatch(f"{moment} is out of range in UTC; give it that zone")
+        ) from None
     text = _text_of_datetime(in_utc)
     # The zone's clocks may skip this time; adding a day can give such a time.
     if back != moment:

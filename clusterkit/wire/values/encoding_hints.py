@@ -7,6 +7,7 @@ from enum import Enum
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import ENDS_PROGRAM
+from clusterkit.errors.limits import SIZE, past_limit
 from clusterkit.wire.messages import (
     ARGS,
     CALL,
@@ -19,6 +20,7 @@ from clusterkit.wire.messages import (
     REPLY,
     VALUE,
 )
+from clusterkit.wire.validation import TooDeep
 from clusterkit.wire.values.annotated_classes import travels_if_annotated
 from clusterkit.wire.values.class_codecs import conversion_of
 from clusterkit.wire.values.extensions import ENCODERS
@@ -28,6 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from clusterkit.wire.messages import Record
+    from clusterkit.wire.values.class_codecs import Reader
 
 _CONTAINERS: Final = (list, dict, tuple, set, frozenset)
 _PLAIN: Final[dict[type, Callable[[Any], Any]]] = {
@@ -123,6 +126,21 @@ def paths_in(value: Any, path: str, level: int) -> Iterator[tuple[str, Any, int]
         inside = []
     for inner_path, item in inside:
         yield from paths_in(item, inner_path, level + 1)
+
+
+def marked(
+    error: Exception, record: Record, reader: Reader, cause: Exception | None = None
+) -> Exception:
+    """Return the error for a record, with a mark if an input is past a limit.
+
+    Without a `cause`, the record is too large.
+    """
+    if record[KIND] not in (CALL, CAST) and reader.findings is None:
+        return error  # it is neither a request nor a value to be stored
+    if cause is None:
+        return past_limit(error, SIZE)
+    is_past = isinstance(cause, (TooDeep, OverflowError, UnicodeEncodeError))
+    return past_limit(error) if is_past else error
 
 
 def no_event(event: object) -> str:
