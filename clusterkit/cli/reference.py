@@ -13,17 +13,11 @@ from clusterkit.cli.output.help_pages import STATUSES, option_row
 from clusterkit.cli.parsing.command_table import (
     COMMANDS,
     CONNECTION_OPTIONS,
-    LOCAL,
+    GROUPS,
     OUTPUT_OPTIONS,
 )
 from clusterkit.cli.parsing.parser import PROGRAM
 from clusterkit.node.commands.spec import Where
-from clusterkit.node.commands.table import (
-    MEMBER_QUERIES,
-    OPERATIONS,
-    RING_CHANGES,
-    RING_QUERIES,
-)
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -79,6 +73,14 @@ The variable `NO_COLOR` turns colours off, unless it is empty.
 _AS_JSON: Final = """\
 The examples show a terminal. Into a pipe or a file, a command prints
 [`{"ok": true, "data": …}`](#output) instead. "As JSON" describes that `data`.
+
+`posts`, `tasks`, `reminders`, `jobs` and `locks` have one form: the action is `list` by
+default, `--of` selects a kind or an entity, and `--prefix` selects names. A kind with
+neither a host nor stored rows is an error.
+
+At a terminal, `entity delete`, `posts drop`, `reminders drop`, `tasks cancel` and
+`jobs reset` ask first, unless you add `--yes`. Without a terminal nothing asks, and only
+`entity delete` needs `--yes`.
 """
 
 _COOKIE: Final = """\
@@ -112,7 +114,8 @@ means that the connection was lost: commands fail until the program has reconnec
 Tab completes commands, options, names of nodes and actors, and kinds and stored keys.
 Ctrl-C discards the typed line, or stops the running command; Ctrl-D leaves the prompt.
 Typed lines are kept in `$XDG_STATE_HOME/clusterkit/history`, except those with a cookie.
-JSON needs no quotes around it: `call counter add {"by": 5}`.
+Quotes work as in a shell, but a handler's JSON needs none around it:
+`call counter add {"by": 5}`. There `"5"` is text.
 """
 
 
@@ -123,18 +126,11 @@ def reference() -> str:
 
 
 def _commands() -> str:
-    groups = (
-        ("Queries", RING_QUERIES),
-        ("Changing the ring", RING_CHANGES),
-        ("Members", MEMBER_QUERIES),
-        ("Operating", OPERATIONS),
-        ("Without a node", [COMMANDS[command.name] for command in LOCAL]),
-    )
     parts = ["## Commands", "", _AS_JSON]
-    for title, commands in groups:
+    for title, names in GROUPS.items():
         parts += [f"### {title}", ""]
-        for command in commands:
-            parts += [*_command(command), ""]
+        for name in names.split():
+            parts += [*_command(COMMANDS[name]), ""]
     return "\n".join(parts)
 
 
@@ -146,6 +142,11 @@ def _command(command: Command) -> list[str]:
     if command.where is not Where.NODE:
         lines.append(f"- Executed by {command.where.value}.")
     rows = [(f"`{a.usage}`", a.help) for a in command.arguments]
+    for word, action in command.actions.items():
+        typed = " ".join([word, *(a.usage for a in action.arguments)])
+        files = [a.help for a in action.arguments[1:]]
+        texts = filter(None, [action.help, action.details, *files])
+        rows.append((f"`{typed}`", " ".join(texts)))
     rows += [(f"`{left}`", right) for left, right in map(option_row, _own(command))]
     if rows:
         lines += ["", *_table(("word", "meaning"), rows)]

@@ -8,6 +8,7 @@ from clusterkit.actors.turn import WAKE, current_turn
 from clusterkit.errors import ConfigError, NoSuchHandler, Rejected
 from clusterkit.inspection.ending import stop
 from clusterkit.inspection.exclusion import renew_feeds, start_blocked, wait_for_entity
+from clusterkit.inspection.known_kind import require_known_kind
 from clusterkit.inspection.search import name_of
 from clusterkit.inspection.sender import EarlierRelease, ask
 from clusterkit.names import check_timeout, entity_name
@@ -50,6 +51,9 @@ async def delete(request: InspectionRequest) -> dict[str, Any]:
     Returns:
         `existed`, which says whether it had a value, and the number of its `reminders`,
         `tasks`, `posts` and `answers`, and of the `entries` of its logs if it had any.
+
+    Raises:
+        NoSuchActor: Nothing was stored, and the kind has neither a host nor a stored key.
     """
     store, erasure = request.store, Erasure(request.kind_name, request.key)
     if request.requester.role != "tool":
@@ -73,6 +77,8 @@ async def delete(request: InspectionRequest) -> dict[str, Any]:
                 existed |= await store.erase(erasure)
         _cancel_starts(request)
         renew_feeds(request)
+    if request.kind is None and not found_any():
+        await require_known_kind(request.runtime, store.database(), request.kind_name)
     return {"existed": existed, **erasure.counts}
 
 

@@ -1,6 +1,6 @@
 """The operation `show`: a report of one actor or entity, made where it runs.
 
-It starts no entity and runs no code of the actor. It answers even if a handler or the
+It starts no entity and runs no handler. It answers even if a handler or the
 store hangs; the report then says what it lacks.
 """
 
@@ -32,6 +32,8 @@ from clusterkit.entities.reminders import sql
 from clusterkit.entities.reminders.schedule import SECOND
 from clusterkit.errors import NoSuchActor, StoreError
 from clusterkit.inspection.activity import MAX_ROWS, activity_of
+from clusterkit.inspection.failed_posts import failed_posts
+from clusterkit.inspection.stored_state import show_stored
 from clusterkit.inspection.task_list import steps_of
 from clusterkit.locks.schedule import as_text
 from clusterkit.runtime.process.loop import BETWEEN
@@ -63,7 +65,16 @@ ENTRY_SIZE: Final = 1500
 NOT_RUNNING: Final = "not running"
 
 _NEW_LOG: Final[tuple[Head, Sequence[Row]]] = Head(0, 1, 0), ()
-_LISTS: Final = ("handling", "mailbox", "timers", "tasks", "steps", "reminders", "logs")
+_LISTS: Final = (
+    "handling",
+    "mailbox",
+    "timers",
+    "tasks",
+    "steps",
+    "reminders",
+    "logs",
+    "posts",
+)
 
 
 async def show(request: InspectionRequest) -> dict[str, Any]:
@@ -138,6 +149,7 @@ class _Report:
             "status": NOT_RUNNING,
             "state": None,
             "state_note": None,
+            "error": None,
             **{name: [] for name in _LISTS},
             "watchers": {},
             "more": {},
@@ -172,7 +184,7 @@ class _Report:
             self._note("it does not run")
 
     async def read_store(self) -> None:
-        """Add reminders, logs and steps, and the row of an entity that has not loaded it."""
+        """Add reminders, logs, steps and posts, and the row of an entity that has not loaded it."""
         request = self._request
         reminders = request.host and request.host.reminders
         has_reminders = reminders and reminders.are_kept_for(request.kind_name)
@@ -182,6 +194,8 @@ class _Report:
             self.data["logs"] = None
         if has_tasks := request.has_durable_tasks:
             self.data["steps"] = None
+        if is_durable := issubclass(self._cls, DurableEntity):
+            self.data["posts"] = None
         if self._lacks_row:
             self._note("the store does not answer")
         with trio.move_on_after(STORE_WAIT), suppress(StoreError):  # as noted above
@@ -194,13 +208,27 @@ class _Report:
                 work = partial(sql.of_key, request.kind_name, request.key)
                 found, _ = await request.store.database().read_in_background(work)
                 self._add("reminders", _reminders(found))
-            if issubclass(self._cls, DurableEntity):
+            if is_durable:
                 await self._read_logs()
+                await self._read_causes()
             if has_tasks:
                 read = partial(steps_of, request.kind_name, request.key, self._error)
                 self._add(
                     "steps", await request.store.database().read_in_background(read)
                 )
+
+    async def _read_causes(self) -> None:
+        """Add why the entity is stuck, from the operations that the dashboard asks for."""
+        found = await failed_posts(self._request, self._request.key)
+        self.data["posts"] = [
+            post | {"error": post["error"] and self._error(post["error"])}
+            for post in found["posts"]
+        ]
+        if found["more"]:
+            self.data["more"]["posts"] = None
+        if self._lacks_row:
+            error = (await show_stored(self._request))["error"]
+            self.data["error"] = error and self._error(error)
 
     async def _read_logs(self) -> None:
         """Add the logs that the class declares, and those that only the store has."""

@@ -21,6 +21,7 @@ from clusterkit.errors import (
     StoreDown,
     StoreError,
 )
+from clusterkit.inspection.known_kind import require_known_kind
 from clusterkit.inspection.query import checked_limit, declaration, fitting
 from clusterkit.inspection.sender import EarlierRelease
 from clusterkit.runtime.send.entity_router import FIRST_PAUSE
@@ -249,8 +250,10 @@ async def list_keys(
         limit=limit,
     )
     page = await request.store.database().read_in_background(work)
-    if not (page.rows or prefix or after):
-        request.hosted_kind()  # the kind is probably misspelt
+    if not page.rows and request.kind is None:
+        await require_known_kind(
+            request.runtime, request.store.database(), request.kind_name
+        )
     request.admit(row.key for row in page.rows)
     keys = [{"key": r.key, "revision": r.revision, "bytes": r.size} for r in page.rows]
     return {"kind": request.kind_name, "keys": keys, "after": page.next}

@@ -129,7 +129,7 @@ async def test_posts_are_listed_retried_and_dropped(at_foo, foo, caplog):
 
     assert len((await listed("--failed"))["posts"]) == 4
     assert len((await listed("--to", "box"))["posts"]) == 5
-    assert (await listed("--to", "card"))["posts"] == []
+    assert (await listed("--of", "box/none"))["posts"] == []
     first = await listed("--to", f"box/{KEY}", "--limit", 2)
     assert (first["posts"], first["after"]) == ([a, b], b["id"])
     rest = await listed("--to", f"box/{KEY}", "--after", first["after"])
@@ -146,11 +146,9 @@ async def test_posts_are_listed_retried_and_dropped(at_foo, foo, caplog):
     assert f"post {d['id']} is still retrying by itself" in refused.out + refused.err
     refused = await at_foo("posts", "drop", "--id", e["id"])
     assert f"no post {e['id']} is set aside" in refused.out + refused.err
-    early = await at_foo("posts", "drop", "--to", "box/other", terminal=True)
-    assert early.out == (
-        "no such post is set aside\n\n"
-        "1 post is still retrying by itself; `posts --failed` says when\n"
-    )
+    early = await at_foo("posts", "drop", "--of", "box/other")
+    assert (early.status, early.json["data"]["retrying"]) == (1, 1)
+    assert "posts dropped: 0, still retrying: 1" in early.err
     dropped = await at_foo("posts", "drop", "--id", b["id"], terminal=True)
     assert dropped.out == "1 post is dropped\n"
     await foo.entity(Box, KEY).call(Box.fail, {})
@@ -200,7 +198,7 @@ async def test_a_retrying_post_is_due_now_and_runs_once_in_its_place(
 async def test_mistakes_name_their_cause(at_foo):
     for line, text in {
         "drop": "say which posts to drop",
-        "retry --failed": "--id, --to or --all",
+        "retry --failed": "--id, --of or --all",
         "redo": "expected list or retry or drop",
         "--limit 1001": "--limit must be 1 to 1000",
         "--id 9999999999999999999": "--id must be",

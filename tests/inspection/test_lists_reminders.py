@@ -61,7 +61,7 @@ async def test_states_and_schedules_are_shown(sim):
     assert lines[2].endswith("waiting   2023-11-15T02:00:00Z  UTC 02:00:00         0")
     assert "Z  30 d " in lines[3]
     assert await entities_in(sim, "reminders --failed") == ["trial/ann", "trial/bob"]
-    assert await shown(sim, "reminders --of other") == "no reminders"
+    assert await shown(sim, "reminders --of trial/cy") == "no reminders"
 
 
 @pytest.mark.long_cases
@@ -115,9 +115,8 @@ async def test_only_those_of_a_kind_that_is_gone_are_dropped(sim, caplog, monkey
 
     monkeypatch.setattr(reminders, "STEP", 2)
     sim.store("app.db").latency(0.3)
-    assert await shown(sim, "reminders drop -f --of trial", timeout=0.9) == (
-        "2 reminders are dropped; there are more, so repeat the command"
-    )
+    first = await typed(sim, "reminders drop -f --of trial", timeout=0.9)
+    assert (first["dropped"], first["more"]) == (2, True)
     assert await shown(sim, "reminders drop -f --of trial") == "1 reminder is dropped"
     kinds = await sim.nodes["a"].store.database().read("select kind from ck_reminder")
     assert sorted(kinds) == [("trials",), ("trials/cron",)]

@@ -224,6 +224,7 @@ async def test_a_kind_without_a_host_is_read_and_deleted_at_the_node_that_is_ask
     web = await sim.start("web", store="app.db")
     await web.store.save_encoded("payments", "ann", 0, row(1))
     assert (await request(web, "read"))["data"] == row(1)
+    await web.store.save_encoded("payments", "bob", 0, row(1))
     assert (await request(web, "delete"))["existed"]
     assert not (await request(web, "delete"))["existed"]
 

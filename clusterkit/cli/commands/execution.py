@@ -2,19 +2,26 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from clusterkit.cli.client import open_client
 from clusterkit.cli.commands.bench import bench
+from clusterkit.cli.commands.repairs import ask_until_done
+from clusterkit.cli.entity.question import confirm
+from clusterkit.cli.entity.stored_names import PATIENCE, stored_names
 from clusterkit.cli.errors import UsageError
 from clusterkit.cli.output.help_pages import overview, overview_json, page, page_json
 from clusterkit.cli.output.printer import OK, result_line
 from clusterkit.cli.parsing.command_table import COMMANDS
-from clusterkit.cli.parsing.parser import look_up
-from clusterkit.errors import ClusterError, NotInRing
+from clusterkit.cli.parsing.parser import look_up, look_up_action
+from clusterkit.errors import BadArguments, ClusterError, NotInRing
 from clusterkit.node.commands.spec import Kind, View
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from clusterkit.cli.client import Client, Destination
     from clusterkit.cli.output.printer import Output
     from clusterkit.cli.parsing.parser import Request
@@ -61,6 +68,7 @@ async def perform(
     if command.view is View.BENCH:
         output.result(request, await bench(request.values, client, timeout, output))
         return
+    await confirm(command, request.values)
     if command.view is View.ENTITY:
         from clusterkit.cli.entity.dispatch import carry_out_entity
         from clusterkit.cli.entity.invocation import Invocation
@@ -72,19 +80,68 @@ async def perform(
         )
         return
     values = await with_addresses(command, request.values, client, timeout)
-    data = False if values is None else await client.ask(command, values, timeout)
+    ask = partial(_ask, client, command, request.words, timeout)
+    data = (
+        False if values is None else await ask_until_done(command, ask, values, output)
+    )
     beside = {}
     if not output.as_json:
         for name in command.beside:
             beside[name] = await client.ask(COMMANDS[name], {}, timeout)
     output.result(request, data, beside)
+    for note in _left_out(request, values, data, client.node.name, output):
+        output.note(note)
+    key = request.values["key"] if command.view is View.OWNERS else ""
+    if key and "/" not in key and key in await stored_names(client, key, PATIENCE):
+        output.note(f"{key} is also a kind; `entity list {key}` lists its stored keys")
+
+
+async def _ask(
+    client: Client,
+    command: Command,
+    words: tuple[str, ...],
+    timeout: float,
+    values: dict[str, Any],
+) -> Any:
+    """Send a command, with the typed words if JSON has lost their spelling."""
+    if words and any(type(value) is not str for value in values["args"]):
+        # A node of an earlier release refuses `words` before it does anything.
+        with suppress(BadArguments):
+            return await client.ask(command, {**values, "words": [*words]}, timeout)
+    return await client.ask(command, values, timeout)
+
+
+def _left_out(
+    request: Request, sent: Any, data: Any, node: str, output: Output
+) -> Iterator[str]:
+    """Yield what a command has skipped, unless its result tells the user already."""
+    command = _row(request)
+    if command.name == "mremove" and (data or output.as_json):
+        members = {each[0] for each in sent["nodes"]} if sent else set()
+        for name, *_ in request.values["nodes"]:
+            if name == node:
+                yield f"{name} is the connected node, and stays; use `leave`"
+            elif name not in members:
+                yield f"{name} was not a member"
+    elif not output.as_json:
+        return
+    elif command.unchanged and data is False:
+        yield command.unchanged.format_map(request.values)
+    elif command.view in (View.REMINDERS, View.TASKS):
+        yield from (
+            f"{r['kind']}: left out: {r['error']}" for r in data.get("refused", ())
+        )
+    elif command.view is View.ENTITIES:
+        yield from (
+            f"{r['node']} is not counted: {r['error']}" for r in data["unanswered"]
+        )
 
 
 def perform_here(request: Request, output: Output, *, at_prompt: bool = False) -> None:
     """Execute `help` or `exit`, which need no node.
 
     Raises:
-        UsageError: `help` names a command that does not exist.
+        UsageError: `help` names a command or an action that does not exist.
     """
     if _row(request).name == "exit":
         if not at_prompt:
@@ -99,6 +156,8 @@ def perform_here(request: Request, output: Output, *, at_prompt: bool = False) -
         output.text(result_line(data) if as_json else text)
         return
     command = look_up(name, COMMANDS)
+    if "action" in request.values:
+        command = look_up_action(command, request.values["action"])
     text = page(command, at_prompt=at_prompt, width=width)
     output.text(result_line(page_json(command)) if as_json else text)
 

@@ -195,9 +195,9 @@ def _slots() -> Iterator[tuple[str, Kind | None, dict[str, str]]]:
 def _option_slots(
     command: str, own: tuple[Option, ...]
 ) -> Iterator[tuple[str, Kind | None, dict[str, str]]]:
-    options = {flag: o for o in (*own, *OUTPUT_OPTIONS, _HELP) for flag in o.flags}
-    yield f"{command},-", None, {flag: option.help for flag, option in options.items()}
-    for flag, option in options.items():
+    options = (*own, *OUTPUT_OPTIONS, _HELP)
+    yield f"{command},-", None, {flag: o.help for o in options for flag in o.flags}
+    for flag, option in {flag: o for o in options for flag in o.spellings}.items():
         yield f"{command},{flag}", option.kind, dict.fromkeys(option.words, "")
 
 

@@ -5,14 +5,43 @@ from __future__ import annotations
 import os
 import sys
 from select import select
-from typing import Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import trio
 
+from clusterkit.errors import ClusterError
 from clusterkit.text.escapes import escaped
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from clusterkit.node.commands.spec import Command
 
 _POLL: Final = 0.05
 _ANSWERS: Final = {"y": True, "yes": True, "n": False, "no": False}
+
+
+class Declined(ClusterError):
+    """The user has answered no."""
+
+    code: ClassVar[str] = "declined"
+
+
+async def confirm(command: Command, values: Mapping[str, Any]) -> None:
+    """Ask before an action that deletes something, if there is a terminal and no `--yes`.
+
+    Raises:
+        Declined: The user does not agree.
+    """
+    action = command.actions.get(values.get("action", ""))
+    if action is None or not action.question or values.get("yes") or not has_terminal():
+        return
+    target = values.get("name") or values.get("of") or values.get("to")
+    if not (target or values.get("all") or "id" in values):
+        return  # the node refuses it
+    which = f", only id {values['id']}" if "id" in values else ""
+    if not await agrees(action.question.format(f"{target or 'all kinds'}{which}")):
+        raise Declined("nothing is changed")
 
 
 def has_terminal() -> bool:

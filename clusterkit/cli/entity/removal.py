@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, ClassVar, Final
+from typing import TYPE_CHECKING, Final
 
 from clusterkit.cli.entity.progress import counted
-from clusterkit.cli.entity.question import agrees, has_terminal
+from clusterkit.cli.entity.question import has_terminal
 from clusterkit.cli.errors import UsageError
-from clusterkit.errors import ClusterError
 
 if TYPE_CHECKING:
     from clusterkit.cli.entity.invocation import Invocation
@@ -15,24 +14,13 @@ if TYPE_CHECKING:
 _PARTS: Final = ("reminders", "tasks", "posts", "answers", "entries")
 
 
-class Declined(ClusterError):
-    """The user has answered no."""
-
-    code: ClassVar[str] = "declined"
-
-
 async def delete(invocation: Invocation) -> None:
-    """Delete all that is stored for an entity, if the user agrees."""
+    """Delete all that is stored for an entity. At a terminal the user has agreed."""
     name = invocation.name
-    if not invocation.values.get("yes"):
-        if not has_terminal():
-            raise UsageError(
-                f"there is no terminal to ask whether to delete {name}; add --yes"
-            )
-        if not await agrees(
-            f"Delete {name}, with its logs, reminders, tasks and posts?"
-        ):
-            raise Declined(f"{name} is not deleted")
+    if not (invocation.values.get("yes") or has_terminal()):
+        raise UsageError(
+            f"there is no terminal to ask whether to delete {name}; add --yes"
+        )
     result = await invocation.ask("delete")
     parts = ", ".join(
         counted(result[part], part) for part in _PARTS if result.get(part)

@@ -6,7 +6,12 @@ import json
 from textwrap import indent
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.cli.output.store_lists import step_title, task_state, task_title
+from clusterkit.cli.output.store_lists import (
+    post_parts,
+    step_title,
+    task_state,
+    task_title,
+)
 from clusterkit.cli.output.tables import Style, span_cell, table, time_cell
 
 if TYPE_CHECKING:
@@ -40,7 +45,9 @@ def actor_report(data: Mapping[str, Any], style: Style) -> str:
     inner = Style(style.colours, style.width and max(style.width - len(_MARGIN), 1))
     title = f"{data['name']} on {data['node']}: {data['type']}, {data['status']}"
     parts = [style.bold(title), _state(data, inner)]
-    for name, body in _sections(data, inner):
+    if error := data.get("error"):
+        parts.insert(1, f"it cannot be loaded: {error}")
+    for name, body in (*_failed_posts(data, inner), *_sections(data, inner)):
         more = data["more"].get(name)
         body = f"{body}\n… {more:,} more" if more else body  # noqa: PLW2901
         parts.append(f"{style.bold(name)}\n{indent(body, _MARGIN)}")
@@ -109,6 +116,15 @@ def _lines(label: str, value: Any, width: int) -> list[str]:
     lines[-1] = lines[-1].removesuffix(",")
     opening, closing = "{}" if is_map else "[]"
     return [label + opening, *(_MARGIN + line for line in lines), closing]
+
+
+def _failed_posts(data: Mapping[str, Any], style: Style) -> Iterator[tuple[str, str]]:
+    if (posts := data.get("posts", [])) is None:  # 0.2.0 sends none
+        yield "failed posts", "the store does not answer"
+    elif posts:
+        more = "… there are more; " if "posts" in data["more"] else ""
+        hint = f"{more}`posts` lists, retries or drops them"
+        yield "failed posts", "\n".join(filter(None, [*post_parts(posts, style), hint]))
 
 
 def _sections(data: Mapping[str, Any], style: Style) -> Iterator[tuple[str, str]]:

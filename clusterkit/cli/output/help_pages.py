@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 from clusterkit.cli.parsing.command_table import (
     COMMANDS,
     CONNECTION_OPTIONS,
+    GROUPS,
     OUTPUT_OPTIONS,
 )
 from clusterkit.cli.parsing.parser import PROGRAM, usage
@@ -40,12 +41,17 @@ def overview(*, at_prompt: bool = False, width: int = 0) -> str:
             connection.
         width: Columns of the terminal; 0 for no limit.
     """
-    rows = [(c.summary, c.help) for c in commands(at_prompt=at_prompt)]
+    known, groups = COMMANDS.at_prompt if at_prompt else COMMANDS, []
+    for title, names in GROUPS.items():
+        found = [known[name] for name in names.split() if name in known]
+        rows = [(command.summary, command.help) for command in found]
+        groups += [f"{title.lower()}:", *columns(rows, 36, width), ""]
+    groups += wrapped("For more, type `help posts` or `help entity import`.", width)
     if at_prompt:
-        return "\n".join(columns(rows, 36, width))
+        return "\n".join(groups)
     lines = [f"usage: {PROGRAM} [options] [command …]"]
     about = "Without a command it shows a prompt, or runs the lines on standard input."
-    lines += ["", *wrapped(about, width), "", "commands:", *columns(rows, 36, width)]
+    lines += ["", *wrapped(about, width), "", *groups]
     options = map(option_row, (*CONNECTION_OPTIONS, *OUTPUT_OPTIONS))
     lines += ["", "options, before or after the command:"]
     lines += columns(options, width=width)
@@ -55,7 +61,7 @@ def overview(*, at_prompt: bool = False, width: int = 0) -> str:
 
 
 def page(command: Command, *, at_prompt: bool = False, width: int = 0) -> str:
-    """Return the help page for one command.
+    """Return the help page for one command, or for one of its actions.
 
     Args:
         command: The command's row of the table.
@@ -68,6 +74,10 @@ def page(command: Command, *, at_prompt: bool = False, width: int = 0) -> str:
         lines += wrapped(command.details, width)
     if command.changes:
         lines += wrapped(f"Changes {command.changes}.", width)
+    if command.actions:
+        rows = [(word, action.help) for word, action in command.actions.items()]
+        title = f"actions, each with a page at `help {command.name} <action>`:"
+        lines += ["", *wrapped(title, width), *columns(rows, width=width)]
     if command.arguments:
         rows = [(a.shown, a.help) for a in command.arguments]
         lines += ["", "arguments:", *columns(rows, width=width)]

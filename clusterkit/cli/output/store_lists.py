@@ -22,10 +22,7 @@ def reminder_list(data: Mapping[str, Any], style: Style) -> str:
     """Return a table of reminders, or how many were dropped."""
     if data["action"] == "drop":
         count = data["dropped"]
-        done = f"{count} {'reminder is' if count == 1 else 'reminders are'} dropped"
-        return (
-            f"{done}; there are more, so repeat the command" if data["more"] else done
-        )
+        return f"{count} {'reminder is' if count == 1 else 'reminders are'} dropped"
     rows = [
         [
             f"{each['kind']}/{each['key']}",
@@ -197,10 +194,7 @@ def post_list(data: Mapping[str, Any], style: Style) -> str:
     elif done:
         parts = [f"{len(posts)} {'posts are' if posts[1:] else 'post is'} {done}"]
     else:
-        rows = [_post_cells(post) for post in posts]
-        errors = [f"{post['id']}: {post['error']}" for post in posts if post["error"]]
-        parts = [table(_POSTS, rows, style, numbers=("TRIES",)), "\n".join(errors)]
-        parts.append("\n".join(_next_try(post) for post in posts if post["next_try"]))
+        parts = post_parts(posts, style)
     if count := data.get("retrying"):
         parts.append(
             f"{count} posts are still retrying by themselves; `posts --failed` says when"
@@ -210,6 +204,16 @@ def post_list(data: Mapping[str, Any], style: Style) -> str:
     if data["after"] is not None:
         parts.append(f"there are more; add --after {data['after']}")
     return "\n\n".join(filter(None, parts))
+
+
+def post_parts(posts: Sequence[Mapping[str, Any]], style: Style) -> list[str]:
+    """Return the table of some posts, their errors and their next tries; "" for none."""
+    rows = [_post_cells(post) for post in posts]
+    return [
+        table(_POSTS, rows, style, numbers=("TRIES",)),
+        "\n".join(f"{post['id']}: {post['error']}" for post in posts if post["error"]),
+        "\n".join(_next_try(post) for post in posts if post["next_try"]),
+    ]
 
 
 def _next_try(post: Mapping[str, Any]) -> str:

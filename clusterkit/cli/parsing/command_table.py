@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from clusterkit.node.commands import table as node_commands
 from clusterkit.node.commands.spec import (
+    Action,
     Argument,
     Command,
     Kind,
@@ -166,7 +167,7 @@ def _setting_option(row: Row) -> Option:
 LOCAL: Final = (
     Command(
         name="help",
-        help="Show all commands, or one command with its options.",
+        help="Show all commands, or one command or action with its options.",
         data="with --json only: the command as an object, or a list of all",
         example=("help insert", "insert [-f|--force] …"),
         arguments=(
@@ -174,6 +175,12 @@ LOCAL: Final = (
                 name="command",
                 kind=Kind.COMMAND,
                 help="The command to describe.",
+                times="perhaps",
+            ),
+            Argument(
+                name="action",
+                kind=Kind.WORD,
+                help="One of its actions.",
                 times="perhaps",
             ),
         ),
@@ -254,8 +261,7 @@ LOCAL: Final = (
             Argument(
                 name="action",
                 kind=Kind.WORD,
-                help="Show all settings, or check a file together with the variables "
-                "CLUSTERKIT_… that are set.",
+                help="What to do.",
                 words=("show", "check"),
             ),
             Argument(
@@ -274,9 +280,16 @@ LOCAL: Final = (
                 for_view=True,
             ),
         ),
-        details="`check` does all that `run` does before its node listens: it also "
-        "reads the files that the settings name, and imports actors and entities. "
-        "All mistakes "
+        actions={
+            "show": Action("Show all settings.", "--origin", takes=("origin",)),
+            "check": Action(
+                "Check a file together with the variables CLUSTERKIT_… that are set.",
+                "clusterkit.toml",
+                "It does all that `run` does before its node listens: it also reads the "
+                "files that the settings name, and imports actors and entities.",
+            ),
+        },
+        details="All mistakes "
         "in the file and the variables are reported at once, with exit status 2. "
         "Cookies and passwords are never shown. It does not connect to the store; "
         "`store check` does.",
@@ -296,8 +309,7 @@ LOCAL: Final = (
             Argument(
                 name="action",
                 kind=Kind.WORD,
-                help="Print the SQL for an administrator, or try what a node does with "
-                "its store at the start.",
+                help="What to do.",
                 words=("sql", "check"),
             ),
             Argument(
@@ -325,9 +337,19 @@ LOCAL: Final = (
                 repeats=True,
             ),
         ),
-        details="`sql` connects to nothing. `check` connects, checks the format and the "
-        "right to write, and warns of server settings that can lose saves. It creates no "
-        "tables. Its exit status is 3 if the store cannot be reached.",
+        actions={
+            "sql": Action(
+                "Print the SQL for an administrator. It connects to nothing.",
+                takes=("entities",),
+            ),
+            "check": Action(
+                "Try what a node does with its store at the start.",
+                "app.db",
+                "It connects, checks the format and the right to write, and warns of server "
+                "settings that can lose saves. It creates no tables. Its exit status is 3 "
+                "if the store cannot be reached.",
+            ),
+        },
         view=View.STORE,
         where=Where.SHELL,
     ),
@@ -345,8 +367,7 @@ LOCAL: Final = (
             Argument(
                 name="action",
                 kind=Kind.WORD,
-                help="Make a new file, or replace the cookie step by step while the "
-                "cluster runs.",
+                help="What to do.",
                 words=("new", "rotate"),
             ),
             Argument(
@@ -372,11 +393,19 @@ LOCAL: Final = (
                 "node.",
             ),
         ),
-        details="A rotation has three steps: all nodes accept the new cookie, all dial "
-        "with it, all drop the old one. Each `rotate` writes one step into the file, "
-        "has the node read it, and prints what to do next. It refuses while a member "
-        "has not taken the step before. Cookies are never sent: copy the file to other "
-        "machines yourself.",
+        actions={
+            "new": Action("Make a cookie file."),
+            "rotate": Action(
+                "Replace the cookie step by step while the cluster runs.",
+                "--all",
+                "A rotation has three steps: all nodes accept the new cookie, all dial "
+                "with it, all drop the old one. Each `rotate` writes one step into the file, "
+                "has the node read it, and prints what to do next. It refuses while a member "
+                "has not taken the step before. Cookies are never sent: copy the file to other "
+                "machines yourself.",
+                takes=("all",),
+            ),
+        },
         changes="the cookie file, and the cookies that nodes accept",
         view=View.WORD,
         where=Where.BOTH,
@@ -404,8 +433,19 @@ LOCAL: Final = (
 """The commands that need no node; `run` and `config` without the options of a node."""
 
 
+GROUPS: Final = {
+    "Everyday": "run show call cast top trace help exit",
+    "Stored data": "entity posts tasks reminders jobs locks",
+    "Nodes and actors": "members nodes entities actors tree watch why state links ping bench",
+    "Setup": "demo config store cookie cookies reload completion",
+    "Changing the ring": "meet leave remove join insert update minsert mremove",
+    "Reading the ring": "ring find inspect get has weight weights",
+}
+"""The headings of help and of the reference page, each with the names of its commands."""
+
+
 class CommandTable(Mapping[str, Command]):
-    """Commands by name, in the order in which help shows them.
+    """Commands by name.
 
     `run` and `config` get the options of a node when they are looked up: these come
     from the table of settings, which the other commands need not load.

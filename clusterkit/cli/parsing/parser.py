@@ -77,6 +77,7 @@ class Request:
         view: The given options that are about the text for people.
         options: The options that all commands have, with their defaults.
         page: The page to show instead of running the command: `help`, `version` or "".
+        words: The arguments for a handler, as they were typed.
     """
 
     command: Command | None
@@ -84,6 +85,7 @@ class Request:
     view: dict[str, Any]
     options: dict[str, Any]
     page: str = ""
+    words: tuple[str, ...] = ()
 
     @property
     def is_live(self) -> bool:
@@ -168,6 +170,18 @@ def look_up(word: str, known: Mapping[str, Command]) -> Command:
     return command
 
 
+def look_up_action(command: Command, word: str) -> Command:
+    """Return the row of an action of a command.
+
+    Raises:
+        UsageError: The command has no such action.
+    """
+    if word not in command.actions:
+        near = did_you_mean(word, command.actions)
+        raise UsageError(f"{command.name} has no action {word!r}{near}", usage(command))
+    return command.narrowed(word)
+
+
 def _dash_hint(word: str) -> str:
     """Return a hint if a word processor has put a dash in place of hyphens."""
     return f"; write - or -- in place of {word[0]}" if word[:1] in _DASHES else ""
@@ -198,7 +212,7 @@ def _find_command(words: Sequence[str]) -> int | None:
 def _unknown_option(flag: str, known: Iterable[str]) -> UsageError:
     near = did_you_mean(flag, known)
     options = [option for c in COMMANDS.values() for option in c.options]
-    if not near and any(flag in option.flags for option in options):
+    if not near and any(flag in option.spellings for option in options):
         return UsageError(f"option {flag} comes after its command", _SEE_HELP)
     return UsageError(f"unknown option {flag}{near}", _SEE_HELP)
 
@@ -211,12 +225,16 @@ def _parse(
 ) -> Request:
     end = words.index("--") if "--" in words else len(words)
     if _HELP & set(words[:end]):
+        if command and (named := [w for w in words[:end] if w in command.actions]):
+            command = command.narrowed(named[0])
         return Request(command=command, values={}, view={}, options={}, page="help")
     own = () if command is None else command.options
     arguments = () if command is None else command.arguments
     if command is not None and command.where is Where.SHELL:
         common = OUTPUT_OPTIONS
     hint = _SEE_HELP if command is None else usage(command, program)
+    if command is not None and command.view is View.OWNERS:
+        hint += f"\n{command.details}"  # users take `find` for a search
     about_options = hint if command is None or not program else f"{hint}\n{_SEE}"
     parser = _Parser(hint, about_options, _missing_hint(command, words))
     for option in (*common, *own):
@@ -237,6 +255,12 @@ def _parse(
             values=values,
             view=_given((), [o for o in own if o.for_view], found),
             options=options,
+            words=tuple(
+                word
+                for a in arguments
+                if a.kind is Kind.JSON
+                for word in found[f"argument {a.name}"]
+            ),
         )
 
 
@@ -401,7 +425,7 @@ class _Parser(argparse.ArgumentParser):
         self._flags += option.flags
         action = "append" if option.repeats else "store"
         self.add_argument(
-            *option.flags,
+            *option.spellings,
             # Apart from arguments: `insert` has a port beside `--port`.
             dest=f"option {option.name}",
             action="store_true" if option.kind is None else action,
@@ -456,7 +480,7 @@ def check_entity_words(values: Mapping[str, Any]) -> None:
         entity_name(kind, key) if slash else check_name(kind, "kind")
     except ConfigError as error:
         raise UsageError(str(error)) from error
-    if "file" in values and "file" not in action.takes:
+    if "file" in values and not action.arguments[1:]:
         raise UsageError(f"too many words: {values['file']}")
     for option in ENTITY.options:
         if option.name in values and option.name not in action.takes:

@@ -116,7 +116,7 @@ def offers(line: str, known: Snapshot) -> list[Offer]:
 
 def _quoted(word: str, quote: str) -> str:
     """Return a word as it is typed. A key may have spaces; `kind/` stays open for one."""
-    if not quote and len(word.split()) == 1:
+    if not quote and not re.search(r"""[\s'"\\]""", word):
         return word
     quoted = f"'{word}'"
     if quote == '"' or "'" in word:
@@ -146,7 +146,7 @@ def candidates(
                 yield flag, option.help
         return
     for option in command.options:
-        if option.kind is not None and words[-1] in option.flags:
+        if option.kind is not None and words[-1] in option.spellings:
             yield from ((word, "") for word in option.words)
             yield from _entities(option.kind, typed, known)
             return
@@ -161,6 +161,9 @@ def _argument_words(
         return
     if argument.kind is Kind.EVENT:
         yield from _handlers(command.name, places[0], known)
+    elif command.view is View.HELP and len(places) == 1:
+        actions = COMMANDS.get(places[0], command).actions
+        yield from ((word, action.help) for word, action in actions.items())
     elif command.view is View.ENTITY and len(places) == 1:
         of_key = places[0] in ACTIONS and ACTIONS[places[0]].of_key
         kind = Kind.RECEIVER if of_key else Kind.ENTITY_KIND
@@ -190,7 +193,7 @@ def _positionals(command: Command, words: Sequence[str]) -> list[str]:
         flag
         for option in (*command.options, *TIME_OPTIONS)
         if option.kind is not None
-        for flag in option.flags
+        for flag in option.spellings
     }
     found, skip = [], False
     for word in words:

@@ -2,41 +2,102 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
-from clusterkit.frozen import frozen
 from clusterkit.node.commands.paging import MAX_ROWS, PAGE
-from clusterkit.node.commands.spec import Argument, Command, Kind, Option, View
+from clusterkit.node.commands.spec import (
+    YES,
+    Action,
+    Argument,
+    Command,
+    Kind,
+    Option,
+    View,
+)
 
 BATCH: Final = 200
 """Keys that one request of `import` or `rewrite` changes at once."""
 
 
-@frozen(kw_only=True)
-class Action:
-    """What one action of `entity` takes.
-
-    Attributes:
-        of_key: Whether it is about one entity, `kind/key`; otherwise about a kind.
-        takes: The names of the options that it allows, and `file` if it allows that.
-        only_reads: Whether it changes nothing in the cluster.
-    """
-
-    of_key: bool = False
-    takes: tuple[str, ...] = ()
-    only_reads: bool = False
-
+_KIND = Argument(name="name", kind=Kind.ENTITY_KIND, help="The kind.")
+_ENTITY = Argument(name="name", kind=Kind.ENTITY, help="The entity.")
+_FILE = partial(Argument, name="file", kind=Kind.PATH)
 
 ACTIONS: Final = {
-    "list": Action(takes=("prefix", "after", "limit"), only_reads=True),
-    "show": Action(of_key=True, only_reads=True),
-    "edit": Action(of_key=True, takes=("file", "revision")),
-    "delete": Action(of_key=True, takes=("yes",)),
-    "end": Action(of_key=True),
-    "export": Action(takes=("file",), only_reads=True),
-    "import": Action(takes=("file", "overwrite")),
-    "check": Action(takes=("file",), only_reads=True),
-    "rewrite": Action(),
+    "list": Action(
+        "List the stored keys of a kind.",
+        "order --prefix 2026-",
+        arguments=(_KIND,),
+        takes=("prefix", "after", "limit"),
+        only_reads=True,
+    ),
+    "show": Action(
+        "Print a stored state, also one that cannot be loaded.",
+        "order/17",
+        "It prints masks in place of secrets.",
+        (_ENTITY,),
+        only_reads=True,
+    ),
+    "edit": Action(
+        "Change a stored state, in an editor or from a file.",
+        "order/17",
+        "It saves only a state that fits its class, and only over the revision that it "
+        "came from. A mask keeps its secret, and a refused edit stays in a file. "
+        "The entity then starts anew, so its timers end, and so do tasks that are not durable.",
+        (
+            _ENTITY,
+            _FILE(
+                help="A file with the changed output of `show --json`, or with only the new "
+                "state; `-` for standard input. By default the editor in VISUAL or EDITOR opens.",
+                times="perhaps",
+            ),
+        ),
+        takes=("revision",),
+    ),
+    "delete": Action(
+        "Delete an entity with its logs, reminders, tasks, answers and the posts to it.",
+        "order/17",
+        "Without a terminal it needs `--yes`. It is safe to interrupt and repeat.",
+        (_ENTITY,),
+        takes=("yes",),
+        question="Delete {}, with its logs, reminders, tasks and posts?",
+    ),
+    "end": Action(
+        "End an entity that hangs, without a last save.", "order/17", "", (_ENTITY,)
+    ),
+    "export": Action(
+        "Write a line of JSON for each key, each log and each entry.",
+        "order orders.jsonl",
+        "Secrets are in clear. If an export to standard output fails, its error is the "
+        "last line there, and `import` refuses that file.",
+        (_KIND, _FILE(help="The file; by default standard output.", times="perhaps")),
+        only_reads=True,
+    ),
+    "import": Action(
+        "Store the lines of an export.",
+        "order orders.jsonl",
+        "It reads UTF-8 or UTF-16. An object may take several lines or stand in an "
+        "array, as `jq` writes it.",
+        (_KIND, _FILE(help="The file, or `-` for standard input.")),
+        takes=("overwrite",),
+    ),
+    "check": Action(
+        "Check that a class can read all states, entries of logs, posts and tasks.",
+        "order shop:Order",
+        "It writes nothing. A durable class is not created, so it needs no arguments and its factory "
+        "does not run. A plain class is created for its `load`: name its factory if it has "
+        "dependencies. The check skips posts that are set aside, checks the types of arguments only "
+        "if the host has `check_arguments` on, and does not know handlers that `init` adds.",
+        (
+            _KIND,
+            _FILE(kind=Kind.PLACE, help="The next release's class, or its factory."),
+        ),
+        only_reads=True,
+    ),
+    "rewrite": Action(
+        "Store each outdated state and entry in today's form.", "order", "", (_KIND,)
+    ),
 }
 
 ENTITY: Final = Command(
@@ -67,10 +128,7 @@ ENTITY: Final = Command(
         Argument(
             name="file",
             kind=Kind.PATH,
-            help="edit: a file with the changed output of `show --json`, or with only the "
-            "new state; `-` for standard input. Without it, `edit` opens the editor that VISUAL or EDITOR names. "
-            "export: the file to write; by default standard output. import: the file to "
-            "read, or `-`. check: the next release's class, as `module:Class`, or its factory.",
+            help="The file of `edit`, `export` or `import`, or the class of `check`.",
             times="perhaps",
         ),
     ),
@@ -100,33 +158,17 @@ ENTITY: Final = Command(
             help="edit: the revision to replace, 0 for a new key. By default that in the file.",
             kind=Kind.WHOLE,
         ),
-        Option(flags=("-y", "--yes"), name="yes", help="delete: do not ask first."),
+        YES,
         Option(
             flags=("--overwrite",),
             name="overwrite",
             help="import: also replace keys that have another state or log.",
         ),
     ),
-    details="`show` prints the stored state with masks for its secrets, also one that cannot "
-    "be loaded. `edit` saves only a state that fits its class, and only over the revision "
-    "that it came from; a mask keeps its secret, and a refused edit stays in a file. "
-    "The entity then starts anew, so its timers end, and so do tasks that are not durable. "
-    "`delete` also removes the entity's logs, reminders, tasks, answers and the posts to it. "
-    "`end` ends an entity that hangs, without a last save. "
-    "`entity export order orders.jsonl` writes a line of JSON for each key, each log and each entry, with secrets "
-    "in clear, and `entity import order orders.jsonl` stores such lines. `import` reads "
-    "UTF-8 or UTF-16. An object may take several lines or stand in an array, as `jq` writes "
-    "it. If an export to standard output fails, its error is the last line there, and "
-    "`import` refuses that file. "
-    "`entity check order shop:Order` reads all states, entries of logs, posts and tasks with that class, and "
-    "writes nothing. A durable class is not created, so it needs no arguments and its factory "
-    "does not run. A plain class is created for its `load`: name its factory if it has "
-    "dependencies. The check skips posts that are set aside, checks the types of arguments only "
-    "if the host has `check_arguments` on, and does not know handlers that `init` adds. "
-    "A host with `show_values` off refuses `show`, `edit`, `export` and `check`. "
-    "`entity rewrite order` stores each outdated state and entry in today's form. "
+    actions=ACTIONS,
+    details="A host with `show_values` off refuses `show`, `edit`, `export` and `check`. "
     "`export`, `import`, `check` and `rewrite` go on after a key has failed, and then exit "
-    "with 1. It is safe to interrupt and repeat them, and `delete` too. Each action "
+    "with 1. It is safe to interrupt and repeat them. Each action "
     "passes incoming middleware at the owner, which logs each change.",
     changes="the entity, with `edit`, `delete`, `end`, `import` and `rewrite`",
     view=View.ENTITY,
@@ -137,9 +179,9 @@ ENTITY: Final = Command(
 
 SHOW: Final = Command(
     name="show",
-    help="Show the state of an actor or entity, and what it is doing.",
+    help="Show the state of an actor or entity, and what it does or why it is stuck.",
     data='`{"name", "node", "type", "status", "state", "state_note", "handling", '
-    '"mailbox", "timers", "tasks", "steps", "reminders", "logs", "watchers", "more"}`; `state_note` says '
+    '"mailbox", "timers", "tasks", "steps", "reminders", "logs", "posts", "error", "watchers", "more"}`; `state_note` says '
     "why `state` is `null`, or what to know about it; `handling` is a list of "
     '`{"handler", "concurrent", "stack", "branches"}`, `mailbox` of `{"handler", "kind", '
     '"count"}`, `timers` of `{"seconds", "message"}`, `tasks` of `{"name", "key", '
@@ -149,10 +191,11 @@ SHOW: Final = Command(
     'where each entry is `{"number", "at", "value"}`; `steps` is likewise `null` or '
     "a list of the tasks that have steps, as in the command `tasks`, but with a list `steps` "
     "for `step`, and with `more`, the number of steps left out, or `null` if only open ones "
-    "were read; a stack is a "
+    "were read; `posts` is likewise `null` or the failed posts to the entity, as in the command "
+    "`posts`; `error` says why its stored state cannot be loaded; a stack is a "
     'list of `{"file", "line", "function", "code"}`, the innermost last, and `branches` '
     "has the stacks of the tasks that it waits for; `watchers` counts the processes that "
-    "watch each feed, and `more` the rows that each list leaves out",
+    "watch each feed, and `more` the rows that each list leaves out, or `null` if they are not counted",
     example=("show counter@bar", "counter on bar: Counter, running"),
     arguments=(
         Argument(
@@ -161,7 +204,7 @@ SHOW: Final = Command(
             help="The actor: `name`, `name@node`, or `kind/key` for an entity.",
         ),
     ),
-    details="It lists the mailbox by handler, timers, reminders, tasks and watchers, and "
+    details="It lists failed posts, the mailbox by handler, timers, reminders, tasks and watchers, and "
     "the stack of a handler that hangs. For each log it prints the length and the last five "
     "committed entries. For each durable task it prints 20 steps without their results: the "
     "failing ones, the waiting ones, and then the latest. It starts no entity, and keeps none from ending. "

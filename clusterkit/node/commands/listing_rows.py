@@ -2,15 +2,44 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Final
 
 from clusterkit.node.commands.paging import MAX_ROWS, PAGE, PAGE_OPTIONS, PREFIX
-from clusterkit.node.commands.spec import Argument, Command, Kind, Option, View
+from clusterkit.node.commands.spec import (
+    YES,
+    Action,
+    Argument,
+    Command,
+    Kind,
+    Option,
+    View,
+)
 
 MAX_CLAIMS: Final = 20
 """Holders and waiters that `locks` names for one lock."""
 
 _AFTER: Final = "`after` is the `--after` of the next page, or `null`"
+
+_OF: Final = Option(
+    flags=("--of",),
+    name="of",
+    help="Only those of this kind, or of this entity.",
+    kind=Kind.RECEIVER,
+)
+
+
+def _action(*words: str) -> Argument:
+    return Argument(
+        name="action",
+        kind=Kind.WORD,
+        help="By default `list`.",
+        times="perhaps",
+        words=("list", *words),
+    )
+
+
+_JOB: Final = Argument(name="name", kind=Kind.WORD, help="The job.")
 
 REMINDERS: Final = Command(
     name="reminders",
@@ -21,24 +50,26 @@ REMINDERS: Final = Command(
     "seconds; `refused` is a list of "
     '`{"kind", "error"}`, for reminders that are left out because middleware refuses '
     f'them or their host cannot be asked; {_AFTER}. For `drop` `{{"action", "dropped", "more"}}`: a number, and '
-    "whether some are left",
+    "`false`",
     example=("reminders drop --of trial", "12 reminders are dropped"),
-    arguments=(
-        Argument(
-            name="action",
-            kind=Kind.WORD,
-            help="By default `list`. `drop` needs `--of`, and a kind that no member hosts.",
-            times="perhaps",
-            words=("list", "drop"),
+    arguments=(_action("drop"),),
+    actions={
+        "list": Action(
+            "List reminders, in the order of kind, key and name.",
+            "--failed",
+            "Without `--of` it leaves out what middleware refuses, and says so.",
+            takes=("failed", "limit", "after"),
         ),
-    ),
+        "drop": Action(
+            "Delete the reminders of a kind that no member hosts.",
+            "--of trial",
+            "It needs `--of`. The node logs `reminders_dropped`.",
+            takes=("force", "yes"),
+            question="Drop the reminders of {}?",
+        ),
+    },
     options=(
-        Option(
-            flags=("--of",),
-            name="of",
-            help="Only reminders of this kind, or of this entity.",
-            kind=Kind.RECEIVER,
-        ),
+        _OF,
         Option(
             flags=("--failed",),
             name="failed",
@@ -49,13 +80,11 @@ REMINDERS: Final = Command(
             name="force",
             help="Drop them although a member does not answer, which may be their host.",
         ),
+        YES,
         *PAGE_OPTIONS,
     ),
-    details="It reads the store of the connected node, in the order of kind, key and "
-    "name, and starts no entity. `drop` works for half of `--timeout`, and says if "
-    "reminders are left. The node logs `reminders_dropped`. Middleware sees "
-    "`inspect:reminders` and `inspect:drop_reminders`. A list without `--of` leaves out "
-    "what middleware refuses, and says so.",
+    details="It reads the store of the connected node, and starts no entity. Middleware "
+    "sees `inspect:reminders` and `inspect:drop_reminders`.",
     changes="the store, with `drop`",
     view=View.REMINDERS,
     names_user=True,
@@ -73,23 +102,32 @@ TASKS: Final = Command(
     f'`reminders`; {_AFTER}. For `retry` and `cancel` `{{"action", "changed"}}`, with the '
     "number of tasks",
     example=("tasks retry --of order/17", "1 task is tried again"),
-    arguments=(
-        Argument(
-            name="action",
-            kind=Kind.WORD,
-            help="By default `list`. `retry` ends the pauses of failing steps, and needs "
-            "`--of`. `cancel` needs `--of` with an entity, and `--id` if that has several tasks.",
-            times="perhaps",
-            words=("list", "retry", "cancel"),
+    arguments=(_action("retry", "cancel"),),
+    actions={
+        "list": Action(
+            "List tasks, in the order of kind, key and id.",
+            "--failed",
+            "It shows no arguments or results. Without `--of` it leaves out what "
+            "middleware refuses, and says so.",
+            takes=("failed", "active", "limit", "after"),
         ),
-    ),
+        "retry": Action(
+            "End the pauses of failing steps.",
+            "--of order",
+            "It needs `--of`. With `--id` it also ends a pause between attempts. It works "
+            "for half of `--timeout`, and exits with 1 if tasks are left.",
+            takes=("after",),
+        ),
+        "cancel": Action(
+            "Cancel a task. Its hook runs, and no step is undone.",
+            "--of order/17",
+            "It needs `--of` with an entity, and `--id` if that has several tasks.",
+            takes=("yes",),
+            question="Cancel the task of {}?",
+        ),
+    },
     options=(
-        Option(
-            flags=("--of",),
-            name="of",
-            help="Only tasks of this kind, or of this entity.",
-            kind=Kind.RECEIVER,
-        ),
+        _OF,
         Option(
             flags=("--id",),
             name="id",
@@ -104,16 +142,13 @@ TASKS: Final = Command(
         Option(
             flags=("--active",), name="active", help="Only tasks that are not parked."
         ),
+        YES,
         *PAGE_OPTIONS,
     ),
-    details="It reads the store of the connected node, in the order of kind, key and id, "
-    "and shows no arguments or results. A list starts no entity. `retry` and `cancel` start "
-    "it, and return after its commit. `retry --id` also ends a pause between attempts. "
-    "`retry` works for half of `--timeout`, and exits with 1 if tasks are left. `cancel` "
-    "runs the task's hook, and undoes no step. The owner logs `task_retried` or "
+    details="It reads the store of the connected node. A list starts no entity. `retry` and "
+    "`cancel` start it, and return after its commit. The owner logs `task_retried` or "
     "`task_cancelled`. Middleware sees `inspect:tasks`, `inspect:retry_tasks` and "
-    "`inspect:cancel_tasks`. A list without `--of` leaves out what middleware refuses, and "
-    "says so.",
+    "`inspect:cancel_tasks`.",
     changes="the tasks, with `retry` and `cancel`",
     view=View.TASKS,
     names_user=True,
@@ -130,30 +165,33 @@ JOBS: Final = Command(
     "the node that runs the job, and `nodes` are the members that have it; `unanswered` "
     f"are the members that are down, silent or on clusterkit 0.1.0; {_AFTER}",
     example=("jobs run nightly-mail", "nightly-mail is due now; it runs on bar or foo"),
-    arguments=(
-        Argument(
-            name="action",
-            kind=Kind.WORD,
-            help="By default `list`. `run` makes a job due now. `reset` forgets its "
-            "attempts, its error and its missed runs; a job without `every` then runs "
-            "again, even if it has succeeded.",
-            times="perhaps",
-            words=("list", "run", "reset"),
+    arguments=(_action("run", "reset"), replace(_JOB, times="perhaps")),
+    actions={
+        "list": Action(
+            "List jobs in the order of their names, or show one.",
+            takes=("prefix", "limit", "after"),
         ),
-        Argument(
-            name="name",
-            kind=Kind.WORD,
-            help="The job. `run` and `reset` need it.",
-            times="perhaps",
+        "run": Action(
+            "Make a job due now.",
+            "nightly-mail",
+            "It adds a run to the schedule, or ends the pause after a failed attempt. It "
+            "does not wait for the run, and refuses a job without `every` that is over. "
+            "Nodes of another ring notice it within a minute.",
+            (_JOB,),
         ),
-    ),
-    options=(PREFIX, *PAGE_OPTIONS),
-    details="It reads the store of the connected node, in the order of the names. `run` "
-    "and `reset` refuse a job that is running. `run` adds a run to the schedule, or ends "
-    "the pause after a failed attempt. It does not wait for the run, and refuses a job "
-    "without `every` that is over. Nodes of another ring notice it within a minute. "
-    "`reset` also forgets a run that is due or waits for its next attempt. The node logs "
-    "each change with the user, as `job_made_due` or `job_reset`.",
+        "reset": Action(
+            "Forget a job's attempts, its error and its missed runs.",
+            "nightly-mail",
+            "It also forgets a run that is due or waits for its next attempt. A job without "
+            "`every` then runs again, even if it has succeeded.",
+            (_JOB,),
+            takes=("yes",),
+            question="Forget the attempts and the due runs of {}?",
+        ),
+    },
+    options=(PREFIX, YES, *PAGE_OPTIONS),
+    details="It reads the store of the connected node. `run` and `reset` refuse a job that "
+    "is running. The node logs each change with the user, as `job_made_due` or `job_reset`.",
     changes="the store, with `run` and `reset`",
     view=View.JOBS,
     names_user=True,
@@ -168,6 +206,8 @@ LOCKS: Final = Command(
     f'"shared", "remaining"}}`, together the first {MAX_CLAIMS}, and `more` counts the '
     f"others; `remaining` is the seconds of the lease; {_AFTER}",
     example=("locks", "report  lock  24.1 s  foo  bar"),
+    arguments=(_action(),),
+    actions={"list": Action("List the locks that are in use.")},
     options=(PREFIX, *PAGE_OPTIONS),
     details="It reads the store of the connected node, and lists only what is in use. "
     "Of the waiters it shows the first of each node.",
@@ -186,33 +226,48 @@ POSTS: Final = Command(
     "the `--after` of the next page, or `null`; `retry` and `drop` add `retrying`, the "
     "number of chosen posts that they leave alone because these still get tries",
     example=("posts retry --id 17", "1 post is tried again"),
-    arguments=(
-        Argument(
-            name="action",
-            kind=Kind.WORD,
-            help="By default `list`. `retry` makes posts that have failed due now, "
-            "unless a try is under way. `drop` takes only posts that are set aside. "
-            "Both need `--id`, `--to` or `--all`.",
-            times="perhaps",
-            words=("list", "retry", "drop"),
+    arguments=(_action("retry", "drop"),),
+    actions={
+        "list": Action(
+            "List posts without their arguments, the oldest first.",
+            "--failed",
+            "The error `Unfinished` means that the last try still runs, or may have ended "
+            "its process.",
+            takes=("failed",),
         ),
-    ),
+        "retry": Action(
+            "Make failed posts due now, unless a try is under way.",
+            "--of customer/ann",
+            "It needs `--id`, `--of` or `--all`. A post gets all its tries again, and passes "
+            "middleware with its sender's role. One that was retrying keeps its place in the order.",
+            takes=("all",),
+        ),
+        "drop": Action(
+            "Delete posts that are set aside.",
+            "--id 17",
+            "It needs `--id`, `--of` or `--all`. For one post or one entity it exits with 1 "
+            "if a post is still retrying.",
+            takes=("all", "yes"),
+            question="Drop the set-aside posts of {}?",
+        ),
+    },
     options=(
-        Option(
-            flags=("--to",),
+        replace(
+            _OF,
             name="to",
             help="Only posts to this kind, or to this entity.",
-            kind=Kind.RECEIVER,
+            old_flags=("--to",),
         ),
         Option(flags=("--id",), name="id", help="Only this post.", kind=Kind.COUNT),
         Option(flags=("--failed",), name="failed", help="Only posts that have failed."),
         Option(flags=("--all",), name="all", help="Retry or drop posts of any kind."),
+        YES,
         Option(
             flags=("--limit",),
             name="limit",
-            help=f"How many posts, up to {MAX_ROWS}.",
+            help=f"How many posts, up to {MAX_ROWS}. By default a list has {PAGE}, and a "
+            "change takes all.",
             kind=Kind.COUNT,
-            default=PAGE,
         ),
         Option(
             flags=("--after",),
@@ -221,12 +276,8 @@ POSTS: Final = Command(
             kind=Kind.WHOLE,
         ),
     ),
-    details="It reads the store of the connected node, the oldest post first, and shows "
-    "no arguments. A post that is retried gets all its tries again, and passes "
-    "middleware with its sender's role. The node logs each post that it changes, as "
-    "`post_retried` or `post_dropped`. A post that was retrying keeps its place in the "
-    "order. The error `Unfinished` means that the last try still runs, or may have "
-    "ended its process.",
+    details="It reads the store of the connected node. The node logs each post that it "
+    "changes, as `post_retried` or `post_dropped`.",
     changes="the store, with `retry` and `drop`",
     view=View.POSTS,
     names_user=True,

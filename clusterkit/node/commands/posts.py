@@ -10,6 +10,7 @@ from clusterkit.entities.durable.posts import repairs
 from clusterkit.entities.durable.posts.post import SET_ASIDE
 from clusterkit.entities.durable.posts.post_poller import send_wake_ups
 from clusterkit.errors import ConfigError
+from clusterkit.inspection.known_kind import require_known_kind
 from clusterkit.logs import log
 from clusterkit.node.commands.paging import entities_in, limit_in, number_in
 from clusterkit.node.multi_call import gather
@@ -40,6 +41,7 @@ async def run_posts(
 
     Raises:
         ConfigError: One of them is not allowed.
+        NoSuchActor: The kind has neither a host nor stored rows.
         StoreError: The store has failed.
     """
     action = values.get("action") or "list"
@@ -49,10 +51,17 @@ async def run_posts(
     limit = limit_in(values)
     found = await database.read_in_background(partial(repairs.select, which, limit + 1))
     posts, after = found[:limit], found[limit - 1]["id"] if found[limit:] else None
+    is_continued = values.get("is_continued") is True
+    if not (found or is_continued):
+        first = partial(
+            repairs.select, repairs.PostFilter(which.kind, None, None, None, 0), 1
+        )
+        await require_known_kind(runtime, database, which.kind, first)
     if action == "list":
         return {"action": action, "posts": posts, "after": after}
     count = partial(repairs.count_left, action, which)
-    retrying = await database.read_in_background(count)
+    # The first request of a command has counted for all pages.
+    retrying = 0 if is_continued else await database.read_in_background(count)
     posts = [post for post in posts if not repairs.is_under_way(post)]
     if which.id is not None and not posts:
         raise ConfigError(
@@ -88,7 +97,7 @@ def _selection(action: str, values: Mapping[str, Any]) -> repairs.PostFilter:
     if action == "drop":
         least_due = SET_ASIDE
     if action != "list" and not (kind or number or values.get("all") is True):
-        raise ConfigError(f"say which posts to {action}: --id, --to or --all")
+        raise ConfigError(f"say which posts to {action}: --id, --of or --all")
     after = number_in(values, "after", 0, _MAX_ID)
     return repairs.PostFilter(kind, key, number, after, least_due)
 

@@ -12,6 +12,7 @@ from clusterkit.entities.reminders import repairs
 from clusterkit.entities.reminders.repairs import FullName, ReminderFilter
 from clusterkit.entities.reminders.schedule import SECOND
 from clusterkit.errors import ConfigError, NoSuchActor
+from clusterkit.inspection.known_kind import require_known_kind
 from clusterkit.locks.schedule import as_text
 from clusterkit.logs import log
 from clusterkit.node.commands.admission import Admission
@@ -69,6 +70,7 @@ class RemindersCommand:
 
         Raises:
             ConfigError: An option is not allowed, or the kind to drop may have a host.
+            NoSuchActor: The kind has neither a host nor stored rows.
             Rejected: Middleware refuses the kind or the entity in `--of`.
             StoreError: The store has failed.
         """
@@ -78,6 +80,15 @@ class RemindersCommand:
         if kind is not None:
             await self._admission.require(kind, [key] if key else [])
         result = await (self._list() if self._action == "list" else self._drop())
+        if not (
+            result.get("reminders") or self._dropped or self._values.get("is_continued")
+        ):
+            first = partial(
+                repairs.select, ReminderFilter(kind, None), FullName("", "", ""), 1
+            )
+            await require_known_kind(
+                self._runtime, self._database, kind, lambda t: first(t)[0]
+            )
         return {"action": self._action, **result}
 
     async def _list(self) -> dict[str, Any]:

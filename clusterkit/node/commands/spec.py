@@ -6,8 +6,9 @@ renders commands by them, and the command server checks requests.
 
 from __future__ import annotations
 
+from dataclasses import field, replace
 from enum import Enum, StrEnum
-from typing import TYPE_CHECKING, Literal, cast as typed
+from typing import TYPE_CHECKING, Final, Literal, cast as typed
 
 from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
@@ -44,6 +45,7 @@ class Kind(StrEnum):
     CLASS = "name=module:Class"
     ENTITY_KIND = "kind"
     RECEIVER = "kind[/key]"
+    ENTITY = "kind/key"
     ENTITY_CLASS = "[kind=]module:Class"
     PLACE = "module:Class"
     LOG_FORMAT = "text|json"
@@ -170,6 +172,7 @@ class Option:
         repeats: Whether it may be given several times.
         for_view: Whether it only changes what a terminal shows. It is not sent then.
         words: The values that are allowed; empty for all.
+        old_flags: Spellings of earlier releases. They work, but help leaves them out.
     """
 
     flags: tuple[str, ...]
@@ -180,6 +183,12 @@ class Option:
     repeats: bool = False
     for_view: bool = False
     words: tuple[str, ...] = ()
+    old_flags: tuple[str, ...] = ()
+
+    @property
+    def spellings(self) -> tuple[str, ...]:
+        """All flags that work."""
+        return (*self.flags, *self.old_flags)
 
     @property
     def usage(self) -> str:
@@ -187,6 +196,37 @@ class Option:
         value = "" if self.kind is None else f" <{self.kind}>"
         shown = f"[{'|'.join(self.flags)}{value}]"
         return f"{shown} …" if self.repeats else shown
+
+
+YES: Final = Option(flags=("-y", "--yes"), name="yes", help="Do not ask first.")
+
+
+@frozen
+class Action:
+    """One action of a command, such as `import` of `entity`.
+
+    Attributes:
+        help: One sentence, for the list of actions.
+        example: What is typed after the action.
+        details: More sentences, for the action's help page.
+        arguments: Its arguments, if they differ from the command's.
+        takes: The names of its options. One that no action names belongs to all.
+        question: What a terminal asks before it deletes something; `{}` is the target.
+        only_reads: Whether it changes nothing in the cluster.
+    """
+
+    help: str
+    example: str = ""
+    details: str = ""
+    arguments: tuple[Argument, ...] = ()
+    takes: tuple[str, ...] = ()
+    question: str = ""
+    only_reads: bool = False
+
+    @property
+    def of_key(self) -> bool:
+        """Whether it is about one entity, `kind/key`."""
+        return any(argument.kind is Kind.ENTITY for argument in self.arguments)
 
 
 @frozen(kw_only=True)
@@ -199,6 +239,7 @@ class Command:
         example: What is typed, and what the terminal shows then.
         arguments: Positional arguments; only the last may have several words.
         options: The options that only this command has.
+        actions: What its first argument can be. Each has a help page.
         details: More sentences, for the command's help page.
         changes: What it changes; "" for nothing.
         data: A description of its result as JSON, for the reference page.
@@ -218,6 +259,7 @@ class Command:
     example: tuple[str, str]
     arguments: tuple[Argument, ...] = ()
     options: tuple[Option, ...] = ()
+    actions: Mapping[str, Action] = field(default_factory=dict, compare=False)
     details: str = ""
     changes: str = ""
     data: str = "`null`"
@@ -253,6 +295,23 @@ class Command:
                 raise ConfigError(
                     f"{self.name}: {value!r} is not a valid {argument.kind}"
                 )
+
+    def narrowed(self, word: str) -> Command:
+        """Return the row of one action, for its help page."""
+        action, name = self.actions[word], f"{self.name} {word}"
+        others = {each for other in self.actions.values() for each in other.takes}
+        others -= set(action.takes)
+        return replace(
+            self,
+            name=name,
+            help=action.help,
+            details=f"{action.details} See also `help {self.name}`.".strip(),
+            example=(f"{name} {action.example}".strip(), ""),
+            arguments=action.arguments or self.arguments[1:],
+            options=tuple(o for o in self.options if o.name not in others),
+            actions={},
+            changes="",
+        )
 
     @property
     def summary(self) -> str:

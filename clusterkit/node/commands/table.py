@@ -67,9 +67,10 @@ _JSON = Argument(
     name="args",
     kind=Kind.JSON,
     times="any",
-    help="The handler's arguments as JSON. A bare word is taken as text. An object "
-    "becomes the pydantic model or dataclass that the handler declares, and text its "
-    "datetime or UUID. If that fails, the handler does not run.",
+    help="The handler's arguments as JSON. A bare word is taken as text. Each becomes "
+    "the type that the handler declares: `1.10` stays as typed for a `str`, an object "
+    'becomes a dataclass or model, and bytes are `{"base64": …}`. A wrong type or an '
+    "unknown field is refused.",
 )
 _FORCE = Option(
     flags=("-f", "--force"),
@@ -416,6 +417,7 @@ OPERATIONS: Final = (
                 times="perhaps",
             ),
         ),
+        details="It reads only the ring. `entity list` lists the stored keys of a kind.",
         view=View.OWNERS,
         beside=("ring",),
     ),

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.actors.display.values import HIDDEN, shown
 from clusterkit.errors import ConfigError, Rejected
+from clusterkit.inspection.known_kind import require_known_kind
 from clusterkit.inspection.sender import ask
 from clusterkit.inspection.task_list import TaskFilter, select
 from clusterkit.node.commands.admission import Admission, cause_of
@@ -68,6 +69,7 @@ class TasksCommand:
 
         Raises:
             ConfigError: The options name no task that can be changed.
+            NoSuchActor: The kind has neither a host nor stored rows.
             Rejected: Middleware refuses `--of`, or not all tasks were changed.
             ClusterError: The store or the entity has failed.
         """
@@ -84,7 +86,12 @@ class TasksCommand:
         self, last: tuple[str, str, int], limit: int
     ) -> list[dict[str, Any]]:
         work = partial(select, self._which, last, limit, self._error)
-        return await self._database.read_in_background(work)
+        found = await self._database.read_in_background(work)
+        if not found:
+            kind = self._which.kind
+            first = partial(select, TaskFilter(kind, None), ("", "", 0), 1, str)
+            await require_known_kind(self._runtime, self._database, kind, first)
+        return found
 
     def _error(self, message: str) -> str:
         if not self._runtime.config.show_values:

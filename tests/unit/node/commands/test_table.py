@@ -127,6 +127,8 @@ def test_positional_arguments_are_refused():
 
 def test_every_kind_is_used():
     kinds = {a.kind for c in COMMANDS.values() for a in c.arguments}
+    actions = [action for c in COMMANDS.values() for action in c.actions.values()]
+    kinds |= {a.kind for action in actions for a in action.arguments}
     kinds |= {o.kind for c in COMMANDS.values() for o in c.options}
     kinds |= {o.kind for o in (*CONNECTION_OPTIONS, *OUTPUT_OPTIONS)}
     assert set(Kind) - kinds == {Kind.WORD} - kinds

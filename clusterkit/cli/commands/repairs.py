@@ -1,0 +1,67 @@
+"""Changes of `posts` and `reminders` that take several requests.
+
+A node changes only so many rows for one request. The command line asks until none is left.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from clusterkit.cli.errors import Incomplete
+from clusterkit.cli.output.printer import Failure
+from clusterkit.errors import ClusterError
+from clusterkit.node.commands.spec import View
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from clusterkit.cli.output.printer import Output
+    from clusterkit.node.commands.spec import Command
+
+    Ask = Callable[[dict[str, Any]], Awaitable[Any]]
+
+
+async def ask_until_done(
+    command: Command, ask: Ask, values: dict[str, Any], output: Output
+) -> Any:
+    """Return the result of a command, after as many requests as its work takes.
+
+    Raises:
+        Incomplete: Only a part of the work is done.
+    """
+    action = values.get("action")
+    if command.view is View.POSTS and action in ("retry", "drop"):
+        return await _change_posts(ask, values, output)
+    data = await ask(values)
+    while command.view is View.REMINDERS and data.get("more"):
+        page = await _go_on(ask, values, data)
+        data = {**page, "dropped": data["dropped"] + page["dropped"]}
+    return data
+
+
+async def _change_posts(ask: Ask, values: dict[str, Any], output: Output) -> Any:
+    """Retry or drop all chosen posts, or with `--limit` one page."""
+    data = await ask(values)
+    while data["after"] is not None and "limit" not in values:
+        page = await _go_on(ask, {**values, "after": data["after"]}, data)
+        data["posts"] += page["posts"]
+        data["after"] = page["after"]
+    if (left := data.get("retrying")) and values["action"] == "drop":
+        text = (
+            f"posts dropped: {len(data['posts'])}, still retrying: {left}; only a post "
+            "that is set aside can be dropped, and `posts --failed` lists them"
+        )
+        if "/" in values.get("to", ""):
+            raise Incomplete(text, data)
+        if output.as_json:
+            output.note(text)
+    return data
+
+
+async def _go_on(ask: Ask, values: dict[str, Any], done: Any) -> Any:
+    try:
+        return await ask({**values, "is_continued": True})
+    except ClusterError as error:
+        cause = Failure.of(error).message
+        text = f"only a part is done: {cause}; repeat the command for the rest"
+        raise Incomplete(text, done) from error
