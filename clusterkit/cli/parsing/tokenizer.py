@@ -38,12 +38,11 @@ def commands_of(text: str) -> Iterator[str]:
     A quote or bracket that is still open continues on the next line.
     """
     begun = ""
-    for line in re.split(r"\r\n?|\n", text):
-        begun = f"{begun}\n{line}" if begun else line
-        if _is_whole(begun):
-            if begun.strip():
-                yield begun
-            begun = ""
+    for line in re.sub(r"\r\n?", "\n", text).splitlines(keepends=True):
+        command = begun + line.splitlines()[0]
+        begun = "" if _is_whole(command) else begun + line
+        if not begun and command.strip():
+            yield command
     if begun:
         yield begun  # running it reports the open quote or bracket
 

@@ -8,12 +8,16 @@ from __future__ import annotations
 
 from contextlib import suppress
 from math import floor
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
 
 from clusterkit.cluster.reserved_names import NODE
 from clusterkit.errors import (
     BadArguments,
     CallError,
+    CallTimeout,
+    NodeDown,
     NoSuchActor,
     NoSuchHandler,
     RemoteFault,
@@ -25,6 +29,10 @@ if TYPE_CHECKING:
     from clusterkit.actors.server import GenServer
     from clusterkit.entities.host import EntityHost
     from clusterkit.runtime.runtime import Runtime
+
+_TRY: Final = 2.0
+_PAUSE: Final = 0.1
+"""Seconds for one question to an entity's owner, and between two questions."""
 
 
 def answer_build_arguments(
@@ -74,7 +82,7 @@ async def typed_arguments(
         return args, timeout
     began = runtime.now()
     try:
-        args = await _built_by(runtime, node, typed, timeout)
+        args = await _built_in_time(runtime, node, typed, began + timeout)
     except BadArguments as error:
         raise BadArguments(text_of(error.args[0]), to=actor, event=event) from None
     except RemoteFault as error:
@@ -87,6 +95,18 @@ async def typed_arguments(
         error.to, error.event = actor if "/" in actor else f"{actor}@{node}", event
         raise
     return args, timeout - floor((runtime.now() - began) * 10) / 10
+
+
+async def _built_in_time(
+    runtime: Runtime, node: str, typed: tuple[str, str, list[Any], Any], deadline: float
+) -> Any:
+    """Return what a node builds. If an entity's owner is gone, ask the next one."""
+    while "/" in typed[0] and deadline - runtime.now() > _TRY + _PAUSE:
+        with suppress(CallTimeout, NodeDown):
+            return await _built_by(runtime, node, typed, _TRY)
+        await trio.sleep(_PAUSE)
+        node = runtime.router.owner(typed[0]) or node
+    return await _built_by(runtime, node, typed, max(deadline - runtime.now(), _PAUSE))
 
 
 async def _built_by(

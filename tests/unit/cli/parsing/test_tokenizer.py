@@ -155,5 +155,5 @@ def test_a_doubtful_line_is_refused_without_the_next(line):
         split(line)
 
 
-def test_only_line_ends_part_commands():
+def test_a_separator_in_quotes_stays_as_it_is():
     assert list(commands_of("call c e 'a\u2028b\f'")) == ["call c e 'a\u2028b\f'"]
