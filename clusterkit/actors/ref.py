@@ -418,6 +418,7 @@ class ActorRef(Generic[S_co]):
         runtime = self._runtime
         node: Any = runtime.node
         page = {"after": after, "before": before, "limit": limit}
+        read: Callable[..., Coroutine[Any, Any, list[LogEntry[R]]]]
         read = partial(node._read_log, self.name, log, page)  # noqa: SLF001
         if runtime.thread.ours:
             return read(self._timeout)
