@@ -1,7 +1,11 @@
 """A connection to a node that sends commands and awaits their answers.
 
 The transport is `net.client`; here each request is matched with its answer, error or
-deadline. If the connection breaks, pending requests fail; none is ever sent again.
+deadline. If the connection breaks, pending requests fail.
+
+A node drops a tool that is silent, as after Ctrl-Z or during a long computation. So the client
+notices its own pauses, and holds back requests until it has tested the connection or made a
+new one. It then sends a pending request again only if that changes nothing.
 """
 
 from __future__ import annotations
@@ -10,7 +14,7 @@ import getpass
 import os
 import socket
 from contextlib import asynccontextmanager
-from dataclasses import field
+from dataclasses import field, replace
 from functools import cache
 from math import inf
 from random import Random, SystemRandom
@@ -18,12 +22,14 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
+from clusterkit.cli.output.printer import tell
 from clusterkit.cluster.reserved_names import COMMAND
 from clusterkit.config import Config
 from clusterkit.errors import (
     ActorDown,
     BadArguments,
     CallTimeout,
+    ClusterError,
     NodeDown,
     NoSuchHandler,
     ProtocolError,
@@ -40,7 +46,7 @@ from clusterkit.wire import messages as m
 from clusterkit.wire.codec import Codec
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
+    from collections.abc import AsyncIterator, Callable
 
     from clusterkit.names import Address
     from clusterkit.net.transport import Transport
@@ -87,13 +93,18 @@ class Client:
     Attributes:
         node: The node at the other end.
         calls: The pending calls.
+        ended: An event that is set when the connection is lost for good.
     """
 
     node: ServingNode  # set once connected
 
-    def __init__(self, codec: Codec) -> None:
+    def __init__(self, codec: Codec, config: Config) -> None:
         self.calls = Calls(0, self._abandon)
+        self.ended = trio.Event()
         self._codec = codec
+        self._longest_gap = config.ping_after
+        self._awake_at = inf  # when this process last ran with a sound connection
+        self._checked = trio.Event()
 
     def __repr__(self) -> str:
         return f"<Client of {self.node.name} {self.node.lost or 'connected'}>"
@@ -103,6 +114,10 @@ class Client:
         """The reason why the connection was lost, as messages show it."""
         reason = str(self.node.lost)
         return _REASONS.get(reason, reason)
+
+    @property
+    def _loss(self) -> str:
+        return f"the connection to {self.node.name} is lost: {self.why_lost}"
 
     async def ask(
         self, command: Command, values: dict[str, Any], timeout: float
@@ -128,7 +143,9 @@ class Client:
             timeout += ANSWER_MARGIN
         hedge = f"; {command.if_late}" if command.changes else ""
         try:
-            return await self.call(command.name, values, timeout)
+            return await self.call(
+                command.name, values, timeout, only_reads=not command.changes
+            )
         except CallTimeout as error:
             raise CallTimeout(f"{error}{hedge}") from error
         except (BadArguments, NoSuchHandler) as error:
@@ -162,14 +179,41 @@ class Client:
         """
         await self.call("watch", {"timeout": 0.0}, POLL)
         while True:
-            for event in await self.call("watch", {"timeout": POLL}, inf):
+            node = self.node
+            events = await self.call("watch", {"timeout": POLL}, inf, only_reads=True)
+            if self.node is not node:
+                tell("connected again after a pause; its events are missing")
+            for event in events:
                 yield event
 
-    async def call(self, event: str, values: dict[str, Any], timeout: float) -> Any:
-        """Call the command server, with keyword arguments only."""
+    async def call(
+        self,
+        event: str,
+        values: dict[str, Any],
+        timeout: float,
+        *,
+        only_reads: bool = False,
+    ) -> Any:
+        """Call the command server, with keyword arguments only.
+
+        A call that `only_reads` is repeated if a pause has cost it its connection.
+        """
+        await self._wait_until_checked()
+        while True:
+            node = self.node
+            try:
+                return await self._call_once(event, values, timeout)
+            except (NodeDown, CallTimeout):
+                await self._wait_until_checked()
+                if self.node is node or not only_reads:
+                    raise
+
+    async def _call_once(
+        self, event: str, values: dict[str, Any], timeout: float
+    ) -> Any:
         node = self.node
         if node.lost is not None:
-            raise NodeDown(f"the connection to {node.name} is lost", "not sent")
+            raise NodeDown(self._loss, "not sent")
         self.calls.last_id = call_id = self.calls.last_id + 1
         budget = m.budget_ms(timeout)
         record = [m.CALL, COMMAND, event, [], values, call_id, budget]
@@ -193,11 +237,64 @@ class Client:
                 error = from_fault(record[m.CODE], record[m.DETAILS], {})
                 self.calls.fail(record[m.ANSWERS], self.node, error)
 
-    async def fail_when_lost(self) -> None:
-        """Fail all pending calls when the connection is lost."""
-        await self.node.ended.wait()
-        text = f"the connection to {self.node.name} is lost: {self.why_lost}"
-        self.calls.fail_all(self.node, lambda: NodeDown(text))
+    async def stay_connected(
+        self, to: Destination, *, task_status: trio.TaskStatus[None]
+    ) -> None:
+        """Connect, and do so again whenever a pause has ended the connection.
+
+        Raises:
+            ClusterError: The first attempt has failed.
+        """
+        await self._run_connection(to, task_status.started)
+        try:
+            while self._has_paused:
+                await self._run_connection(replace(to, instance=self.node.name))
+        except ClusterError as error:
+            self.node.lost = str(error)
+        self.ended.set()
+        self._checked.set()
+
+    async def _run_connection(
+        self, to: Destination, connected: Callable[[], None] = lambda: None
+    ) -> None:
+        """Watch for pauses until the connection is lost, and then fail the pending calls."""
+        began = trio.current_time()
+        async with (
+            _connected(to, self._codec, self) as self.node,
+            trio.open_nursery() as nursery,
+        ):
+            self._awake_at = began
+            connected()
+            nursery.start_soon(self._watch_for_pauses)
+            await self.node.ended.wait()
+            nursery.cancel_scope.cancel()
+        self.calls.fail_all(self.node, lambda: NodeDown(self._loss))
+
+    async def _watch_for_pauses(self) -> None:
+        tick = self._longest_gap / 4
+        while (connection := self.node.connection) is not None:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self.calls.reap)
+                while not self._has_paused:
+                    self._awake_at = trio.current_time()
+                    self._checked.set()
+                    self._checked = trio.Event()
+                    await trio.sleep(tick)
+                # Answers may have arrived during the pause. Until they are read, no call times
+                # out, the node does not count as silent, and no write breaks the connection.
+                nursery.cancel_scope.cancel()
+                connection.session.last_received = trio.current_time()
+            await trio.sleep(tick)
+            await connection.probe(inf)
+            self._awake_at = trio.current_time()
+
+    @property
+    def _has_paused(self) -> bool:
+        return trio.current_time() - self._awake_at > self._longest_gap
+
+    async def _wait_until_checked(self) -> None:
+        while self._has_paused and not self.ended.is_set():
+            await self._checked.wait()
 
     def _abandon(self, pending: Pending) -> None:
         node = self.node
@@ -248,8 +345,18 @@ async def open_client(to: Destination) -> AsyncIterator[Client]:
         NodeDown: The node was not reached in time, or the address is not a node's.
         WrongCookie, WrongNode, VersionRefused, TlsRefused: One end refused the other.
     """
-    codec = Codec(to.config.max_message)
-    client = Client(codec)
+    client = Client(Codec(to.config.max_message), to.config)
+    with collapsed_groups():
+        async with trio.open_nursery() as nursery:
+            await nursery.start(client.stay_connected, to)
+            yield client
+            nursery.cancel_scope.cancel()
+
+
+@asynccontextmanager
+async def _connected(
+    to: Destination, codec: Codec, client: Client
+) -> AsyncIterator[ServingNode]:
     try:
         await look_up(to.transport, to.address)
     except NodeDown as error:
@@ -266,15 +373,11 @@ async def open_client(to: Destination) -> AsyncIterator[Client]:
                 to.rng,
                 lambda _, records: client.deliver(records),
                 expected=to.instance,
-            ) as client.node:
+            ) as node:
                 # The scope encloses the connection's tasks until the end, but its
                 # deadline is for connecting only.
                 connecting.deadline = inf
-                async with trio.open_nursery() as nursery:
-                    nursery.start_soon(client.calls.reap)
-                    nursery.start_soon(client.fail_when_lost)
-                    yield client
-                    nursery.cancel_scope.cancel()
+                yield node
     except ProtocolError as error:
         if connecting.deadline == inf:
             raise

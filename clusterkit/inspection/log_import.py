@@ -28,6 +28,7 @@ from clusterkit.errors import (
     Stale,
 )
 from clusterkit.inspection.exclusion import renew_feeds, start_blocked, wait_for_entity
+from clusterkit.inspection.field_changes import field_changes
 from clusterkit.inspection.log_pages import (
     TimeSlice,
     has_types,
@@ -35,10 +36,12 @@ from clusterkit.inspection.log_pages import (
     write_entries,
 )
 from clusterkit.inspection.rows import (
+    changes_of,
     checked_row,
     expect_alarms,
     loaded_row,
     overwrite_refusal,
+    refuse_resets,
 )
 from clusterkit.store.log_rows import Head, add_head, discard, read_heads
 from clusterkit.store.step_rows import make_alarms_due
@@ -54,6 +57,9 @@ KEPT_US: Final = 600_000_000
 
 MARGIN_US: Final = 60_000_000
 """The end of that time, in which they count as lost, since the cleaner may begin."""
+
+MOST_NOTES: Final = 100
+"""Warnings in the answer for one key."""
 
 _ANOTHER: Final = "its log {:.100} has other entries already; --overwrite replaces them"
 
@@ -87,7 +93,8 @@ async def take_entries(
 
     Returns:
         `differing`, the logs that have to be staged; and `refused`, which is None, or a log,
-        the number of an entry or 0, and why the key cannot be imported.
+        the number of an entry or 0, and why the key cannot be imported. Staged entries add
+        their warnings about fields as `notes`.
     """
     _check_heads(logs)
     if not has_types(parts, str, int, int, int, list) or not all(
@@ -95,7 +102,7 @@ async def take_entries(
     ):
         raise BadArguments("parts of logs are needed")
     cls, database = request.hosted_kind().cls, request.store.database()
-    differing, time_slice = [], TimeSlice(request)
+    differing, notes, time_slice = [], set[str](), TimeSlice(request)
     for name, generation, first, last, entries in parts:
         number, checked = 0, []
         try:
@@ -110,6 +117,13 @@ async def take_entries(
             await request.host.durables.tables.prepare()
         log = request.kind_name, request.key, name
         if generation:
+            _, stored = await database.read_in_background(partial(_read, *log, checked))
+            olds = {number: row for number, _, row in stored}
+            for (number, _, data), (*_, row) in zip(entries, checked, strict=True):
+                old = _loaded_entry(codec, olds.get(number)) or olds.get(number)
+                changes = field_changes(codec, data, row, old, root="entry")
+                notes.update(f"log {name}: {note}" for note in changes.notes())
+                await time_slice.pause_if_over()
             head = Head(generation, first, last)
             await database.transact(partial(_stage, *log, head, checked, logs))
             continue
@@ -118,7 +132,8 @@ async def take_entries(
             if found is not None and overwrite is not True:
                 return {"differing": [], "refused": [name, 0, _ANOTHER.format(name)]}
             differing.append(name)
-    return {"differing": differing, "refused": None}
+    result = {"differing": differing, "refused": None}
+    return result | ({"notes": sorted(notes)[:MOST_NOTES]} if notes else {})
 
 
 async def write_with_logs(
@@ -126,6 +141,7 @@ async def write_with_logs(
 ) -> str:
     """Commit a state and its staged logs. Return `created`, `replaced` or `exists`.
 
+    Warnings about fields follow that word, one in each line.
     An entity that runs stops first, since it has the numbers of its logs in memory.
     """
     _check_heads(logs)
@@ -142,6 +158,7 @@ async def write_with_logs(
             revision, old = await rows.load(*names)
             is_free = overwrite is True or old in (None, data, row)
             if not is_free and loaded_row(request, old) != row:
+                refuse_resets(request, data, row, old)
                 return "exists"
             activation = request.activation
             if activation is not None and not activation.is_at_rest():
@@ -156,7 +173,8 @@ async def write_with_logs(
     if request.host and request.host.durables:
         request.host.durables.versions.note_stored(*names, row)
     expect_alarms(request)
-    return "created" if old is None else "replaced"
+    notes = changes_of(request, data, row, old).notes()
+    return "\n".join(["created" if old is None else "replaced", *notes])
 
 
 def _check_heads(logs: object) -> None:
@@ -170,18 +188,22 @@ def _checked_entry(codec: EntryCodec, row: bytes) -> bytes:
     return codec.rewrite(row)
 
 
+def _loaded_entry(codec: EntryCodec, row: bytes | None) -> bytes | None:
+    try:
+        return None if row is None else codec.rewrite(row)
+    except (DecodeError, NewerState):
+        return None
+
+
 def _are_same(
     codec: EntryCodec, stored: list[Row], given: list[Row], checked: list[Row]
 ) -> bool:
     """Return whether stored entries equal those of the file, or do so after a migration."""
-    try:
-        return len(stored) == len(given) and all(
-            old[:2] == new[:2]
-            and (old[2] in (raw[2], new[2]) or codec.rewrite(old[2]) == new[2])
-            for old, raw, new in zip(stored, given, checked, strict=True)
-        )
-    except (DecodeError, NewerState):
-        return False
+    return len(stored) == len(given) and all(
+        old[:2] == new[:2]
+        and (old[2] in (raw[2], new[2]) or _loaded_entry(codec, old[2]) == new[2])
+        for old, raw, new in zip(stored, given, checked, strict=True)
+    )
 
 
 def _read(

@@ -7,18 +7,18 @@ last save. A new row is written only if the entity's class can load it.
 
 from __future__ import annotations
 
-import json
 import logging
 from contextlib import nullcontext
 from functools import partial
-from typing import TYPE_CHECKING, Any, cast as typed
+from typing import TYPE_CHECKING, Any, Final, cast as typed
 
 from clusterkit.actors.durable import state_codec
 from clusterkit.entities.durable.tasks.statements import TASK_RECORDS
 from clusterkit.errors import BadArguments, ConfigError, DecodeError, NewerState, Stale
 from clusterkit.inspection.exclusion import renew_feeds, start_blocked, wait_for_entity
+from clusterkit.inspection.field_changes import FieldChanges, field_changes
 from clusterkit.store.step_rows import make_alarms_due, task_name
-from clusterkit.wire.state.json_text import plain_of
+from clusterkit.text.lines import listed
 from clusterkit.wire.state.row import MAX_ROW
 from clusterkit.wire.state.schema import Mismatch, errors_without_values
 
@@ -27,6 +27,9 @@ if TYPE_CHECKING:
 
     from clusterkit.inspection.request import InspectionRequest
     from clusterkit.wire.state.row import StateCodec
+
+EXISTS: Final = "it has another state already; --overwrite replaces that"
+"""Why an import leaves a key as it is."""
 
 
 class _Edit:
@@ -67,20 +70,22 @@ async def write(
         request: Names the entity.
         data: The row. That of an older version is migrated.
         revision: The revision to replace; 0 for a key without a value, None for any.
-        strict: Whether to refuse fields that neither the class nor the old row has.
+        strict: Whether to refuse data that would reset a stored field, or that has a field
+            which neither the class nor the old row has.
 
     Returns:
         The `outcome`, which is `created`, `replaced` or `unchanged`, and the `revision`.
+        If there are warnings about fields, they are the `notes`.
 
     Raises:
         Stale: The row has another revision.
         DecodeError, NewerState: The class cannot load the data.
-        ConfigError: An import would replace the state of a task with stored steps.
+        ConfigError: An import would replace the state of a task with stored steps, or
+            stored fields would be reset.
     """
     if type(data) is not bytes or not (revision is None or type(revision) is int):
         raise BadArguments("a row as bytes, and a revision or none are needed")
-    kind = request.hosted_kind()
-    row = checked_row(request, data)
+    row, notes = checked_row(request, data), list[str]()
     is_overwrite = revision is None and strict is not True
     refusal = await overwrite_refusal(request) if is_overwrite else None
 
@@ -90,18 +95,22 @@ async def write(
         if revision is not None and revision != found:
             if revision == 0 and loaded_row(request, old) == row:
                 return None
+            if revision == 0 and strict is not True:
+                refuse_resets(request, data, row, old)
             raise _outdated(request.name, revision, found)
         if refusal is not None and loaded_row(request, old) != row:
             raise refusal
-        if strict is True and kind.is_durable:
-            _refuse_new_fields(request, row, old)
+        changes = changes_of(request, data, row, old)
+        if strict is True:
+            _refuse_mistakes(changes)
+        notes[:] = changes.notes()
         return row
 
     level = logging.WARNING if strict is True else logging.INFO  # an import has many
     outcome, new = await _apply(
         request, _Edit(request, change, "entity_written", level)
     )
-    return {"outcome": outcome, "revision": new}
+    return {"outcome": outcome, "revision": new} | ({"notes": notes} if notes else {})
 
 
 async def rewrite(request: InspectionRequest) -> bool:
@@ -233,29 +242,39 @@ def loaded_row(request: InspectionRequest, data: bytes | None) -> bytes | None:
         return None
 
 
-def _refuse_new_fields(
-    request: InspectionRequest, row: bytes, old: bytes | None
+def changes_of(
+    request: InspectionRequest, data: bytes, row: bytes, old: bytes | None
+) -> FieldChanges:
+    """Return what `data`, whose `checked_row` is `row`, does to the fields of `old`."""
+    kind = request.hosted_kind()
+    if not kind.is_durable:
+        return FieldChanges([], [], [])
+    return field_changes(
+        _codec(request),
+        data,
+        row,
+        loaded_row(request, old) or old,
+        retired=kind.retired,
+        shows_values=request.runtime.config.show_values,
+    )
+
+
+def refuse_resets(
+    request: InspectionRequest, data: bytes, row: bytes, old: bytes | None
 ) -> None:
-    """Raise a `DecodeError` for a field that neither the class nor the old row has.
-
-    A load would keep it for a newer release, but in an edit it is a typing mistake.
-    """
-    new = _unknown_fields(request, row)
-    if new and (old := loaded_row(request, old)) is not None:
-        new -= _unknown_fields(request, old)
-    if new:
-        cls, field = min(new)
-        raise DecodeError(f"{cls} has no field {field!r:.100}; remove or correct it")
+    """Raise a `ConfigError` that names the fields which `--overwrite` would reset, if any."""
+    if reset := changes_of(request, data, row, old).reset:
+        raise ConfigError(f"{EXISTS}, and would reset {listed(reset, ', ')}")
 
 
-def _unknown_fields(request: InspectionRequest, row: bytes) -> set[tuple[str, str]]:
-    _, reading = _codec(request).read(plain_of(row)["state"])
-    name_in = json.JSONDecoder().raw_decode
-    return {
-        (fields.cls.__name__, name_in(member)[0])
-        for fields in reading.unknown.values()
-        for member in fields.members
-    }
+def _refuse_mistakes(changes: FieldChanges) -> None:
+    if changes.unknown:
+        raise DecodeError(f"{changes.unknown[0]}; remove or correct it")
+    if changes.reset:
+        raise ConfigError(
+            f"the edit would reset {listed(changes.reset, ', ')}; it replaces the whole "
+            "state, so give each of these its stored value or a new one"
+        )
 
 
 def _codec(request: InspectionRequest) -> StateCodec:

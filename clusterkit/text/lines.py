@@ -59,7 +59,7 @@ class LineReader:
     def __init__(self) -> None:
         self._head = b""
         self._decoder: IncrementalDecoder | None = None
-        self._rest = ""
+        self._rest: list[str] = []  # the pieces of a line that has not ended
         self._after_cr = False
         self._number = 0
 
@@ -73,7 +73,7 @@ class LineReader:
     def end(self) -> list[Line]:
         """Return the last line, if the text does not end with a line end."""
         text = self._decoded(b"", final=True)
-        return self._split(text + "\n" if text or self._rest else "")
+        return self._split(text + "\n" if text or any(self._rest) else "")
 
     def _decoded(self, data: bytes, *, final: bool = False) -> str:
         if self._decoder is None:
@@ -97,7 +97,10 @@ class LineReader:
             text = text.removeprefix("\n")
         self._after_cr = text.endswith("\r")
         text = text.replace("\r\n", "\n").replace("\r", "\n")
-        *whole, self._rest = (self._rest + text).split("\n")
+        *whole, rest = text.split("\n")
+        if whole:
+            whole[0], self._rest = "".join([*self._rest, whole[0]]), []
+        self._rest.append(rest)
         first = self._number + 1
         self._number += len(whole)
         return [

@@ -105,7 +105,9 @@ def row(version=2, **state):
 
 
 def line(key, version=2, **state):
-    return json.dumps({"key": key, "version": version, "state": state})
+    return json.dumps(
+        {"kind": "account", "key": key, "version": version, "state": state}
+    )
 
 
 @pytest.fixture

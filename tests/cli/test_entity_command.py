@@ -245,7 +245,7 @@ async def test_a_refused_state_from_standard_input_is_kept(entity, home, monkeyp
     file = home / "piped"
     file.write_text('{"cents": "x"}')
     with file.open() as piped:
-        monkeypatch.setattr("clusterkit.cli.entity.edit.STDIN", piped.fileno())
+        monkeypatch.setattr("clusterkit.cli.entity.input_file.STDIN", piped.fileno())
         assert (await entity("edit", "order/2", "-", "--revision", 0)).code == "decode"
     assert drafts(home)[0].read_text() == file.read_text()
 

@@ -13,12 +13,14 @@ from clusterkit.errors import ConfigError
 from clusterkit.text.escapes import escaped
 from clusterkit.text.json_lines import DECODER, mistake_in
 from clusterkit.text.lines import NOT_TEXT, LineReader
+from clusterkit.text.spelling import did_you_mean
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
 _WRITTEN: Final = ("entity", "revision", "version", "state")
-_FIELDS: Final = {*_WRITTEN, "node", "bytes", "class_version", "is_cut", "error", "key"}
+_SHOWN: Final = ("node", "bytes", "class_version", "is_cut", "error")
+_FIELDS: Final = {*_WRITTEN, *_SHOWN, "kind", "key", "unset"}
 """Those of `entity show` and of a line of `entity export`."""
 
 
@@ -50,13 +52,16 @@ def read_edit(data: bytes, name: str) -> Edit:
     Raises:
         ConfigError: The file has another form; the message names the line, if known.
     """
-    value = _parsed(data)
-    if type(value) is dict and value.keys() == {"ok", "data"}:
-        value = value["data"] if _is_document(value["data"]) else value
-    if not _is_document(value):
+    value = _unwrapped(_parsed(data), name)
+    if not _is_document(value, name):
         return Edit(value)
+    if unknown := [member for member in value if member not in _FIELDS]:
+        hint = did_you_mean(unknown[0], _FIELDS) or '; fields belong inside "state"'
+        raise ConfigError(f"{unknown[0]!r:.60} is unknown{hint}")
+    if "state" not in value:
+        raise ConfigError('"state" is missing')
     kind, _, key = name.partition("/")
-    meant = value.get("entity", f"{kind}/{value.get('key', key)}")
+    meant = value.get("entity", f"{value.get('kind', kind)}/{value.get('key', key)}")
     if meant != name:
         raise ConfigError(
             f"it is the state of {meant!r:.300}, not of {name!r}; to copy it, put only the "
@@ -73,13 +78,31 @@ def read_edit(data: bytes, name: str) -> Edit:
     return Edit(value["state"], value.get("version"), value.get("revision"))
 
 
-def _is_document(value: Any) -> bool:
-    return (
-        type(value) is dict
-        and "state" in value
-        and value.keys() <= _FIELDS
-        and ("revision" in value or "version" in value)
-    )
+def _unwrapped(value: Any, name: str) -> Any:
+    """Return the document in the output of `entity show`, and any other value as it is."""
+    if type(value) is list and len(value) == 1 and type(value[0]) is dict:
+        if _is_document(_unwrapped(value[0], name), name):
+            raise ConfigError("the document stands in an array; remove the [ and ]")
+    elif type(value) is dict and value.keys() == {"ok", "data"}:
+        return value["data"] if _is_document(value["data"], name) else value
+    elif type(value) is dict and value.get("ok") is False and _is_error(value):
+        raise ConfigError("it has the error of a command that has failed, not a state")
+    return value
+
+
+def _is_document(value: Any, name: str) -> bool:
+    """Tell a document from a bare state. One that names the entity may have mistakes."""
+    if type(value) is not dict or not value.keys() & {"revision", "version"}:
+        return False
+    named = value.get("entity", f"{value.get('kind')}/{value.get('key')}")
+    if named == name and len(value.keys() & {"revision", "version", "state"}) > 1:
+        return True
+    is_line = "key" in value or "kind" not in value
+    return "state" in value and value.keys() <= _FIELDS and is_line
+
+
+def _is_error(value: dict[str, Any]) -> bool:
+    return type(error := value.get("error")) is dict and {"code", "message"} <= {*error}
 
 
 def _parsed(data: bytes) -> Any:

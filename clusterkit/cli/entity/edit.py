@@ -3,26 +3,33 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
+from contextlib import aclosing
 from typing import TYPE_CHECKING, Any, Final
+
+import trio
 
 from clusterkit.actors.display.values import HIDDEN
 from clusterkit.cli.entity.document import document_of, read_edit
 from clusterkit.cli.entity.editor import chosen_editor, new_draft, run_editor
+from clusterkit.cli.entity.input_file import read_pieces
 from clusterkit.cli.entity.question import agrees, has_terminal
 from clusterkit.cli.entity.reading import stored_row
 from clusterkit.cli.errors import UsageError
 from clusterkit.cli.output.printer import Failure
-from clusterkit.cli.prompt.pipe import STDIN, read_some
 from clusterkit.errors import ClusterError, ConfigError, DecodeError, EncodeError, Stale
 from clusterkit.text.paths import full_path
 from clusterkit.wire.state.json_text import bytes_of
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from clusterkit.cli.entity.invocation import Invocation
 
 MAX_FILE: Final = 128 * 1024 * 1024
 """Bytes of a file: the largest row, with room for indentation."""
+
+AT_ONCE: Final = 5.0
+"""Seconds within which an editor returns that only asks another process for a window."""
 
 _MISTAKES: Final = (ConfigError.code, DecodeError.code, EncodeError.code)
 """The codes of errors that another edit of the same file can mend."""
@@ -36,8 +43,9 @@ async def edit(invocation: Invocation) -> None:
     elif file == "-":
         result = await _from_stdin(invocation)
     else:
-        path = Path(full_path(file))
-        result = await _save(invocation, _content(path), str(path))
+        result = await _save(invocation, await _content(file), full_path(file))
+    for note in result.pop("notes", ()):
+        invocation.output.note(note)
     name, revision = invocation.name, result["revision"]
     text = f"{name} is saved as revision {revision}"
     if result["outcome"] == "unchanged":
@@ -87,8 +95,14 @@ async def _until_saved(
 ) -> Any:
     """Return the result of the save; None if the user has changed nothing."""
     while True:
+        began = trio.current_time()
         await run_editor(editor, draft)
-        data = _content(draft)
+        data = await _content(str(draft))
+        if data == before and trio.current_time() - began < AT_ONCE:
+            invocation.output.note(
+                f"the editor {editor!r} has returned at once; if it opens a window, make "
+                "it wait, as in EDITOR='code --wait' or EDITOR='gvim -f'"
+            )
         if data == before or not data.strip():
             return None
         try:
@@ -104,15 +118,12 @@ async def _until_saved(
 async def _from_stdin(invocation: Invocation) -> Any:
     if invocation.output.at_prompt:
         raise UsageError("standard input has the commands; name a file in place of -")
-    data = bytearray()
-    while len(data) <= MAX_FILE and (more := await read_some(STDIN)):
-        data += more
-    _check_size(data, "standard input")
+    data = await _content("-")
     try:
-        return await _save(invocation, bytes(data), "standard input")
+        return await _save(invocation, data, "standard input")
     except ClusterError:
         if data.strip():
-            _tell_kept(invocation, new_draft(bytes(data)))
+            _tell_kept(invocation, new_draft(data))
         raise
 
 
@@ -138,19 +149,17 @@ async def _save(invocation: Invocation, data: bytes, source: str) -> Any:
     )
 
 
-def _content(path: Path) -> bytes:
-    try:
-        with path.open("rb") as file:
-            data = file.read(MAX_FILE + 1)
-    except OSError as error:
-        raise ConfigError(f"cannot read {path}: {error.strerror}") from error
-    _check_size(data, str(path))
-    return data
-
-
-def _check_size(data: bytes | bytearray, source: str) -> None:
-    if len(data) > MAX_FILE:
-        raise ConfigError(f"{source} has more than {MAX_FILE >> 20} MiB; no state has")
+async def _content(file: str) -> bytes:
+    data = bytearray()
+    async with aclosing(read_pieces(file, ConfigError)) as pieces:
+        async for piece in pieces:
+            data += piece
+            if len(data) > MAX_FILE:
+                source = "standard input" if file == "-" else file
+                raise ConfigError(
+                    f"{source} has more than {MAX_FILE >> 20} MiB; no state has"
+                )
+    return bytes(data)
 
 
 def _has_work(draft: Path, before: bytes) -> bool:

@@ -2,47 +2,53 @@
 
 from __future__ import annotations
 
-import os
 import sys
-from contextlib import contextmanager
 from pathlib import Path
-from tempfile import mkstemp
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
-import trio
-
+from clusterkit.cli.entity.export_file import (
+    LineWriter,
+    check_replaceable,
+    inherited_descriptor,
+    opened,
+)
 from clusterkit.cli.entity.pages import EntryPages, Pages
 from clusterkit.cli.entity.progress import Progress
 from clusterkit.cli.entity.row_lines import (
+    ROUNDED,
     EntryLine,
     entry_line_of,
+    has_big_integer,
     line_of,
     log_line_of,
 )
 from clusterkit.cli.output.printer import OutputLost
 from clusterkit.errors import ClusterError, NoSuchActor
-from clusterkit.net.disk import sync, sync_folder
 from clusterkit.text.paths import full_path
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
     from clusterkit.cli.entity.invocation import Invocation
+
+_STDOUT: Final = 1
 
 
 async def export_rows(invocation: Invocation) -> None:
     """Write the lines to the file, or to stdout.
 
     Raises:
-        ClusterError: The file cannot be written, or the node has refused or failed.
+        ClusterError: The file is no export or cannot be written, or the node has refused
+            or failed.
     """
     file = invocation.values.get("file", "-")
-    if file == "-":
+    path = Path(full_path(file)).absolute()  # noqa: ASYNC240 - it reads no file
+    if file == "-" or inherited_descriptor(path) == _STDOUT:
         progress = Progress(invocation, ("exported",), "the output is incomplete")
         progress.is_shown &= not sys.stdout.isatty()
         with progress:
             try:
-                await _write_pages(invocation, progress, sys.stdout.fileno())
+                await _write_pages(
+                    invocation, progress, LineWriter(sys.stdout.fileno())
+                )
             except OSError as error:
                 if isinstance(error, BrokenPipeError | ClusterError):
                     raise
@@ -51,8 +57,11 @@ async def export_rows(invocation: Invocation) -> None:
         return
     with Progress(invocation, ("exported",), f"{file} is not written") as progress:
         try:
-            with _replacing(Path(full_path(file))) as descriptor:
-                await _write_pages(invocation, progress, descriptor)
+            await check_replaceable(path)
+            with opened(path) as descriptor:
+                writer = LineWriter(descriptor, compresses=path.suffix.lower() == ".gz")
+                await _write_pages(invocation, progress, writer)
+                await writer.finish()
         except OSError as error:
             if isinstance(error, ClusterError):  # a timeout is both
                 raise
@@ -61,13 +70,17 @@ async def export_rows(invocation: Invocation) -> None:
 
 
 async def _write_pages(
-    invocation: Invocation, progress: Progress, descriptor: int
+    invocation: Invocation, progress: Progress, writer: LineWriter
 ) -> None:
     kind = invocation.name
     async for page in Pages(invocation, progress):
-        await _write_lines(descriptor, [line_of(kind, *row) for row in page["rows"]])
+        lines = {key: line_of(kind, key, row) for key, row in page["rows"]}
+        for key, line in lines.items():
+            if has_big_integer(line):
+                progress.warn(f"{kind}/{key}", ROUNDED)
+        await writer.write([*lines.values()])
         progress.add("exported", len(page["rows"]))
-        await _write_logs(invocation, progress, descriptor, page)
+        await _write_logs(invocation, progress, writer, page)
         if not (progress.counts.total() or page["is_hosted"]):
             raise NoSuchActor(
                 f"the kind {kind} has neither a host nor a stored key; `entities` lists "
@@ -76,48 +89,18 @@ async def _write_pages(
 
 
 async def _write_logs(
-    invocation: Invocation, progress: Progress, descriptor: int, page: dict[str, Any]
+    invocation: Invocation, progress: Progress, writer: LineWriter, page: dict[str, Any]
 ) -> None:
     """Write the logs of a page's keys, up to the last numbers that their states had."""
     kind, current, expected = invocation.name, None, 0
     async for key, log, last, part in EntryPages(invocation, progress, page):
         lines = [entry_line_of(kind, EntryLine(key, log, *e)) for e in part["entries"]]
+        if any(map(has_big_integer, lines)):
+            progress.warn(f"{kind}/{key}: log {log:.100}", ROUNDED)
         if (key, log) != current:
             lines.insert(0, log_line_of(kind, key, log, part["first"], last))
         elif part["first"] != expected:
             progress.fail_key(key, f"log {log:.100}: a trim has overtaken the export")
         current, expected = (key, log), part["next"]
-        await _write_lines(descriptor, lines)
+        await writer.write(lines)
         progress.add("entries", len(part["entries"]))
-
-
-async def _write_lines(descriptor: int, lines: list[str]) -> None:
-    text = "".join(f"{line}\n" for line in lines)
-    # In a thread: the connection has to answer the node while a slow reader blocks.
-    await trio.to_thread.run_sync(_write, descriptor, text, abandon_on_cancel=True)
-
-
-def _write(descriptor: int, text: str) -> None:
-    """Write UTF-8 whatever the locale is, and without a buffer that Ctrl-C waits for."""
-    rest = memoryview(text.encode())
-    while rest:
-        rest = rest[os.write(descriptor, rest) :]
-
-
-@contextmanager
-def _replacing(path: Path) -> Iterator[int]:
-    """Open a file that only its owner can read; it gets its name when it is whole."""
-    if path.exists() and not path.is_file():  # a device or a pipe
-        with path.open("wb") as opened:
-            yield opened.fileno()
-        return
-    path = path.resolve()
-    descriptor, partial = mkstemp(".part", f"{path.name[:100]}.", path.parent)
-    try:
-        with os.fdopen(descriptor, "wb"):
-            yield descriptor
-            sync(descriptor)
-        Path(partial).replace(path)
-        sync_folder(path.parent)
-    finally:
-        Path(partial).unlink(missing_ok=True)

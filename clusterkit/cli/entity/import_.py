@@ -6,23 +6,22 @@ changes nothing, also if the lines come from a pipe, and memory does not grow wi
 
 from __future__ import annotations
 
-import os
 import sqlite3
-from contextlib import closing
+from contextlib import aclosing, closing
 from typing import TYPE_CHECKING, Final, TypeVar
 
 import trio
 
+from clusterkit.cli.entity.input_file import read_pieces
 from clusterkit.cli.entity.log_import import LogImport
 from clusterkit.cli.entity.progress import Progress
 from clusterkit.cli.entity.row_lines import parse_line
 from clusterkit.cli.entity.spool import Spool
 from clusterkit.cli.errors import UsageError
-from clusterkit.cli.prompt.pipe import STDIN, read_some
 from clusterkit.errors import ClusterError, ConfigError, MessageTooLarge
+from clusterkit.inspection.rows import EXISTS
 from clusterkit.node.commands.entity_row import BATCH
 from clusterkit.text.json_lines import ObjectReader, TooLong
-from clusterkit.text.paths import full_path
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -38,7 +37,6 @@ BATCH_BYTES: Final = 512 * 1024
 """Bytes of the rows of a batch, unless it has only one."""
 
 _OUTCOMES: Final = ("created", "replaced", "unchanged")
-_EXISTS: Final = "it has another state already; --overwrite replaces that"
 
 
 async def import_rows(invocation: Invocation) -> None:
@@ -68,30 +66,23 @@ async def _read_file(invocation: Invocation, spool: Spool) -> None:
     """Put the lines into the spool, and report their mistakes."""
     file = invocation.values["file"]
     progress = Progress(invocation, _OUTCOMES, "nothing is imported")
-    reader, total, descriptor = ObjectReader(), 0, STDIN
+    reader, total = ObjectReader(), 0
     try:
-        if file != "-":
-            path = full_path(file)
-            descriptor = await trio.to_thread.run_sync(
-                os.open, path, os.O_RDONLY, abandon_on_cancel=True
-            )
         with progress:
-            while True:
-                data = await read_some(descriptor)
-                for found in reader.feed(data):
-                    if mistake := found.mistake or _keep(spool, invocation.name, found):
-                        progress.fail(f"line {found.line}", mistake, line=found.line)
-                    total += 1
-                progress.show(f"{total:,} read")
-                if not data:
-                    break
-    except OSError as error:
-        raise ClusterError(f"cannot read {file}: {error.strerror}") from error
+            async with aclosing(read_pieces(file)) as pieces:
+                async for data in pieces:
+                    for found in reader.feed(data):
+                        line = found.line
+                        if wrong := found.mistake or _keep(
+                            spool, invocation.name, found
+                        ):
+                            progress.fail(f"line {line}", wrong, line=line)
+                        total += 1
+                        if total % BATCH == 0:  # one line may have them all
+                            progress.show(f"{total:,} read")
+                            await trio.lowlevel.checkpoint()
     except TooLong as error:
         raise ClusterError(f"{error}; nothing is imported") from error
-    finally:
-        if descriptor != STDIN:
-            os.close(descriptor)
     await _report_mistakes(progress, spool)
 
 
@@ -146,8 +137,11 @@ async def _send(invocation: Invocation, spool: Spool, total: int) -> None:
             for key, (outcome, why) in zip(rows, results, strict=True):
                 if outcome in _OUTCOMES:
                     progress.add(outcome)
+                    place = f"line {batch[key][0]}: {invocation.name}/{key}"
+                    for note in [*why.splitlines(), *logs.notes.get(key, ())]:
+                        progress.warn(place, note)
                 else:
-                    fail(batch[key][0], key, why or _EXISTS)
+                    fail(batch[key][0], key, why or EXISTS)
     progress.report()
 
 

@@ -34,6 +34,7 @@ class LogImport:
 
     Attributes:
         failures: The line and the cause for each key that cannot be imported.
+        notes: The owner's warnings about the entries of each key.
     """
 
     def __init__(
@@ -52,6 +53,7 @@ class LogImport:
         # For each key, the new generation of each log that differs from the stored one.
         self._new: dict[str, dict[str, int]] = {key: {} for key in self._logs}
         self.failures: dict[str, tuple[int, str]] = {}
+        self.notes: dict[str, dict[str, None]] = {key: {} for key in self._logs}
 
     async def stage(self) -> None:
         """Compare the logs with the stored ones, and then stage those that differ."""
@@ -121,6 +123,7 @@ class LogImport:
                 log, number, cause = refused
                 self.failures[key] = self._line_of(key, log, number), cause
             else:
+                self.notes[key] |= dict.fromkeys(result.get("notes", ()))
                 self._new[key] |= {
                     log: randbits(62) or 1 for log in result["differing"]
                 }

@@ -45,6 +45,7 @@ class Progress:
         self._invocation = invocation
         self._if_stopped = if_stopped
         self._failures: list[dict[str, Any]] = []
+        self._warnings: dict[str, int] = {}  # how often each has been repeated
         self._drawn = 0  # columns
         self._due = 0.0
 
@@ -57,6 +58,9 @@ class Progress:
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
         self._draw("")
+        for text, count in self._warnings.items():
+            if count:
+                self._invocation.output.note(f"and {count:,} more like this: {text}")
         is_expected = isinstance(error, ClusterError) or not isinstance(
             error, Exception
         )
@@ -89,6 +93,15 @@ class Progress:
             self._draw("")
             self._invocation.output.note(f"{place}: {error}")
         self.add("failed")
+
+    def warn(self, place: str, text: str) -> None:
+        """Print a warning with the first place that it applies to, and count the others."""
+        if text not in self._warnings and len(self._warnings) >= MOST_NAMED:
+            text = "there is a warning beyond those that are shown"
+        if text not in self._warnings:
+            self._draw("")
+            self._invocation.output.note(f"{place}: {text}")
+        self._warnings[text] = self._warnings.get(text, -1) + 1
 
     def fail_key(self, key: str, error: str) -> None:
         """Count and name the failure of a key."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from clusterkit.cli.entity.document import indented
+from clusterkit.cli.entity.row_lines import ROUNDED, has_big_integer
 from clusterkit.cli.output.printer import result_line
 from clusterkit.cli.output.tables import NOTHING, Style, table
 from clusterkit.errors import ClusterError
@@ -48,7 +49,9 @@ async def show(invocation: Invocation) -> None:
     output = invocation.output
     row = await stored_row(invocation, "show", whole=output.as_json)
     if output.as_json:
-        output.line(result_line(row))
+        output.line(line := result_line(row))
+        if has_big_integer(line):
+            output.note(f"{invocation.name}: {ROUNDED}")
         return
     version = NOTHING if row["version"] is None else row["version"]
     output.line(

@@ -12,6 +12,7 @@ that have this flag, as JSON Pointers.
 from __future__ import annotations
 
 import json
+import re
 from base64 import b64decode, b64encode
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
@@ -26,6 +27,17 @@ from clusterkit.wire.state.json_text import plain_of
 
 MAX_NUMBER: Final = 2**53
 """The highest number of an entry. Beyond it `jq` and JavaScript change numbers."""
+
+ROUNDED: Final = (
+    "it has an integer beyond 2^53, which JavaScript and jq may round; change it only "
+    "with a tool that keeps integers"
+)
+"""The warning for JSON with such a number."""
+
+_LONG_INTEGER: Final = re.compile(r'"(?:[^"\\]++|\\.)*+"|(?<![\d.])(\d{16,}+)(?![.eE])')
+"""An integer that may be beyond `MAX_NUMBER`; or a text, in which digits do not count."""
+
+_LONG_DIGITS: Final = re.compile(r"\d{16}")
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND: Final = timedelta(microseconds=1)
@@ -137,6 +149,19 @@ def _pointers(row: bytes) -> dict[str, list[str]]:
     members = flags.members_of(flags.flagged_plain_of(row)["state"])
     paths = [path for path, name, _ in members if flags.flags_of(name)]
     return {"unset": paths} if paths else {}
+
+
+def has_big_integer(text: str) -> bool:
+    """Return whether JSON has an integer that a tool with only floats may round."""
+    found = _LONG_INTEGER.findall(text) if _LONG_DIGITS.search(text) else []
+    return any(float(digits or 0) >= MAX_NUMBER for digits in found)
+
+
+def is_exported(line: dict[str, Any]) -> bool:
+    """Return whether an export may have written a line. A failed one writes its error."""
+    if line.keys() >= {"ok", "error"}:
+        return line["ok"] is False
+    return {"kind", "key"} < line.keys() <= {*_shape_of(line).members}
 
 
 def parse_line(kind: str, line: dict[str, Any]) -> StateLine | LogLine | EntryLine:

@@ -87,7 +87,7 @@ class PersistentConnection:
                     await self._begin(client)
                     task_status.started()
                     task_status = trio.TASK_STATUS_IGNORED
-                    await client.node.ended.wait()
+                    await client.ended.wait()
                     lost_at = trio.current_time()
                     self._lose(NodeDown(client.why_lost))
             except ClusterError as error:

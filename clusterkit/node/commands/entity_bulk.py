@@ -76,6 +76,7 @@ async def import_batch(
 ) -> list[list[Any]]:
     """Write `rows`, a map from keys to data; return the outcome and the error of each.
 
+    A key that was written has its warnings in place of an error, one in each line.
     `logs` has the staged logs of these keys. With `parts` it compares or stages entries
     instead; see `inspection.log_import`. With neither it only passes middleware for the kind.
     """
@@ -106,9 +107,12 @@ async def import_batch(
             if revision is None:
                 raise
             return "exists"
-        return str(written["outcome"])
+        return "\n".join([written["outcome"], *written.get("notes", ())])
 
-    return await _for_each([*rows], write)
+    results = await _for_each([*rows], write)
+    return [
+        done.split("\n", 1) if "\n" in done else [done, why] for done, why in results
+    ]
 
 
 async def rewrite_batch(

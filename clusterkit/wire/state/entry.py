@@ -37,7 +37,7 @@ class EntryCodec(StateCodec):
             EncodeError: The value does not fit the log's type, or is too large.
         """
         try:
-            with errors_without_values() if self._has_secrets else nullcontext():
+            with errors_without_values() if self.has_secrets else nullcontext():
                 data = self.write(value, {})
         except EncodeError as error:
             text = f"an entry of {self.name} cannot be stored: {_in_entry(error)}"
@@ -70,7 +70,7 @@ class EntryCodec(StateCodec):
                 f"version {self.version}; deploy the newer release"
             )
         is_flagged = has_flags(data)
-        with errors_without_values() if self._has_secrets else nullcontext():
+        with errors_without_values() if self.has_secrets else nullcontext():
             plain = self._migrated(plain, version, has_flags=is_flagged)
             try:
                 value, context = self.read(plain, has_flags=is_flagged)

@@ -41,7 +41,7 @@ class ResultCodec(StateCodec):
             EncodeError: It does not fit the annotation, or is too large.
         """
         try:
-            with errors_without_values() if self._has_secrets else nullcontext():
+            with errors_without_values() if self.has_secrets else nullcontext():
                 data = self.write(value, {})[len(self._prefix) : -1]
         except EncodeError as error:
             remedy = "correct the function's return annotation"
@@ -65,7 +65,7 @@ class ResultCodec(StateCodec):
         """
         row = b"%s%s}" % (self._prefix.encode(), data)
         _, plain = parse_json_row(row, "the stored result")
-        with errors_without_values() if self._has_secrets else nullcontext():
+        with errors_without_values() if self.has_secrets else nullcontext():
             try:
                 return self.read(plain, has_flags=has_flags(row))[0]
             except Exception as error:  # noqa: BLE001 - also that of a default's factory

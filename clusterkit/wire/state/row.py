@@ -81,7 +81,8 @@ class StateCodec:
         return schema_of(self._annotation, self._owner)
 
     @cached_property
-    def _has_secrets(self) -> bool:
+    def has_secrets(self) -> bool:
+        """Whether any part of a state is secret."""
         return self._is_secret or has_secrets(self._schema)
 
     @property
@@ -159,7 +160,7 @@ class StateCodec:
             EncodeError: The initial value does not fit its annotation.
         """
         initial = initial or self.initial
-        with errors_without_values() if self._has_secrets else nullcontext():
+        with errors_without_values() if self.has_secrets else nullcontext():
             state, ran_user_code = self._load(row, codec, initial, retired)
         if ran_user_code:
             _save_if_random(state, self._load(row, codec, initial, retired)[0])
@@ -184,6 +185,12 @@ class StateCodec:
         """Return the value for plain data of this version, and the context of the read."""
         context = ReadContext(has_flags=has_flags, retired=retired)
         return self._schema.read(plain, context), context
+
+    def read_row(self, row: bytes, retired: Retired | None) -> tuple[Any, ReadContext]:
+        """Return the migrated data of a JSON row that loads, and the context of its read."""
+        version, plain = parse_json_row(row, self._subject)
+        plain = self._migrated(plain, version, has_flags=has_flags(row))
+        return plain, self.read(plain, has_flags=has_flags(row), retired=retired)[1]
 
     def _load(
         self,

@@ -1,0 +1,115 @@
+"""The file that `entity export` writes. It replaces only an earlier export."""
+
+from __future__ import annotations
+
+import os
+import zlib
+from contextlib import aclosing, contextmanager, suppress
+from pathlib import Path
+from tempfile import mkstemp
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.cli.entity.input_file import GZIP, read_pieces
+from clusterkit.cli.entity.row_lines import is_exported
+from clusterkit.errors import ClusterError
+from clusterkit.net.disk import sync, sync_folder
+from clusterkit.text.json_lines import ObjectReader, TooLong
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+_SQLITE_ENDINGS: Final = ("-wal", "-shm", "-journal")
+"""Files beside a database. They may be empty while it is in use."""
+
+
+class LineWriter:
+    """Writes UTF-8 whatever the locale is, and without a buffer that Ctrl-C waits for."""
+
+    def __init__(self, descriptor: int, *, compresses: bool = False) -> None:
+        self._descriptor = descriptor
+        self._gzip = zlib.compressobj(wbits=GZIP) if compresses else None
+
+    async def write(self, lines: list[str]) -> None:
+        """Write lines, each with a line end."""
+        data = "".join(f"{line}\n" for line in lines).encode()
+        await self._write(self._gzip.compress(data) if self._gzip else data)
+
+    async def finish(self) -> None:
+        """Write the end of the compressed data."""
+        if self._gzip:
+            await self._write(self._gzip.flush())
+
+    async def _write(self, data: bytes) -> None:
+        rest = memoryview(data)
+        while rest:
+            # In a thread: the connection has to answer the node while a slow reader blocks.
+            count = await trio.to_thread.run_sync(
+                os.write, self._descriptor, rest, abandon_on_cancel=True
+            )
+            rest = rest[count:]
+
+
+def inherited_descriptor(path: Path) -> int | None:
+    """Return the descriptor that a path such as `/dev/stdout` or `/dev/fd/3` names."""
+    with suppress(OSError, ValueError):  # it is no link, or names no open descriptor
+        path.stat()  # fails for a cycle of links
+        while path.parent.resolve() != Path("/dev/fd").resolve():
+            path = path.parent / path.readlink()
+        if os.get_inheritable(int(path.name)):
+            return int(path.name)
+    return None
+
+
+async def check_replaceable(path: Path) -> None:
+    """Raise a `ClusterError` if an export to this absolute path would destroy something else."""
+    if _is_foreign(path) or (_is_stored(path) and not await _is_export(str(path))):
+        raise ClusterError(
+            f"{path} exists and is no export, so it is left as it is; name another file, "
+            "or remove this one first"
+        )
+
+
+def _is_foreign(path: Path) -> bool:
+    is_beside_database = path.name.endswith(_SQLITE_ENDINGS) and path.exists()
+    return is_beside_database or path.is_block_device()
+
+
+def _is_stored(path: Path) -> bool:
+    return path.is_file() and inherited_descriptor(path) is None
+
+
+async def _is_export(file: str) -> bool:
+    """Judge a file by its first object. The export of a kind without keys is empty."""
+    reader, is_empty = ObjectReader(), True
+    with suppress(TooLong, ClusterError):
+        async with aclosing(read_pieces(file)) as pieces:
+            async for data in pieces:
+                is_empty &= not data
+                for found in reader.feed(data):
+                    return is_exported(found.value or {})
+        return is_empty
+    return False
+
+
+@contextmanager
+def opened(path: Path) -> Iterator[int]:
+    """Open a stream, or else a file that only its owner can read and that appears whole."""
+    if (descriptor := inherited_descriptor(path)) is not None:
+        yield descriptor  # opening it again would empty a file that the shell appends to
+        return
+    if path.exists() and not path.is_file():  # a device or a pipe
+        with path.open("wb") as stream:
+            yield stream.fileno()
+        return
+    path = path.resolve()
+    descriptor, partial = mkstemp(".part", f"{path.name[:100]}.", path.parent)
+    try:
+        with os.fdopen(descriptor, "wb"):
+            yield descriptor
+            sync(descriptor)
+        Path(partial).replace(path)
+        sync_folder(path.parent)
+    finally:
+        Path(partial).unlink(missing_ok=True)
