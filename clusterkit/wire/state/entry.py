@@ -6,6 +6,7 @@ from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import DecodeError, EncodeError, NewerState
+from clusterkit.errors.limits import SIZE, limit_of, past_limit
 from clusterkit.wire.state.flags import has_flags
 from clusterkit.wire.state.row import StateCodec, parse_json_row
 from clusterkit.wire.state.schema import Mismatch, errors_without_values, redacted
@@ -41,12 +42,13 @@ class EntryCodec(StateCodec):
                 data = self.write(value, {})
         except EncodeError as error:
             text = f"an entry of {self.name} cannot be stored: {_in_entry(error)}"
-            raise EncodeError(text) from error.__cause__
+            raise past_limit(EncodeError(text), limit_of(error)) from error.__cause__
         if len(data) > MAX_ENTRY:
-            raise EncodeError(
+            refusal = EncodeError(
                 f"an entry of {self.name} would have {len(data):,} bytes, and the limit is "
                 f"{MAX_ENTRY:,}; split it, or keep its content elsewhere"
             )
+            raise past_limit(refusal, SIZE)
         return data
 
     def decode(self, data: bytes) -> Any:

@@ -13,6 +13,7 @@ from types import NoneType
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import ConfigError, DecodeError, EncodeError, NewerState
+from clusterkit.errors.limits import SIZE, limit_of, past_limit
 from clusterkit.wire.state.builder import schema_of
 from clusterkit.wire.state.flags import flagged_plain_of, has_flags, migrated
 from clusterkit.wire.state.index import Index, indexes_of
@@ -176,7 +177,8 @@ class StateCodec:
         try:
             text = self._schema.write(value, MAX_DEPTH, unknown)
         except (Mismatch, Unsupported) as error:
-            raise EncodeError(str(error)) from error.__cause__
+            refusal = past_limit(EncodeError(str(error)), limit_of(error))
+            raise refusal from error.__cause__
         return bytes_of(f"{self._prefix}{text}}}")
 
     def read(
@@ -323,10 +325,11 @@ class State:
         row = self._codec.write(self.value, self._unknown_fields())
         # A row that a migration has taken beyond the limit can still be read, and shrink.
         if len(row) > MAX_ROW and len(row) > len(self.row):
-            raise EncodeError(
+            error = EncodeError(
                 f"the state would have {len(row):,} bytes, and the limit is {MAX_ROW:,}; "
                 "spread it over several keys, or keep a part in a table"
             )
+            raise past_limit(error, SIZE)
         return row
 
     def is_change(self, row: bytes) -> bool:
