@@ -47,8 +47,7 @@ class HandlerStream(Stream):
                 while end.outflow.credit <= 0 or end.transport.crowded:
                     await self._wait(end.wait_to_send)
                     await self._check_sending()
-                end.transport.send_chunk(chunk)
-                end.outflow.spend(chunk.size)
+                end.send_chunk(chunk)
 
     async def __anext__(self) -> Any:
         """Return the next piece or message; see `Stream`."""

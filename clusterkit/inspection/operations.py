@@ -53,6 +53,10 @@ OPERATIONS: Final = {
     "show": Operation("inspection.report:show", "actor"),
     "list_keys": Operation("inspection.search_operations:list_keys", "kind"),
     "failed_posts": Operation("inspection.failed_posts:failed_posts", "kind"),
+    **{
+        name: Operation(f"inspection.backlog:{name}", "kind", feature="such list")
+        for name in ("waiting_posts", "stored_tasks", "overdue_reminders")
+    },
     "show_stored": Operation("inspection.stored_state:show_stored", "entity"),
     "edit_stored": Operation(
         "inspection.stored_state:edit_stored", "entity", changes=True

@@ -125,6 +125,11 @@ class Board:
         return "  ".join([*keys, "↑↓ scroll"])
 
     def _body(self, page: Page, width: int, room: int) -> list[Line]:
+        lead = [Line(text, "ansired" if is_bad else "") for text, is_bad in page.lead]
+        lead += [Line("")] if lead else []
+        return lead + self._tables(page, width, room - len(lead))
+
+    def _tables(self, page: Page, width: int, room: int) -> list[Line]:
         if self._only_nodes:
             nodes = self._sorted(page.nodes)
             return self._scrolled(NODE_COLUMNS, nodes, "nodes", 0, (width, room))

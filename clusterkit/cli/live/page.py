@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from clusterkit.cli.live.grid import Column
 from clusterkit.cli.output.tables import NOTHING
+from clusterkit.node.overview.figures import Figure, Figures
 from clusterkit.text.units import cell_amount, cell_duration
 
 if TYPE_CHECKING:
@@ -54,22 +55,31 @@ class Row(NamedTuple):
 
 
 class Page(NamedTuple):
-    """The rows at one moment, and the number of actors that nodes have left out."""
+    """The rows at one moment.
+
+    Attributes:
+        left_out: The number of actors that nodes have left out.
+        lead: The lines about durable kinds, each with whether it needs attention.
+    """
 
     title: str
     nodes: Sequence[Row] = ()
     actors: Sequence[Row] = ()
     left_out: int = 0
+    lead: Sequence[tuple[str, bool]] = ()
 
 
 def cluster_page(snapshot: Snapshot) -> Page:
     """Return the page of `top`."""
     reports = {m.name: m.report for m in snapshot.members if m.report}
     states = Counter(map(_state, snapshot.members))
+    rate = sum(report.message_rate for report in reports.values())
+    streamed = sum(report.stream_rate for report in reports.values())
+    in_streams = f" ({cell_amount(streamed)} in streams)" if streamed else ""
     title = [
         snapshot.node,
         ", ".join(f"{n} {state}" for state, n in sorted(states.items())),
-        f"{cell_amount(sum(report.rate for report in reports.values()))} msg/s",
+        f"{cell_amount(rate)} msg/s{in_streams}",
         f'ring "{snapshot.ring}"' if snapshot.ring else "no ring",
         time.strftime("%H:%M:%S"),
         f"every {snapshot.interval:.3g} s",
@@ -83,7 +93,37 @@ def cluster_page(snapshot: Snapshot) -> Page:
             for actor in report.actors
         ],
         sum(report.actors_left_out for report in reports.values()),
+        _lead(Figures(snapshot)),
     )
+
+
+def _lead(figures: Figures) -> list[tuple[str, bool]]:
+    """Return a line for the store, and one for each subject with the command that lists it."""
+    if not figures.kinds:
+        return []
+    hosts, rate = figures.troubled_hosts, figures.commit_rate
+    store = f"{figures.store} for {hosts}" if hosts else figures.store
+    store += f" · {NOTHING if rate is None else cell_amount(rate)} commits/s"
+    if figures.commit_time is not None:
+        store += f" · latency {cell_duration(figures.commit_time)}"
+    lines = [(f"{'store':<11}{store}", figures.store != "up")]
+    for subject, group in figures.subjects.items():
+        text = f"{subject:<11}{', '.join(map(_counted, group)):<41}"
+        listed = [f for f in group if f.state != "failed"]  # those have left the store
+        worst = max(listed, key=lambda f: (f.tone == "bad", f.tone, f.number or 0))
+        if worst.number:
+            option = "--to" if subject == "posts" else "--of"
+            failed = " --failed" if worst.tone == "bad" else ""
+            text += f"  → {subject} {option} {worst.kind}{failed}"
+        lines.append((text.rstrip(), any(figure.tone for figure in group)))
+    if figures.missing:
+        lines.append((f"these figures leave out {figures.missing}", True))
+    return lines
+
+
+def _counted(figure: Figure) -> str:
+    number = NOTHING if figure.number is None else cell_amount(figure.number)
+    return f"{number}{'+' if figure.is_capped else ''} {figure.state}"
 
 
 def actors_page(
@@ -128,7 +168,7 @@ def _node_row(member: MemberRow) -> Row:
     if report is None:
         return Row(cells, {}, is_alarming=True)
     rates = {
-        "MSG/S": cell_amount(report.rate),
+        "MSG/S": cell_amount(report.message_rate),
         "IN/S": f"{cell_amount(report.traffic.received_bytes)}B",
         "OUT/S": f"{cell_amount(report.traffic.sent_bytes)}B",
     }
@@ -140,7 +180,7 @@ def _node_row(member: MemberRow) -> Row:
         "MAILBOX": cell_amount(report.mailbox),
         "LAG": cell_duration(report.loop_lag),
     }
-    numbers = {"MSG/S": report.rate, "MAILBOX": report.mailbox}
+    numbers = {"MSG/S": report.message_rate, "MAILBOX": report.mailbox}
     return Row(cells, numbers, bool(note or member.status))
 
 

@@ -8,7 +8,9 @@ is never older than the turns that it confirms.
 
 from __future__ import annotations
 
+from collections import Counter, defaultdict
 from itertools import islice
+from math import inf
 from typing import TYPE_CHECKING
 
 import trio
@@ -42,9 +44,19 @@ class _GateQueue:
 
 
 class Committer:
-    """Confirms or fails the turns that wait at the output gates of one host."""
+    """Confirms or fails the turns that wait at the output gates of one host.
+
+    Attributes:
+        counts: The commits that have taken effect, by kind.
+        seconds: The sum of the times that the store took for them.
+        began: When the commit that is under way began; `inf` without one.
+        failed_at: When an outage made the last commit fail; `-inf` after a success.
+    """
 
     def __init__(self, tables: Tables) -> None:
+        self.counts: Counter[str] = Counter()
+        self.seconds: dict[str, float] = defaultdict(float)
+        self.began, self.failed_at = inf, -inf
         self._limit = BatchLimit(tables.database)
         self._tables = tables
         self._commits, self._checks = _GateQueue(), _GateQueue()
@@ -69,9 +81,10 @@ class Committer:
         """Commit until cancelled."""
         while True:
             gates = await self._commits.next_gates(self._limit.of(BATCH))
-            began = trio.current_time()
+            self.began = trio.current_time()
             await self._commit(self._take_commits(gates))
-            self._limit.note(began)
+            self._limit.note(self.began)
+            self.began = inf
             del gates  # or the last entities would stay in memory
 
     async def run_checks(self) -> None:
@@ -96,13 +109,20 @@ class Committer:
         results: list[int | StoreError]
         try:
             results = await self._tables.commit(list(batch.values()))
+            self.failed_at = -inf
         except StoreError as error:
-            if len(batch) > 1 and not isinstance(error, (StoreDown, StoreReadOnly)):
+            if isinstance(error, (StoreDown, StoreReadOnly)):
+                self.failed_at = trio.current_time()
+            elif len(batch) > 1:
                 for gate, commit in batch.items():  # so that only the faulty one fails
                     await self._commit({gate: commit})
                 return
             results = [error.with_traceback(None)] * len(batch)
+        seconds = trio.current_time() - self.began
         for (gate, commit), result in zip(batch.items(), results, strict=True):
+            if type(result) is int:
+                self.counts[commit.kind] += 1
+                self.seconds[commit.kind] += seconds
             if type(commit.value) is bytes and type(result) is int:
                 versions = gate.activation.durables.versions
                 versions.note_stored(commit.kind, commit.key, commit.value)

@@ -27,6 +27,9 @@ if TYPE_CHECKING:
 
 Change: TypeAlias = "Callable[[Schedule | None, int], Schedule | None]"
 
+OVERDUE: Final = 60
+"""Seconds after its time at which a reminder that is not handled is overdue."""
+
 _KEY_COLUMNS: Final = ("kind", "key", "name")
 _COLUMNS: Final = ", ".join(Row._fields)
 _SELECT: Final = f"select {_COLUMNS} from ck_reminder"
@@ -121,6 +124,29 @@ def claim(kind: str, most: int, transaction: Transaction) -> dict[Id, Schedule]:
         transaction, [r._replace(retry=r.schedule().leased(now).retry) for r in rows]
     )
     return {row.id: row.schedule() for row in rows}
+
+
+def overdue(kind: str, most: int, transaction: Transaction) -> dict[Id, Schedule]:
+    """Return the overdue reminders among the `most` that are tried next.
+
+    Those with and those without a cron line count separately, as in `claim`.
+    """
+    now, soon = _now(transaction), "retry <= :soon order by retry limit :most"
+    query = " union all ".join(
+        f"select * from ({_SELECT} where kind = :{name} and {soon}) of_{name} "
+        "where due < :late"
+        for name in ("kind", "cron")
+    )
+    times = {"soon": now + LONGEST_PAUSE * SECOND, "late": now - OVERDUE * SECOND}
+    rows = _select(transaction, query, kind=kind, cron=kind + CRON, most=most, **times)
+    return {row.id: row.schedule() for row in rows}
+
+
+def count(kind: str, most: int, transaction: Transaction) -> int:
+    """Return how many rows a kind has, up to `most`."""
+    query = """select count(*) from (
+      select 1 from ck_reminder where kind = :kind order by retry limit :most) page"""
+    return int(transaction.execute_by_index(query, kind=kind, most=most)[0][0])
 
 
 def of_key(

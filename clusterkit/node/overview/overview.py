@@ -19,7 +19,7 @@ from clusterkit.node.overview.keepalive import Keepalive
 from clusterkit.node.overview.member_rows import AWAY, member_row
 from clusterkit.node.overview.queries import MAX_INTERVAL
 from clusterkit.node.overview.reporter import MAX_ROWS
-from clusterkit.node.overview.serialization import from_plain
+from clusterkit.node.overview.serialization import MAX_ITEMS, from_plain
 from clusterkit.node.overview.snapshot import Snapshot
 from clusterkit.node.overview.trace_rows import TraceBatch
 from clusterkit.runtime.faults import text_of
@@ -131,6 +131,9 @@ class Overview:
             self._shares = node.ring, self._shares_of(node.ring)
         shares = self._shares[1] if node.gossip.name else {}
         self._count += 1
+        durable = self._runtime.durable
+        counted = {name for name, (r, _) in collector.reports.items() if r.kinds}
+        uncounted = {*others}.intersection(durable.hosts or ()) - counted
         self.latest = Snapshot(
             node=node.name,
             ring=node.gossip.name,
@@ -143,6 +146,8 @@ class Overview:
                 member_row(node, member, shares.get(member.id, 0.0), collector)
                 for member in node.members.all()
             ),
+            durable_kinds=tuple(sorted(durable.kinds)[:MAX_ITEMS]),
+            uncounted_hosts=tuple(sorted(uncounted)[:MAX_ITEMS]),
         )
         self._due = trio.current_time() + self.latest.interval
         self._memory.extend(interval + TIMEOUT)

@@ -10,6 +10,7 @@ from clusterkit.actors.middleware import Middleware
 from clusterkit.node.overview.actor_rows import ActorCounts, first_rows
 from clusterkit.node.overview.event_log import latest_events
 from clusterkit.node.overview.keepalive import Keepalive
+from clusterkit.node.overview.serialization import MAX_ITEMS
 from clusterkit.node.overview.snapshot import LinkRow, NodeReport, Traffic
 from clusterkit.node.overview.task_rows import oldest_tasks
 from clusterkit.runtime.process.crash_history import group_of
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
     from clusterkit.actors.middleware import Message
     from clusterkit.entities.host import EntityHost
     from clusterkit.node.overview.event_log import EventLog
+    from clusterkit.node.overview.kind_rows import KindMeter
     from clusterkit.runtime.runtime import Runtime
 
 K = TypeVar("K")
@@ -76,7 +78,8 @@ class Reporter:
         self._times = HandlerTimes(self._runtime.now)
         self._handled: dict[str, int] = {}
         self._carried: dict[tuple[str, str], int] = {}
-        self._dropped = 0
+        self._dropped = self._streamed = 0
+        self._kinds: KindMeter | None = None
 
     def report(self, rows: int, interval: float) -> NodeReport:
         """Return the report.
@@ -104,6 +107,7 @@ class Reporter:
             links_left_out=len(whole.links) - len(links),
             events=latest_events(whole.events, rows),
             tasks=whole.tasks[:rows],
+            kinds=whole.kinds[: MAX_ITEMS if rows else 0],
         )
 
     def _read(self, period: float) -> NodeReport:
@@ -117,6 +121,8 @@ class Reporter:
         links = self._links(period)
         before, self._dropped = self._dropped, sum(runtime.drop_counts.dropped.values())
         self._handled = counts.handled
+        streamed, self._streamed = self._streamed, runtime.inbound.streams.messages
+        kinds = self._kind_meter()
         return NodeReport(
             period=period,
             loop_lag=self._lag(),
@@ -139,7 +145,18 @@ class Reporter:
                 len(tasks.runs) for tasks in runtime.registry.tasks.values()
             ),
             tasks=oldest_tasks(runtime.registry, MAX_ROWS),
+            stream_rate=(self._streamed - streamed) / period if period else 0.0,
+            store=kinds.health() if kinds else "",
+            kinds=kinds.rows(period) if kinds else (),
         )
+
+    def _kind_meter(self) -> KindMeter | None:
+        """Return the meter of the durable kinds. Only their hosts import its code."""
+        if self._kinds is None and self._entities and self._entities.durables:
+            from clusterkit.node.overview.kind_rows import KindMeter  # noqa: PLC0415
+
+            self._kinds = KindMeter(self._entities.durables)
+        return self._kinds
 
     def _links(self, period: float) -> list[LinkRow]:
         links = self._runtime.kernel.links()

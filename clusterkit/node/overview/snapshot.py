@@ -7,7 +7,12 @@ them before they are shown.
 
 from __future__ import annotations
 
+from typing import Final
+
 from clusterkit.frozen import frozen
+
+MAX_COUNTED: Final = 1000
+"""Rows at which a count in the store stops."""
 
 
 @frozen(kw_only=True)
@@ -85,6 +90,42 @@ class TaskRow:
 
 
 @frozen(kw_only=True)
+class KindRow:
+    """One durable kind on one host.
+
+    The last three counts are for all hosts. They come from the store, stop at about
+    `MAX_COUNTED`, and are None while the store has not answered.
+
+    Attributes:
+        kind: Its name.
+        commit_rate: Commits of its entities in a second; None in a first report.
+        commit_time: Mean seconds that the store took for them; None without commits.
+        waiting_posts: Posts for the keys of this host that are not set aside.
+        late_posts: Those of them that have waited for five minutes.
+        set_aside_posts: Posts that wait for an operator.
+        running_tasks: Tasks in memory that do not wait.
+        waiting_tasks: Tasks in memory that sleep, or wait for a condition or a retry.
+        failed_tasks: Tasks that have ended with a failure since this host started.
+        parked_tasks: Tasks that wait in the store.
+        failing_tasks: Tasks with a step that is retried.
+        overdue_reminders: Reminders that were due a minute ago, and are not handled.
+    """
+
+    kind: str
+    commit_rate: float | None
+    commit_time: float | None
+    waiting_posts: int
+    late_posts: int
+    set_aside_posts: int
+    running_tasks: int
+    waiting_tasks: int
+    failed_tasks: int
+    parked_tasks: int | None = None
+    failing_tasks: int | None = None
+    overdue_reminders: int | None = None
+
+
+@frozen(kw_only=True)
 class Traffic:
     """Messages and bytes in a second, on one link or on all links of a node."""
 
@@ -155,6 +196,9 @@ class NodeReport:
         age: Seconds between its making and its sending.
         task_count: Number of running tasks.
         tasks: The oldest of them, oldest first.
+        stream_rate: Messages in a second that its streams send and read, feeds included.
+        store: `up`, `slow` or `down`; "" unless it hosts a durable kind.
+        kinds: Its durable kinds.
     """
 
     period: float
@@ -173,6 +217,14 @@ class NodeReport:
     age: float = 0.0
     task_count: int = 0
     tasks: tuple[TaskRow, ...] = ()
+    stream_rate: float = 0.0
+    store: str = ""
+    kinds: tuple[KindRow, ...] = ()
+
+    @property
+    def message_rate(self) -> float:
+        """Messages in a second, those of streams and feeds included."""
+        return self.rate + self.stream_rate
 
 
 @frozen(kw_only=True)
@@ -217,6 +269,9 @@ class Snapshot:
         time: When it was gathered, in seconds since 1970.
         interval: Seconds until the next one.
         members: All members, by name.
+        durable_kinds: The durable kinds, also those whose last host is gone.
+        uncounted_hosts: Their hosts that run, but report no figures for them. Such a host
+            does not answer, or runs an earlier release.
     """
 
     node: str
@@ -225,3 +280,5 @@ class Snapshot:
     time: float
     interval: float
     members: tuple[MemberRow, ...]
+    durable_kinds: tuple[str, ...] = ()
+    uncounted_hosts: tuple[str, ...] = ()

@@ -38,10 +38,12 @@ class InboundStreams:
 
     Attributes:
         table: The method for each kind of record of an open stream.
+        messages: The chunks that the handlers of this node's streams have sent and read.
     """
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
+        self.messages = 0
         self.table: dict[int, Callable[[Peer, Record], None]] = {
             m.CHUNK: self._on_chunk,
             m.CREDIT: self._on_credit,
@@ -106,7 +108,7 @@ class InboundStreams:
         """Return an Open as the mailbox takes it: with this node's end of the stream."""
         runtime = self._runtime
         end = ServerEnd(
-            runtime.thread,
+            runtime,
             peer,
             runtime.config.stream_bytes,
             record[m.WINDOW],

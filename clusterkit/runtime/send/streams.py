@@ -163,7 +163,7 @@ class ClientEnd(StreamEnd):
         calls.last_id = number = calls.last_id + 1
         copy = runtime.localise([m.CALL, *envelope.record(number, 0)[1:]])
         windows = runtime.config.stream_bytes, self.inflow.window
-        other = ServerEnd(runtime.thread, here, *windows, self.idle_timeout)
+        other = ServerEnd(runtime, here, *windows, self.idle_timeout)
         other.transport = LocalTransport(runtime.localise, self)
         self.transport = LocalTransport(runtime.localise, other)
         added = envelope.metadata

@@ -182,11 +182,15 @@ class StreamEnd:
         try:
             for chunk in self.transport.split(message):
                 await self.wait_to_send()
-                self.transport.send_chunk(chunk)
-                self.outflow.spend(chunk.size)
+                self.send_chunk(chunk)
         finally:
             self._turn.release()
         await self._yield_at_times()
+
+    def send_chunk(self, chunk: Chunk) -> None:
+        """Send a chunk for which there is credit."""
+        self.transport.send_chunk(chunk)
+        self.outflow.spend(chunk.size)
 
     def check_sending(self) -> None:
         """Raise an error if nothing can be sent any more."""

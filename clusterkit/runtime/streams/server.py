@@ -19,8 +19,9 @@ if TYPE_CHECKING:
     from clusterkit.actors.handlers import Handler
     from clusterkit.actors.server import GenServer
     from clusterkit.runtime.local_peer import Origin
-    from clusterkit.runtime.thread_guard import ThreadGuard
+    from clusterkit.runtime.runtime import Runtime
     from clusterkit.wire.messages import Record
+    from clusterkit.wire.stream_flow_control import Chunk
 
 SERVER_END: Final = m.WINDOW + 2
 """Index of the `ServerEnd` in the record of an open stream, after its metadata."""
@@ -42,7 +43,7 @@ class ServerEnd(StreamEnd):
     """The handler's end of a stream.
 
     Args:
-        thread: Guard for the node's thread.
+        runtime: The node's.
         origin: The peer that opened the stream.
         window: Bytes that the caller may send ahead of the handler.
         credit: Bytes that the handler may send at once.
@@ -52,21 +53,32 @@ class ServerEnd(StreamEnd):
         record: The request that opened the stream.
     """
 
-    __slots__ = ("_origin", "record")
+    __slots__ = ("_origin", "_streams", "record")
 
     record: Record
 
     def __init__(
         self,
-        thread: ThreadGuard,
+        runtime: Runtime,
         origin: Origin,
         window: int,
         credit: int,
         idle_timeout: float,
     ) -> None:
-        super().__init__(thread, window, idle_timeout)
+        super().__init__(runtime.thread, window, idle_timeout)
+        self._streams = runtime.inbound.streams
         self._origin = origin
         self.outflow.grant(credit)
+
+    def send_chunk(self, chunk: Chunk) -> None:
+        """Send a chunk, and count it."""
+        super().send_chunk(chunk)
+        self._streams.messages += 1
+
+    def take(self) -> Chunk:
+        """Return the next chunk, and count it."""
+        self._streams.messages += 1
+        return super().take()
 
     def check_sending(self) -> None:
         """Raise an error if nothing can be sent any more."""

@@ -30,6 +30,13 @@ KEYS: Final = 20
 TIMEOUT: Final = 3.0
 """Seconds for one request. Two may follow each other before a page counts as stale."""
 
+_BACKLOG: Final = {
+    "waiting_posts": "list",
+    "stored_tasks": "tasks",
+    "overdue_reminders": "reminders",
+}
+"""The lists of a durable kind, each with the action that middleware sees."""
+
 
 @dataclass(slots=True)
 class Answer:
@@ -58,12 +65,14 @@ class Details:
         posts: Of `failed_posts`.
         report: Of `show`.
         stored: Of `show_stored`, with the state decoded, for an entity that does not run.
+        backlog: Of the lists of a durable kind, by operation. Empty beside an entity.
     """
 
     keys: Answer = field(default_factory=Answer)
     posts: Answer = field(default_factory=Answer)
     report: Answer = field(default_factory=Answer)
     stored: Answer = field(default_factory=Answer)
+    backlog: dict[str, Answer] = field(default_factory=dict)
 
 
 def hosts_of_kinds(node: ClusterNode) -> dict[str, list[str]]:
@@ -85,6 +94,8 @@ def why_no_key(choices: Choices) -> str:
 async def details_of(node: ClusterNode, choices: Choices) -> Details:
     """Ask for all that an operator sees of the chosen kind and key."""
     details, kind, key = Details(), f"{choices.entities}/", choices.entity
+    has_backlog = not key and runtime_of(node).durable.is_durable(kind)
+    details.backlog = {name: Answer() for name in _BACKLOG if has_backlog}
 
     async def fill(answer: Answer, operation: str, name: str, **arguments: Any) -> None:
         try:
@@ -94,7 +105,7 @@ async def details_of(node: ClusterNode, choices: Choices) -> Details:
                 name,
                 arguments,
                 requester=Requester("/ui", "tool", {}),
-                action="list" if name == kind else "show",
+                action=_BACKLOG.get(operation, "list" if name == kind else "show"),
                 timeout=TIMEOUT,
             )
         except ClusterError as error:
@@ -115,6 +126,8 @@ async def details_of(node: ClusterNode, choices: Choices) -> Details:
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(fill_keys)
+        for operation, answer in details.backlog.items():
+            nursery.start_soon(fill, answer, operation, kind)
         if not why_no_key(choices):
             if key:
                 nursery.start_soon(fill_entity)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import trio
 
 from clusterkit.inspection.report import NOT_RUNNING
+from clusterkit.node.overview.figures import Figures
 from clusterkit.text.escapes import escaped
 from clusterkit.web.dashboard.choices import MAX_TEXT
 from clusterkit.web.dashboard.kind_page import details_of, hosts_of_kinds, why_no_key
@@ -147,13 +148,16 @@ class Renderer:
         hosts = hosts_of_kinds(self._node)
         names = {a.name for m in members if m.report for a in m.report.actors}
         kinds = {name.removesuffix("/*") for name in names if name.endswith("/*")}
+        tables, figures = Tables(snapshot, choices), Figures(snapshot, choices.entities)
         common = {
             "snapshot": snapshot,
             "choices": choices,
             "is_operator": view.is_operator,
             "has_operators": self._has_operators,
             "colours": {m.name: f"c{i % _COLOURS}" for i, m in enumerate(members)},
-            "tables": Tables(snapshot, choices),
+            "tables": tables,
+            "figures": figures,
+            "kind_figures": [(k, Figures(snapshot, k)) for k in sorted(figures.kinds)],
             "hosts": hosts,
             "kinds": sorted({*kinds, *hosts, choices.kind, choices.entities} - {""}),
         }
@@ -162,7 +166,15 @@ class Renderer:
             return common | {"location": location, "why_no_key": why_no_key(choices)}
         if self._band is None or self._band.ring is not self._node.ring:
             self._band = Band(self._node.ring)
+        panels = {
+            "links": len(members) > 1,
+            "actors": True,
+            "supervision": tables.trees(),
+            "tasks": tables.tasks(),
+            "crashes": tables.crashes(),
+        }
         return common | {
+            "panels": [name for name, rows in panels.items() if rows],
             "totals": self._totals,
             "matrix": LinkMatrix(snapshot),
             "arcs": arcs(members),
@@ -174,7 +186,7 @@ class Renderer:
 def _totals(snapshot: Snapshot) -> Totals:
     reports = [member.report for member in snapshot.members if member.report]
     return Totals(
-        sum(report.rate for report in reports),
+        sum(report.message_rate for report in reports),
         sum(report.traffic.sent_bytes for report in reports),
         sum(report.mailbox for report in reports),
         sum(report.drop_rate for report in reports),

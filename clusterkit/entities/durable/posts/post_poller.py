@@ -177,6 +177,10 @@ class PostPoller:
         for metric in ("posts_waiting", "posts_set_aside", "post_oldest_seconds"):
             yield metric, self._totals.get((kind, metric), 0)
 
+    def count_of(self, kind: str, metric: str) -> int:
+        """Return one of the counts of `samples`, or `posts_late`."""
+        return int(self._totals.get((kind, metric), 0))
+
     def report(self, event: str, level: int, kind: str, **fields: object) -> None:
         """Log an event, unless the same was just logged for this kind."""
         if (repeats := self._throttle.due(event, kind)) is not None:
@@ -351,6 +355,7 @@ class PostPoller:
                 kind = backlog.name.partition("/")[0]
                 for metric, value, combine in (
                     ("posts_waiting", backlog.waiting, add),
+                    ("posts_late", backlog.late, add),
                     ("posts_set_aside", backlog.set_aside, add),
                     ("post_oldest_seconds", backlog.age, max),
                 ):

@@ -12,7 +12,7 @@ in microseconds, and `due + 0` selects the index on that expression.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from clusterkit.entities.durable.posts.post import AT_ONCE, SECOND, SET_ASIDE
 from clusterkit.entities.durable.posts.reads import HAS_FAILED, MAX_DELAY
@@ -27,6 +27,9 @@ PAGE_SIZE: Final = 1000
 
 NEWEST: Final = 200
 """Minimum number of posts of a long backlog that a scan reads before it skips the rest."""
+
+LATE: Final = 300
+"""Seconds after which a post that waits is late. The alert `ClusterkitPostsLate` agrees."""
 
 _DUE: Final = f"""
 select kind, key, posts, {{wall}} - oldest, latest > 0 or not exists (
@@ -60,6 +63,11 @@ select count(*), coalesce(min(id), 0) from (select id from ck_post
   where kind = :kind and key = :key and due < {SET_ASIDE} order by due, id limit :limit
 ) as head"""  # noqa: S608
 
+_RECEIVERS: Final = f"""
+select key, count(*), {{wall}} - min(posted) from (select key, due, posted from ck_post
+  where kind = :kind order by key, due limit {PAGE_SIZE}) as head
+where due < {SET_ASIDE} group by key order by min(posted), key"""  # noqa: S608
+
 
 class Depth(NamedTuple):
     """How many posts wait for a receiver, up to a limit, and the lowest id among them."""
@@ -80,6 +88,7 @@ class Backlog:
         name: The receiver, as `kind/key`.
         waiting: Posts that are not set aside.
         set_aside: The others.
+        late: Posts that have waited for more than `LATE` seconds.
         age: Seconds since the oldest one that waits was posted.
         is_due: Whether the receiver can take one now.
         blocked: The senders of the posts that have failed.
@@ -88,6 +97,7 @@ class Backlog:
     name: str
     waiting: int = 0
     set_aside: int = 0
+    late: int = 0
     age: float = 0.0
     is_due: bool = False
     blocked: set[str] = field(default_factory=set)
@@ -138,6 +148,7 @@ class Scan:
                 backlog.set_aside += 1
                 continue
             backlog.waiting += 1
+            backlog.late += now - posted > LATE * SECOND
             backlog.age = max(backlog.age, (now - posted) / SECOND)
             if due == AT_ONCE:
                 backlog.is_due |= sender not in backlog.blocked
@@ -165,6 +176,14 @@ def due(transaction: Transaction) -> tuple[dict[str, float], bool]:
             name = f"{kind}/{key}"
             ages[name] = max(ages.get(name, 0.0), age / SECOND)
     return ages, sum(row[2] for row in rows) < PAGE_SIZE
+
+
+def receivers(kind: str, transaction: Transaction) -> list[dict[str, Any]]:
+    """Return the backlogs within the first page of a kind's posts, the oldest first."""
+    return [
+        {"key": key, "count": n, "age": age / SECOND, "is_late": age > LATE * SECOND}
+        for key, n, age in transaction.execute_by_index(_RECEIVERS, kind=kind)
+    ]
 
 
 def depths(names: Iterable[str], limit: int, transaction: Transaction) -> list[Depth]:

@@ -15,6 +15,7 @@ let isFetching = false;
 let isWanted = false;
 let fetchedSearch = location.search;
 let soughtKey = null;
+let soughtList = null;
 let typing;
 
 // One request at a time: a slow browser skips pictures, and nothing piles up.
@@ -52,6 +53,10 @@ async function fetchPicture() {
   if (soughtKey && $("entity")?.dataset.key === soughtKey) {
     $("entity").scrollIntoView({ block: "nearest" }); // on a narrow page it is below the keys
     soughtKey = null;
+  }
+  if (soughtList && fetchedSearch === location.search) {
+    ($(soughtList) ?? $("keys"))?.scrollIntoView({ block: "nearest" }); // `keys` says who sees lists
+    soughtList = null;
   }
 }
 
@@ -122,7 +127,8 @@ document.addEventListener("click", (event) => {
   const link = event.target.closest("a[href^='?']");
   if (!link || event.ctrlKey || event.metaKey || event.shiftKey) return;
   event.preventDefault();
-  const query = new URLSearchParams(link.getAttribute("href"));
+  const query = new URLSearchParams(link.search);
+  soughtList = link.hash.slice(1);
   if (query.has("entities")) visit(query);
   else choose(query);
 });

@@ -1,0 +1,61 @@
+"""The operations that list the unfinished work of a durable kind, for the dashboard.
+
+Each reads a bounded number of rows. It returns its first `rows`, and whether there are `more`.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from clusterkit.entities.durable.posts import scan
+from clusterkit.entities.reminders import sql
+from clusterkit.inspection.activity import MAX_ROWS
+from clusterkit.inspection.task_list import TaskFilter, select
+from clusterkit.locks.schedule import as_text
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.inspection.request import InspectionRequest
+    from clusterkit.store.engine import Transaction
+
+
+async def waiting_posts(request: InspectionRequest) -> dict[str, Any]:
+    """Return the receivers for which posts wait, that of the oldest post first."""
+    return await _listed(request, scan.receivers)
+
+
+async def stored_tasks(request: InspectionRequest) -> dict[str, Any]:
+    """Return the durable tasks, the failing ones first. An error has only its class."""
+    return await _listed(request, _tasks)
+
+
+async def overdue_reminders(request: InspectionRequest) -> dict[str, Any]:
+    """Return the overdue reminders, the oldest first."""
+    return await _listed(request, _reminders)
+
+
+async def _listed(
+    request: InspectionRequest, read: Callable[[str, Transaction], list[dict[str, Any]]]
+) -> dict[str, Any]:
+    work = partial(read, request.hosted_kind().name)
+    found = await request.store.database().read_in_background(work)
+    request.admit(dict.fromkeys(row["key"] for row in found[:MAX_ROWS]))
+    return {"rows": found[:MAX_ROWS], "more": len(found) > MAX_ROWS}
+
+
+def _tasks(kind: str, transaction: Transaction) -> list[dict[str, Any]]:
+    found = {}
+    for which in (TaskFilter(kind, None, only_failed=True), TaskFilter(kind, None)):
+        for task in select(which, ("", "", 0), MAX_ROWS + 1, lambda _: "", transaction):
+            found[task["key"], task["id"]] = task
+    return list(found.values())
+
+
+def _reminders(kind: str, transaction: Transaction) -> list[dict[str, Any]]:
+    found = sql.overdue(kind, scan.PAGE_SIZE, transaction)
+    return [
+        {"key": key, "name": name, "due": as_text(kept.due), "failures": kept.failures}
+        for (key, name), kept in sorted(found.items(), key=lambda row: row[1].due)
+    ]

@@ -1,0 +1,114 @@
+"""Measures the durable kinds of a host, and the health of its store.
+
+Most figures are counters. The others come from bounded reads of the store, which run in the
+background. So a report never waits for the store.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
+from clusterkit.entities.durable.tasks.step_runner import runner_of
+from clusterkit.entities.reminders import sql
+from clusterkit.errors import StoreError
+from clusterkit.inspection.task_list import TaskFilter, select
+from clusterkit.node.overview.snapshot import MAX_COUNTED, KindRow
+from clusterkit.store.step_rows import ALARMS
+
+if TYPE_CHECKING:
+    from clusterkit.entities.durable.host import DurableHost
+    from clusterkit.store.engine import Transaction
+
+READ_PAUSE: Final = 3.0
+"""Seconds between two reads of the store, at least."""
+
+SLOW: Final = 2.0
+"""Seconds without an answer after which the store is slow. A host polls it every second."""
+
+
+class KindMeter:
+    """Makes the rows of a host's durable kinds, while reports are asked for."""
+
+    def __init__(self, durables: DurableHost) -> None:
+        self._durables = durables
+        self._runtime = durables.host.runtime
+        self._database = durables.host.store.database()
+        self._kinds = [n for n, kind in durables.host.kinds.items() if kind.is_durable]
+        self._commits: dict[str, tuple[int, float]] = {}
+        self._stored: dict[str, dict[str, int]] = {}
+        self._due = -inf
+
+    def health(self) -> str:
+        """Return `up`, `slow` or `down`. A store that takes no writes is down."""
+        now, database = self._runtime.now(), self._database
+        committer = self._durables.committer
+        if database.is_down or now < committer.failed_at + database.timeout + SLOW:
+            return "down"
+        silence = now - min(database.answered_at, committer.began)
+        return "slow" if silence > SLOW else "up"
+
+    def rows(self, period: float) -> tuple[KindRow, ...]:
+        """Return the rows, given the seconds since the previous call; 0 for the first."""
+        if self._runtime.now() >= self._due:
+            self._due = inf
+            self._runtime.spawn(self._read)
+        tasks: Counter[tuple[str, bool]] = Counter()
+        for process, of_actor in self._runtime.registry.tasks.items():
+            kind, is_entity, _ = process.name.partition("/")
+            for runner in map(runner_of, of_actor.runs if is_entity else ()):
+                tasks[kind, runner is not None and runner.is_waiting] += 1
+            if isinstance(of_actor, DurableTasks):  # those between two attempts
+                records = of_actor.records.values()
+                tasks[kind, True] += sum(not (r.run or r.is_parked) for r in records)
+        return tuple(self._row(kind, period, tasks) for kind in self._kinds)
+
+    def _row(
+        self, kind: str, period: float, tasks: Counter[tuple[str, bool]]
+    ) -> KindRow:
+        committer, posts = self._durables.committer, self._durables.posts
+        total = committer.counts[kind], committer.seconds[kind]
+        before, self._commits[kind] = self._commits.get(kind, total), total
+        commits, seconds = total[0] - before[0], total[1] - before[1]
+        cls, ends = (
+            self._durables.host.kinds[kind].cls,
+            self._runtime.registry.task_ends,
+        )
+        names = cls._clusterkit_tasks  # noqa: SLF001
+        return KindRow(
+            kind=kind,
+            commit_rate=commits / period if period else None,
+            commit_time=seconds / commits if commits else None,
+            waiting_posts=posts.count_of(kind, "posts_waiting"),
+            late_posts=posts.count_of(kind, "posts_late"),
+            set_aside_posts=posts.count_of(kind, "posts_set_aside"),
+            running_tasks=tasks[kind, False],
+            waiting_tasks=tasks[kind, True],
+            failed_tasks=sum(ends[cls.__name__, name, "failed"] for name in names),
+            **self._stored.get(kind, {}),
+        )
+
+    async def _read(self) -> None:
+        try:
+            for kind in self._kinds:
+                work = partial(_counts, kind)
+                self._stored[kind] = await self._database.read_in_background(work)
+        except (
+            StoreError
+        ):  # the rows show the counts as unknown, and polls log an outage
+            self._stored = {}
+        self._due = self._runtime.now() + READ_PAUSE
+
+
+def _counts(kind: str, transaction: Transaction) -> dict[str, int]:
+    failing = TaskFilter(kind, None, only_failed=True)
+    return {
+        "parked_tasks": sql.count(kind + ALARMS, MAX_COUNTED, transaction),
+        "failing_tasks": len(
+            select(failing, ("", "", 0), MAX_COUNTED, str, transaction)
+        ),
+        "overdue_reminders": len(sql.overdue(kind, MAX_COUNTED, transaction)),
+    }
