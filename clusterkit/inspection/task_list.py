@@ -102,6 +102,12 @@ def select(
     return tasks
 
 
+def count_failing(kind: str, most: int, transaction: Transaction) -> int:
+    """Return how many tasks of a kind have a step that is retried, up to `most`."""
+    which = TaskFilter(kind, None, only_failed=True)
+    return len(_records(which, ("", "", 0), most, transaction))
+
+
 def steps_of(
     kind: str, key: str, show_error: ShowError, transaction: Transaction
 ) -> Rows:

@@ -17,6 +17,7 @@ from clusterkit.locks import queue_sql
 from clusterkit.locks.owner import Owner
 from clusterkit.locks.terms import LockOptions
 from clusterkit.metrics import Metrics
+from clusterkit.node.overview.overview import overview_of
 from clusterkit.store.compare_and_set import Save, find_saved
 from clusterkit.store.pages import read_kinds
 from clusterkit.store.step_rows import FAILING_INDEX, make_alarms_due
@@ -388,6 +389,13 @@ async def _operators(node, command, folder):
     for kind, key in (("order", ""), ("order", "stuck"), ("invoice", "")):
         details = await details_of(node, Choices(entities=kind, key=key))
         assert (details.keys.error, details.posts.error) == (None, None)
+        assert not any(answer.error for answer in details.backlog.values())
+
+    async def has_counts():
+        [member] = (await overview_of(node).snapshot()).members
+        return all(row.parked_tasks is not None for row in member.report.kinds)
+
+    await _eventually(has_counts)
 
 
 async def _after_faults(node):

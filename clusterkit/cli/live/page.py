@@ -113,8 +113,8 @@ def _lead(figures: Figures) -> list[tuple[str, bool]]:
         worst = max(listed, key=lambda f: (f.tone == "bad", f.tone, f.number or 0))
         if worst.number:
             option = "--to" if subject == "posts" else "--of"
-            failed = " --failed" if worst.tone == "bad" else ""
-            text += f"  → {subject} {option} {worst.kind}{failed}"
+            which = "--failed" if worst.tone == "bad" else f"{option} {worst.kind}"
+            text += f"  → {subject} {which}"
         lines.append((text.rstrip(), any(figure.tone for figure in group)))
     if figures.missing:
         lines.append((f"these figures leave out {figures.missing}", True))

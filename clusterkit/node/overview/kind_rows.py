@@ -15,7 +15,7 @@ from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
 from clusterkit.entities.durable.tasks.step_runner import runner_of
 from clusterkit.entities.reminders import sql
 from clusterkit.errors import StoreError
-from clusterkit.inspection.task_list import TaskFilter, select
+from clusterkit.inspection.task_list import count_failing
 from clusterkit.node.overview.snapshot import MAX_COUNTED, KindRow
 from clusterkit.store.step_rows import ALARMS
 
@@ -23,8 +23,8 @@ if TYPE_CHECKING:
     from clusterkit.entities.durable.host import DurableHost
     from clusterkit.store.engine import Transaction
 
-READ_PAUSE: Final = 3.0
-"""Seconds between two reads of the store, at least."""
+PAUSE_FACTOR: Final = 10
+"""The pause after the reads of the store, as a multiple of their time."""
 
 SLOW: Final = 2.0
 """Seconds without an answer after which the store is slow. A host polls it every second."""
@@ -77,7 +77,7 @@ class KindMeter:
             self._durables.host.kinds[kind].cls,
             self._runtime.registry.task_ends,
         )
-        names = cls._clusterkit_tasks  # noqa: SLF001
+        names = cls._clusterkit_tasks
         return KindRow(
             kind=kind,
             commit_rate=commits / period if period else None,
@@ -92,6 +92,7 @@ class KindMeter:
         )
 
     async def _read(self) -> None:
+        began = self._runtime.now()
         try:
             for kind in self._kinds:
                 work = partial(_counts, kind)
@@ -100,15 +101,13 @@ class KindMeter:
             StoreError
         ):  # the rows show the counts as unknown, and polls log an outage
             self._stored = {}
-        self._due = self._runtime.now() + READ_PAUSE
+        now = self._runtime.now()
+        self._due = now + min(PAUSE_FACTOR * (now - began), self._database.timeout)
 
 
 def _counts(kind: str, transaction: Transaction) -> dict[str, int]:
-    failing = TaskFilter(kind, None, only_failed=True)
     return {
         "parked_tasks": sql.count(kind + ALARMS, MAX_COUNTED, transaction),
-        "failing_tasks": len(
-            select(failing, ("", "", 0), MAX_COUNTED, str, transaction)
-        ),
+        "failing_tasks": count_failing(kind, MAX_COUNTED, transaction),
         "overdue_reminders": len(sql.overdue(kind, MAX_COUNTED, transaction)),
     }

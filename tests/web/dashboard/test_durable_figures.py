@@ -1,6 +1,6 @@
 """The figures of durable kinds, with which the front page and `top` begin."""
 
-import asyncio
+import asyncio  # noqa: TID251 - a stream on asyncio counts, too
 import re
 from dataclasses import dataclass, replace
 
@@ -126,8 +126,8 @@ async def test_an_incident_is_counted_once_and_leads_to_its_lists(sim, monkeypat
     await front.entity(Parcel, f"private stuck 0 {MARKUP}").post(Parcel.crash)
     await trio.sleep(3)
     assert (await top(front)).splitlines()[2:5] == [
-        "posts 5 waiting, 4 late, 1 set aside → posts --to parcel --failed",
-        "tasks 1 running, 3 waiting, 1 failing, 1 failed → tasks --of parcel --failed",
+        "posts 5 waiting, 4 late, 1 set aside → posts --failed",
+        "tasks 1 running, 3 waiting, 1 failing, 1 failed → tasks --failed",
         "reminders 1 overdue → reminders --of parcel",
     ]
 
@@ -141,7 +141,7 @@ async def test_an_incident_is_counted_once_and_leads_to_its_lists(sim, monkeypat
 
     cards = await page.cards(entities="parcel")
     assert set(re.findall(r'"\?entities=parcel#(\w+)"', public)) <= {*cards}
-    assert f"private stuck 0 {MARKUP} 2 postsfor 5 min" in cards["waiting_posts"]
+    assert f"private stuck 0 {MARKUP}2 postsfor 5 min" in cards["waiting_posts"]
     assert "refuses" not in cards["waiting_posts"]
     assert re.search(
         "first private 3 .*?charge: ConnectionError,", cards["stored_tasks"]
