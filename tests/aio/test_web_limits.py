@@ -12,7 +12,7 @@ import pytest
 from fastapi import Depends, FastAPI
 from starlette.responses import JSONResponse
 
-from clusterkit import ActorRef, Config, Log, aio, call
+from clusterkit import ActorRef, Config, Log, Middleware, aio, call
 from clusterkit.aio import web
 from clusterkit.entities.durable import logs
 from clusterkit.errors import ClusterError, ConfigError, EncodeError, KeyReused
@@ -34,7 +34,7 @@ class Note(aio.DurableEntity[Sheet], kind="note"):
     history = Log(str)
 
     @call
-    def put(self, value: Any) -> None:
+    def put(self, value: Sheet | Any) -> None:
         self.state.value = value
 
     @call
@@ -53,6 +53,23 @@ class Note(aio.DurableEntity[Sheet], kind="note"):
     @call
     def answer(self, digits: int) -> int:
         return 10**digits
+
+    @call
+    def text(self, length: int) -> str:
+        return "x" * length
+
+    @call
+    async def later(self, after: Any) -> None:
+        await self.remind("later", after=after)
+
+    def handle_reminder(self, reminder) -> None:
+        pass
+
+
+class Tagger(Middleware):
+    def outgoing(self, message):
+        if message.event == "text" and message.args[0] == 9999:
+            message.metadata["tag"] = "x" * 9999
 
 
 def nested(levels):
@@ -80,7 +97,17 @@ USES = [
     (422, lambda node, note: node.keys(Note, limit=5000)),
     (422, lambda node, note: node.keys(Note, prefix="\0")),
     (422, lambda node, note: node.keys(Note, prefix="x" * 9999)),
+    (422, lambda node, note: note.call(Note.put, Sheet({2**70: 1}))),
+    (422, lambda node, note: note.call(Note.put, Sheet([2**70]))),
+    (422, lambda node, note: note.call(Note.put, Sheet("\ud800"))),
+    (422, lambda node, note: note.call(Note.later, -1)),
+    (422, lambda node, note: note.call(Note.later, timedelta.max)),
+    (422, lambda node, note: note.idempotent("k").call(Note.later, 1e300)),
+    (422, lambda node, note: note.within(-1).call(Note.put, 1)),
+    (422, lambda node, note: note.call(Note.text, 9999)),  # see `Tagger`
     # These are mistakes in the program.
+    (500, lambda node, note: note.call(Note.text, 3 * MIB)),
+    (500, lambda node, note: note.call(Note.later, "soon")),
     (500, lambda node, note: note.call(Note.put, object())),
     (500, lambda node, note: note.call(Note.put, b"not JSON")),
     (500, lambda node, note: note.call(Note.answer, 30)),
@@ -110,11 +137,14 @@ async def test_each_limit_has_its_status(tmp_path, monkeypatch, side):
     monkeypatch.setattr(row, "MAX_ROW", 1000)
     monkeypatch.setattr(logs, "MAX_APPENDS", 10)
     options = {"store": tmp_path / "app.db", "config": Config(max_message=2 * MIB)}
+    tags = {"middleware": [Tagger()]}
     async with AsyncExitStack() as stack:
-        lifespan = web.lifespan("one", **HERE, entities=[Note], **options)
+        lifespan = web.lifespan("one", **HERE, entities=[Note], **options, **tags)
         site = await stack.enter_async_context(serving(site_of(lifespan)))
         if side == "client":
-            lifespan = web.lifespan("web", nodes=[site.node.address], cookie=COOKIE)
+            lifespan = web.lifespan(
+                "web", nodes=[site.node.address], cookie=COOKIE, **tags
+            )
             site = await stack.enter_async_context(serving(site_of(lifespan)))
         answers = [await site.http.get(f"/{n}/{n}") for n in range(len(USES))]
         refused = await site.http.get(f"/{'k' * 999}/0")

@@ -16,8 +16,8 @@ from starlette.responses import JSONResponse
 from starlette.websockets import WebSocket, WebSocketState
 
 from clusterkit import errors
-from clusterkit.aio.web.limits import INVALID, LIMIT_ERRORS, limit_status
 from clusterkit.errors import ClusterError, Rejected
+from clusterkit.errors.limits import SIZE, limit_of
 from clusterkit.logs import log
 
 if TYPE_CHECKING:
@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 logger = logging.getLogger("clusterkit.bridge")
 
 CONFLICT: Final = 409
+TOO_LARGE: Final = 413
+INVALID: Final = 422  # FastAPI's status for an invalid parameter
 NO_EFFECT: Final = 503
 MAY_HAVE_EFFECT: Final = 504
 
@@ -52,6 +54,8 @@ _STATUSES: Final[dict[type[ClusterError], int]] = {
     errors.StoreDown: MAY_HAVE_EFFECT,
 }
 
+_MAY_HAVE_LIMIT: Final = errors.ConfigError, errors.EncodeError, errors.MessageTooLarge
+
 _DETAILS: Final = {
     INVALID: "this Idempotency-Key was used for another request; use a new one",
     NO_EFFECT: "the service is not available; try again",
@@ -66,8 +70,8 @@ def status_of(error: BaseException) -> int:
         and error.type == errors.StoreDown.__name__
     ):
         return MAY_HAVE_EFFECT  # from the start of an entity, or from within a handler
-    if (status := limit_status(error)) is not None:
-        return status
+    if limit := limit_of(error):
+        return TOO_LARGE if limit == SIZE else INVALID
     status = next((s for cls, s in _STATUSES.items() if isinstance(error, cls)), 500)
     if isinstance(error, Rejected):
         own = getattr(error, "http_status", status)
@@ -101,7 +105,7 @@ async def _respond(connection: HTTPConnection, error: ClusterError) -> Any:
         detail = "the cursor does not fit this query; begin at the first page"
     elif isinstance(error, Rejected):
         detail = str(error).removeprefix(f"{error.to} {error.event}: ")
-    elif limit_status(error) is not None:
+    elif limit_of(error):
         detail = "a value of the request is too large, or not allowed"
         log_failure(connection, error)
     elif status not in _DETAILS:
@@ -148,7 +152,7 @@ def is_open(socket: WebSocket) -> bool:
 
 
 ERRORS: Final[dict[Any, Any]] = dict.fromkeys(
-    [*_STATUSES, *LIMIT_ERRORS, errors.RemoteFault], _respond
+    [*_STATUSES, *_MAY_HAVE_LIMIT, errors.RemoteFault], _respond
 )
 """Exception handlers that answer the errors of calls with HTTP statuses.
 
@@ -156,11 +160,12 @@ The body is `{"detail": …, "code": …}`, with the `code` of the error.
 
 - 404: `NoSuchEntity`.
 - 409: `Rejected`, unless its class has another `http_status`.
-- 413: a message, a state or an entry of a log would be too large.
+- 413: the arguments of a call, a state or an entry of a log would be too large. An answer
+  that is too large gets 500.
 - 422: `KeyReused`, `BadCursor`, and a value past another limit, in the view or in the
   handler: an integer that is too large, too deep nesting, a lone surrogate, a key that is
-  not valid, or the bounds of a page. The refusals of `entity` and `idempotent` have no
-  `code`.
+  not valid, a duration, metadata, or the bounds of a page. The refusals of `entity` and
+  `idempotent` have no `code`.
 - 503, with `Retry-After`: the call has had no effect. These errors are `MailboxFull`,
   `OutboxFull`, `NoSuchActor`, `NodeUnknown`, `Moved`, `NewerState` and `LockTimeout`. So
   are `NodeDown`, `NotSaved` and `StoreDown` if their `outcome` is known.
