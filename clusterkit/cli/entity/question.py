@@ -41,7 +41,10 @@ async def confirm(command: Command, values: Mapping[str, Any]) -> None:
         return  # the node refuses it
     which = f", only id {values['id']}" if "id" in values else ""
     if not await agrees(action.question.format(f"{target or 'all kinds'}{which}")):
-        raise Declined("nothing is changed")
+        is_entity = values["action"] == "delete"
+        raise Declined(
+            f"{target} is not deleted" if is_entity else "nothing is changed"
+        )
 
 
 def has_terminal() -> bool:
