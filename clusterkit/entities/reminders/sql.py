@@ -120,6 +120,9 @@ def claim(kind: str, most: int, transaction: Transaction) -> dict[Id, Schedule]:
         for name in ("kind", "cron")
     )
     rows = _select(transaction, query, kind=kind, cron=kind + CRON, now=now, most=most)
+    if edited := [row.id for row in rows if "\r" in row.key]:
+        _repair(transaction, kind, edited)  # the next claim takes them
+        rows = [row for row in rows if "\r" not in row.key]
     _write(
         transaction, [r._replace(retry=r.schedule().leased(now).retry) for r in rows]
     )
@@ -216,6 +219,21 @@ def change_all(
         ChangeResult(after[request.id], now, is_done)
         for request, is_done in zip(requests, done, strict=True)
     ]
+
+
+def _repair(transaction: Transaction, kind: str, edited: Sequence[Id]) -> None:
+    """Put right the keys of extra rows that come from a dump with CRLF line ends."""
+    right = {(key, name): (key.rstrip("\r"), name) for key, name in edited}
+    _lock(transaction, kind, [*right.values()])
+    found = _read(transaction, kind, sorted({*right, *right.values()}))
+    repaired = {
+        (row.kind, id_): row._replace(key=SEPARATOR.join(id_))
+        for wrong, id_ in right.items()
+        for row in found[wrong]
+        if all(newer.kind != row.kind for newer in found[id_])
+    }
+    _write(transaction, [*repaired.values()])
+    _delete(transaction, [row for wrong in right for row in found[wrong]])
 
 
 def _now(transaction: Transaction) -> int:
