@@ -12,6 +12,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+from math import inf
 from typing import (
     TYPE_CHECKING,
     Any,
@@ -23,11 +25,14 @@ from typing import (
     overload,
 )
 
+from clusterkit.actors.class_keywords import offer
 from clusterkit.actors.server import GenServer
 from clusterkit.errors import ConfigError
+from clusterkit.names import check_seconds
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from datetime import timedelta
 
     from clusterkit.actors.ref import ActorRef
     from clusterkit.runtime.process.supervised import SupervisedProcess
@@ -57,8 +62,8 @@ class Supervisor(GenServer):
     restarts, not even together with others. To end one child, call
     `await self.node.stop(child.name)`.
 
-    A child that takes longer than `drain_timeout` to end for a restart is cancelled. If
-    that child is a supervisor, its own children share this time, as the actors of a node
+    Without `shutdown`, a stop waits for each child, and a restart for `drain_timeout`. If
+    a child is a supervisor, its own children share this time, as the actors of a node
     do in a shutdown. A supervisor answers calls until its children have ended. If it has
     a `terminate`, a child's handler that still runs is cancelled shortly before the
     shutdown ends, so that both have time for `terminate`.
@@ -71,12 +76,36 @@ class Supervisor(GenServer):
             one. `one_for_all`: all. `rest_for_one`: that one, and those started after
             it. They end, the latest first, and begin again in order, each when the
             `init` before has returned.
+
+    Two class keywords say how the children end, as in
+    `class Pool(Supervisor, shutdown=5, stop_together=True)`. Subclasses inherit them.
+
+    Args:
+        shutdown: Seconds that each child has to end, in a stop or for a restart. Its
+            handler is cancelled after four fifths of them, and its `terminate` at their
+            end. The shutdown of the node may leave it less time.
+        stop_together: Whether the children end at the same time, in no order. They still
+            begin in order.
     """
 
     strategy: ClassVar[Strategy] = "one_for_one"
 
-    def __init_subclass__(cls, **kwargs: Any) -> None:
-        super().__init_subclass__(**kwargs)
+    _clusterkit_shutdown: ClassVar[float] = inf
+    _clusterkit_stop_together: ClassVar[bool] = False
+
+    def __init_subclass__(
+        cls,
+        *,
+        shutdown: float | timedelta | None = None,
+        stop_together: bool | None = None,
+        **kwargs: Any,
+    ) -> None:
+        next_hook: Callable[..., None] = super().__init_subclass__
+        if shutdown is not None:
+            next_hook = partial(_take, cls, "shutdown", shutdown, next_hook)
+        if stop_together is not None:
+            next_hook = partial(_take, cls, "stop_together", stop_together, next_hook)
+        next_hook(**kwargs)
         if cls.strategy not in STRATEGIES:
             must = ", ".join(map(repr, STRATEGIES))
             raise ConfigError(
@@ -122,9 +151,23 @@ class Supervisor(GenServer):
                 does not catch it, the supervisor has crashed, and its children end.
 
         Cancellation:
-            Stops the child.
+            Stops the child, and frees its name.
         """
         process = typed("SupervisedProcess", self._clusterkit_process)
         return await self._clusterkit_runner.ask(
             self, process.start_child, name, server, args, kwargs
         )
+
+
+def _take(
+    cls: type, name: str, value: Any, next_hook: Callable[..., None], /, **others: Any
+) -> None:
+    """Check and store a class keyword, unless a mixin has one of that name."""
+    if offer(name, value, next_hook, others):
+        return
+    what = f"{name} of {cls.__qualname__}"
+    if name == "shutdown":
+        value = check_seconds(value, what)
+    elif not isinstance(value, bool):
+        raise ConfigError(f"{what} must be True or False, not {value!r}")
+    setattr(cls, f"_clusterkit_{name}", value)

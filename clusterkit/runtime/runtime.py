@@ -32,6 +32,7 @@ from clusterkit.runtime.monitors import Monitors
 from clusterkit.runtime.process.backpressure import Backpressure
 from clusterkit.runtime.process.crash_hints import note_hint
 from clusterkit.runtime.process.crash_history import CrashMemory
+from clusterkit.runtime.process.disowned import free_name
 from clusterkit.runtime.process.lifecycle import Startup, StopRequest, stop_in_turn
 from clusterkit.runtime.process.process import Process
 from clusterkit.runtime.process.stuck_handlers import StuckHandlers
@@ -297,11 +298,7 @@ class Runtime:
             reserved: As for `Registry.claim`.
             siblings: The children of its supervisor; None for a root.
         """
-        self.thread.require()
-        if self._ended:
-            raise NodeDown("this node has ended", "not sent")
-        if self.ending is not None:
-            self.ending.check(name, self.thread.task())
+        await self._admit(name, siblings)
         factory = factory_for(_factory(server, args, kwargs), self)
         if self.config.check_arguments and not reserved:
             factory = partial(_checked, factory)
@@ -333,6 +330,18 @@ class Runtime:
             process.startup = startup = Startup(process)
             await self.wait_for(process, startup)
         return ActorRef(self, process.name, self.name)
+
+    async def _admit(self, name: str | None, siblings: Children | None) -> None:
+        """Wait until an actor may start; raise if the node or its supervisor is ending."""
+        self.thread.require()
+        if isinstance(name, str) and (holder := self.registry.get(name)) is not None:
+            await free_name(holder, name)
+        if siblings is not None:
+            await siblings.settled()
+        if self._ended:
+            raise NodeDown("this node has ended", "not sent")
+        if self.ending is not None:
+            self.ending.check(name, self.thread.task())
 
     async def wait_for(self, process: Process, change: Startup | StopRequest) -> None:
         """Wait for the start or the stop of an actor, and note that in `awaited`."""

@@ -46,6 +46,7 @@ class Startup:
                 await trio.lowlevel.checkpoint_if_cancelled()
         except trio.Cancelled:
             self.scope.cancel()
+            self._process.request_stop().is_disowned = True
             if self._process.startup is None:  # `init` returned at the same time
                 self._process.disown()
             raise
@@ -59,13 +60,14 @@ class StopRequest:
     Attributes:
         done: Set when the actor has stopped.
         cut: Whether the node shut down before the actor had stopped.
+        is_disowned: Whether the actor stops because its start was cancelled.
     """
 
-    __slots__ = ("cut", "done")
+    __slots__ = ("cut", "done", "is_disowned")
 
     def __init__(self) -> None:
         self.done = trio.Event()
-        self.cut = False
+        self.cut = self.is_disowned = False
 
     async def wait(self) -> None:
         """Wait until the actor has stopped.

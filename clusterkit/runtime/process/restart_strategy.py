@@ -2,11 +2,15 @@
 
 A child that has crashed is restarted by its own task (`supervised`). That task asks here
 whether it is its turn, since others may have to end or to begin before it. Whatever
-changes that calls `proceed`, which lets the next child act.
+changes that calls `proceed`, which lets the next child act. No step scans the children
+that it does not concern, so a child costs the same however many there are.
 """
 
 from __future__ import annotations
 
+from collections import OrderedDict
+from heapq import heappop, heappush
+from itertools import count
 from math import inf
 from typing import TYPE_CHECKING
 
@@ -16,8 +20,26 @@ from clusterkit.errors import ActorDown, ChildGaveUp
 from clusterkit.runtime.process.lifecycle import halfway_to, stop_in_turn
 
 if TYPE_CHECKING:
-    from clusterkit.actors.supervisor import Strategy
+    from clusterkit.actors.supervisor import Supervisor
     from clusterkit.runtime.process.supervised import SupervisedProcess
+
+
+class _Heap:
+    """A set of children that finds the one with the lowest key."""
+
+    def __init__(self) -> None:
+        self.members: set[SupervisedProcess] = set()
+        self._entries: list[tuple[int, SupervisedProcess]] = []
+
+    def add(self, child: SupervisedProcess, key: int) -> None:
+        if child not in self.members:
+            self.members.add(child)
+            heappush(self._entries, (key, child))
+
+    def first(self) -> SupervisedProcess | None:
+        while self._entries and self._entries[0][1] not in self.members:
+            heappop(self._entries)
+        return self._entries[0][1] if self._entries else None
 
 
 class Children:
@@ -25,28 +47,29 @@ class Children:
 
     Args:
         supervisor: The process of the supervisor.
-        strategy: Which of them restart when one has crashed.
-        time_to_end: Seconds that a child may take to end if it is to begin again.
+        server: Its instance, which has the strategy and the class keywords.
 
     Attributes:
         supervisor: As given.
-        members: The children, the oldest first.
+        members: The children, the oldest first, each with its number in that order.
         are_ending: Whether the supervisor is ending them.
-        ends_at: When children that are ending for good are cancelled.
     """
 
-    def __init__(
-        self, supervisor: SupervisedProcess, strategy: Strategy, time_to_end: float
-    ) -> None:
+    def __init__(self, supervisor: SupervisedProcess, server: Supervisor) -> None:
         self.supervisor = supervisor
-        self.members: list[SupervisedProcess] = []
+        # A plain dict would step over its deleted entries to find the latest child.
+        self.members: OrderedDict[SupervisedProcess, int] = OrderedDict()
         self.are_ending = False
         self._have_ended = False
-        self.ends_at = inf
-        self._strategy = strategy
-        self._time_to_end = time_to_end
-        self._to_end: set[SupervisedProcess] = set()
-        self._to_begin: set[SupervisedProcess] = set()
+        self._ends_at = inf
+        self._numbers = count()
+        self._strategy = server.strategy
+        self._together = server._clusterkit_stop_together  # noqa: SLF001
+        self._shutdown = self._time_to_end = server._clusterkit_shutdown  # noqa: SLF001
+        if self._shutdown == inf:  # a restart never waits for ever
+            self._time_to_end = supervisor.runtime.config.drain_timeout
+        self._to_end = _Heap()  # they restart with one that has crashed; latest first
+        self._down = _Heap()  # younger children wait for these; oldest first
         self._settled = trio.lowlevel.ParkingLot()
 
     def __repr__(self) -> str:
@@ -64,7 +87,8 @@ class Children:
             ActorDown: The supervisor is ending its children.
         """
         while not self.are_ending:
-            if self._are_up(self.members):
+            if self._down.first() is None:
+                self._settled.unpark()  # the next one, in case this start fails at once
                 return
             if self.supervisor.is_leaving:  # it could wait here for as long as a pause
                 break
@@ -73,40 +97,50 @@ class Children:
 
     def add(self, child: SupervisedProcess) -> None:
         """Add the youngest child."""
-        self.members.append(child)
+        self.members[child] = next(self._numbers)
+        self.went_down(child)
 
     def remove(self, child: SupervisedProcess) -> None:
         """Remove a child that has ended for good."""
-        if child in self.members:
-            self.members.remove(child)
-        self._to_end.discard(child)
-        self._to_begin.discard(child)
+        del self.members[child]
+        self._down.members.discard(child)
+        self.ended(child)
+
+    def went_down(self, child: SupervisedProcess) -> None:
+        """Note that a child handles no messages until its next `init` has returned."""
+        if self._strategy != "one_for_one" and child.stop_request is None:
+            self._down.add(child, self.members[child])
+
+    def stops(self, child: SupervisedProcess) -> None:
+        """Note that a child was asked to stop for good, and limit its time for that."""
+        child.limit(min(self._ends_at, trio.current_time() + self._shutdown))
+        self._down.members.discard(child)
         self.proceed()
 
     def restarts_with_others(self, child: SupervisedProcess) -> bool:
         """Return whether a child has ended only because another one has crashed."""
-        return child in self._to_end
+        return child in self._to_end.members
 
     def crashed(self, child: SupervisedProcess) -> None:
         """Note that a child has crashed and will begin again, and others with it."""
-        if self._strategy == "one_for_one" or child not in self.members:
+        if self._strategy == "one_for_one":
             return
-        first = 0 if self._strategy == "one_for_all" else self.members.index(child)
-        self._to_begin.add(child)
-        for other in self.members[first:]:
+        for other in reversed(self.members):
+            if other is child and self._strategy == "rest_for_one":
+                break
             if other is child or other.stop_request is not None:
                 continue
             if other.runs:
-                self._to_end.add(other)
+                self._to_end.add(other, -self.members[other])
+                if self._together and not self.are_ending:
+                    other.end_run_within(self._time_to_end)
             else:
-                self._to_begin.add(other)
                 other.due = 0.0  # it begins with the others, not after its own pause
         self.proceed()
 
     def ended(self, child: SupervisedProcess) -> None:
-        """Note that a child has ended, and restarts with the one that crashed."""
-        self._to_end.discard(child)
-        self._to_begin.add(child)
+        """Note that the run of a child has ended, so that no other waits for that."""
+        self._to_end.members.discard(child)
         self.proceed()
 
     def gave_up(self, child: SupervisedProcess, why: str) -> None:
@@ -121,32 +155,26 @@ class Children:
 
     def began(self, child: SupervisedProcess) -> None:
         """Note that the `init` of a child has returned."""
-        self._to_begin.discard(child)
+        self._down.members.discard(child)
         self.proceed()
 
     def is_turn_of(self, child: SupervisedProcess) -> bool:
         """Return whether a child that has to begin again may do so now."""
-        older = self.members[: self.members.index(child)]
-        return not (self.are_ending or self._to_end) and self._are_up(older)
-
-    def _are_up(self, children: list[SupervisedProcess]) -> bool:
-        """Return whether no child that a younger one may need is about to begin."""
-        return self._strategy == "one_for_one" or all(
-            child.is_up or child.stop_request is not None for child in children
-        )
+        is_next = self._down.first() in (child, None)
+        return is_next and not (self.are_ending or self._to_end.members)
 
     def proceed(self) -> None:
         """Let the latest child end that has to, or else the oldest begin."""
+        if self.are_ending or self.supervisor.is_leaving:
+            self._settled.unpark_all()
         if self.are_ending:
-            self._settled.unpark_all()
-        elif self._to_end:
-            latest = next(c for c in reversed(self.members) if c in self._to_end)
+            return
+        if (latest := self._to_end.first()) is not None:
             latest.end_run_within(self._time_to_end)
-        else:
-            for child in self.members:
-                if child in self._to_begin:
-                    child.mailbox.wake()  # it checks whether it is its turn
-            self._settled.unpark_all()
+        elif (oldest := self._down.first()) is None:
+            self._settled.unpark()
+        elif not oldest.runs:
+            oldest.mailbox.wake()  # it checks whether it is its turn
 
     def _begin_ending(self) -> None:
         """Let no child begin from now on."""
@@ -154,19 +182,21 @@ class Children:
         self._settled.unpark_all()
 
     async def end(self, *, restarts: bool) -> None:
-        """End all children for good, the latest first, each when the one before has.
+        """End all children for good: together, or the latest first and one at a time.
 
         Args:
             restarts: Whether the supervisor is to begin again. Then each child has its
                 time to end, and is cancelled after it.
         """
         self._begin_ending()
-        while self.members:
-            child = self.members[-1]
-            request = child.request_stop()
-            if restarts:
-                child.limit(trio.current_time() + self._time_to_end)
-            await request.done.wait()
+        latest_first = list(reversed(self.members))
+        for group in [latest_first] if self._together else zip(latest_first):
+            for child in group:
+                child.request_stop()
+                if restarts:
+                    child.limit(trio.current_time() + self._time_to_end)
+            for child in group:
+                await child.request_stop().done.wait()
         self._have_ended = True
 
     async def hurry(self, until: float) -> None:
@@ -178,11 +208,14 @@ class Children:
             while not self.are_ending:
                 await self._settled.park()
         self._begin_ending()
-        await stop_in_turn(self.members[::-1], until)
+        if self._together:
+            for child in self.members:
+                child.request_stop()
+        await stop_in_turn(list(reversed(self.members)), until)
 
     def limit(self, until: float) -> None:
         """Cancel the children that are ending for good, if they still run at a time."""
-        self.ends_at = min(self.ends_at, until)
+        self._ends_at = min(self._ends_at, until)
         for child in self.members:
             if child.stop_request is not None:
                 child.limit(until)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from math import inf
 from traceback import walk_tb
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast as typed
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import trio
 
@@ -54,8 +54,6 @@ class SupervisedProcess(Process):
         siblings: As given.
         runs: Whether an instance exists, from before its `init` until after its
             `terminate`.
-        is_up: Whether it handles messages: its `init` has returned, and it is not
-            about to end.
         due: When a pause before a restart ends.
     """
 
@@ -66,7 +64,6 @@ class SupervisedProcess(Process):
         "_terminates",
         "children",
         "due",
-        "is_up",
         "runs",
         "siblings",
     )
@@ -82,7 +79,6 @@ class SupervisedProcess(Process):
         self.siblings = siblings
         self.children: Children | None = None
         self.runs = True
-        self.is_up = False
         self._restarts_with_others = self._terminates = False
         self.due = 0.0
         self._ends_at = inf
@@ -112,22 +108,18 @@ class SupervisedProcess(Process):
     def request_stop(self) -> StopRequest:
         """Ask the actor to stop, and wake the tasks that wait for it or its children."""
         request = super().request_stop()
-        if self.siblings is not None:
-            self.limit(self.siblings.ends_at)
-        for children in (self.siblings, self.children):
-            if children is not None:
-                children.proceed()
+        if self.siblings is not None and not request.done.is_set():
+            self.siblings.stops(self)
+        if self.children is not None:
+            self.children.proceed()
         return request
 
     async def start_child(
         self, name: str | None, server: Any, args: tuple[Any, ...], kwargs: Any
     ) -> ActorRef[Any]:
         """Start a child of this supervisor; see `Supervisor.start_child`."""
-        self.runtime.thread.require()
-        children = typed("Children", self.children)
-        await children.settled()
         return await self.runtime.start_process(
-            name, server, args, kwargs, siblings=children
+            name, server, args, kwargs, siblings=self.children
         )
 
     def survives(self, error: BaseException, record: list[Any], origin: Any) -> bool:
@@ -191,14 +183,13 @@ class SupervisedProcess(Process):
         """Return the largest parts of its tree that can stop while a task goes on."""
         if (whole := super().apart_from(task)) or self.children is None:
             return whole
-        latest_first = self.children.members[::-1]
+        latest_first = reversed(self.children.members)
         return [each for child in latest_first for each in child.apart_from(task)]
 
     async def _begin(self) -> str | None:
         server = self.server
         if isinstance(server, Supervisor):
-            patience = self.runtime.config.drain_timeout
-            self.children = Children(self, server.strategy, patience)
+            self.children = Children(self, server)
             if self._ends_at < inf:  # it was asked to end before it began
                 self._limit_children(_share_of(self._ends_at))
         reason = await self._within_limit(super()._begin())
@@ -209,10 +200,8 @@ class SupervisedProcess(Process):
                     "again"
                 )
             await self._end_children(reason)
-        else:
-            self.is_up = True
-            if self.siblings is not None:
-                self.siblings.began(self)
+        elif self.siblings is not None:
+            self.siblings.began(self)
         return reason
 
     def handle_messages(self) -> Coroutine[Any, Any, str]:
@@ -242,7 +231,8 @@ class SupervisedProcess(Process):
     # End the children first.
 
     async def _drain(self, reason: str) -> str:
-        self.is_up = False
+        if self.siblings is not None:
+            self.siblings.went_down(self)
         await self._end_children(reason)
         return await super()._drain(self._reason(reason))
 
@@ -286,6 +276,7 @@ class SupervisedProcess(Process):
         self._ends_at = inf
         self._scope = trio.CancelScope()
         if self.siblings is not None:
+            self.siblings.went_down(self)  # an exception group skips `_drain`
             self._restarts_with_others = self.siblings.restarts_with_others(self)
 
     def _wants_restart(self, crash: BaseException | None) -> bool:
