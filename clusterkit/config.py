@@ -330,7 +330,10 @@ class Config:
     an `async for` over events or a trio channel. Stream handlers, calls that wait after
     `later()`, and tasks outside of their turns are never stuck. The warning comes once, up
     to a quarter of this time late. If more than 20 handlers get stuck together, the log
-    only counts the others."""
+    only counts the others.
+
+    `run --workers` replaces a worker whose event loop is blocked for this long, and for at
+    least 60 s."""
 
     busy_poll: bool = True
     """Whether the node stays awake for a fraction of a millisecond after a read, as long

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, overload
 
@@ -90,7 +91,7 @@ class AioNode(AioMessaging[ClusterNode], NodeFacade[Bridge], AioCoordination):
         copied, so that a connection pool can be one.
 
         Cancellation:
-            Stops the actor and waits for that.
+            Stops the actor, and frees its name.
         """
         node = self._target
         starting = RunAsync(partial(node.start, name, server, *args, **kwargs))
@@ -114,11 +115,12 @@ class AioNode(AioMessaging[ClusterNode], NodeFacade[Bridge], AioCoordination):
         """
         loop = self._bridge.callbacks().loop
         # It turns a signal into a shutdown, and its request `over` ends with that.
-        foreground = Foreground(self._bridge.thread)
+        foreground = Foreground(self._bridge.thread, loop.call_later)
         try:
             for number in SIGNALS:
                 loop.add_signal_handler(number, foreground.on_signal, number)
             await self._bridge.execute(foreground.over)
+            await asyncio.sleep(foreground.time_to_linger())
         finally:
             for number in SIGNALS:
                 loop.remove_signal_handler(number)

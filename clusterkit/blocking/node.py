@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+import time
 from functools import partial
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, overload
 
@@ -135,6 +136,7 @@ class BlockingNode(
         before = {n: signal.signal(n, foreground.on_signal) for n in SIGNALS}
         try:
             self._bridge.execute(foreground.over)
+            time.sleep(foreground.time_to_linger())
         finally:
             for number, handler in before.items():
                 signal.signal(number, handler)

@@ -5,14 +5,17 @@ from __future__ import annotations
 import os
 import signal
 from functools import partial
+from time import monotonic
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.bridge.requests import BridgeRequest, RunAsync, RunSync
 from clusterkit.events import EventsLost
-from clusterkit.node.early_signals import Hangups
+from clusterkit.node.early_signals import LINGER_TIME, REPEAT_TIME, Hangups
 from clusterkit.node.node import ClusterNode, cut_off
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from clusterkit.bridge.thread import NodeThread
 
 SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
@@ -22,12 +25,21 @@ SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 class Foreground:
     """Handles signals as `ClusterNode.serve_forever` does.
 
+    Args:
+        thread: Runs the node.
+        call_later: That of the event loop, if one calls `on_signal`.
+
     Attributes:
         over: A request that ends with the node's shutdown. `serve_forever` waits for
             it.
     """
 
-    def __init__(self, thread: NodeThread) -> None:
+    def __init__(
+        self, thread: NodeThread, call_later: Callable[..., object] | None = None
+    ) -> None:
+        self._call_later = call_later
+        self._asked_at = 0.0
+        self._may_be_late = False
         self._thread = thread
         self._hangups = Hangups()
         self._is_ending = self._is_cut = False
@@ -45,13 +57,26 @@ class Foreground:
         if number == signal.SIGHUP and not self._hangups.ends():
             self._submit(RunAsync(node.cookies.reload_or_log))
         elif not self._is_ending:
-            self._is_ending = True
+            self._is_ending, self._asked_at = True, monotonic()
+            if (later := self._call_later) is not None:
+                # In two steps, so that a blocked loop reads its signals in between.
+                self._may_be_late, half = True, REPEAT_TIME / 2
+                later(half, later, half, self._note_caught_up)
             self._submit(RunAsync(partial(node.shutdown, timeout=timeout)))
+        elif self._may_be_late or monotonic() < self._asked_at + REPEAT_TIME:
+            return
         elif not self._is_cut:
             self._is_cut = True
             self._submit(RunSync(partial(cut_off, node)))
         else:  # a handler holds the node's thread
             os._exit(1)
+
+    def _note_caught_up(self) -> None:
+        self._may_be_late = False
+
+    def time_to_linger(self) -> float:
+        """Return the seconds for which the handlers stay after the shutdown."""
+        return max(self._asked_at + LINGER_TIME - monotonic(), 0.0)
 
     def _submit(self, request: BridgeRequest) -> None:
         request.on_done = lambda: None

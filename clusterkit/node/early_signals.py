@@ -10,12 +10,21 @@ from __future__ import annotations
 import os
 import signal
 from contextlib import contextmanager
+from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
 HELD_SIGNALS: Final = (signal.SIGTERM, signal.SIGHUP)
+
+REPEAT_TIME: Final = 0.5
+"""Seconds after a request to stop in which another signal only repeats it. systemd signals
+all processes of a service, and a parent such as `uv run` passes its own signal on."""
+
+LINGER_TIME: Final = 0.1
+"""Seconds after a request to stop for which `serve_forever` keeps its handlers at least.
+After a quick shutdown, the repeated signal would otherwise kill the program."""
 
 _before: dict[int, Any] = {}
 """The handlers that this process had before those of clusterkit."""
@@ -66,6 +75,7 @@ class EarlySignals:
         self.hangups = Hangups()
         self.ended = self.reload = self._acted = self.is_supervised = False
         self._end: Callable[[], object] | None = None
+        self._repeats_until = 0.0
         for number in HELD_SIGNALS:
             _before[number] = signal.signal(number, self._handle)
         # `env --block-signal` keeps them for this moment, while Python itself starts.
@@ -79,6 +89,11 @@ class EarlySignals:
         self.is_supervised = True
         self.hangups.ignore_terminal()
 
+    def note_request(self) -> None:
+        """Note that the program acts upon its first request to stop."""
+        self._acted = True
+        self._repeats_until = monotonic() + REPEAT_TIME
+
     def note_ending(self) -> None:
         """Let the next signal, Ctrl-C too, count as a second one: the node has ended."""
         self._acted = True
@@ -88,7 +103,7 @@ class EarlySignals:
         if number == signal.SIGHUP and not self.hangups.ends():
             self.reload = True
         elif self._acted:
-            if not self.is_supervised:
+            if not self.is_supervised and monotonic() > self._repeats_until:
                 os._exit(1)  # as a second signal does later
         else:
             self.ended = True
@@ -96,7 +111,7 @@ class EarlySignals:
 
     def _act(self) -> None:
         if self.ended and self._end is not None:
-            self._acted = True
+            self.note_request()
             self._end()
 
     @contextmanager
@@ -115,6 +130,9 @@ class EarlySignals:
 
     def release(self) -> None:
         """Restore the handlers from before, and repeat a signal that had no effect."""
+        if monotonic() < self._repeats_until:
+            self.note_ending()  # a repeated signal must not change the exit status
+            return
         if signal.getsignal(signal.SIGINT) == self._handle:
             signal.signal(signal.SIGINT, _before.pop(signal.SIGINT))
         for number in HELD_SIGNALS:

@@ -291,7 +291,7 @@ class ClusterNode(Messaging, Coordination):
             Exception: Whatever `__init__` or `init` raised. The name is free again.
 
         Cancellation:
-            Stops the actor.
+            Stops the actor. Another start may use its name at once.
         """
         return await self._runtime.start_process(name, server, args, kwargs)
 
@@ -424,9 +424,9 @@ class ClusterNode(Messaging, Coordination):
     ) -> None:
         """Wait for SIGTERM or SIGINT, then shut the node down.
 
-        It must run in the main thread. A second signal exits the process at once, with
-        status 1. SIGHUP makes the node read its cookie file again, unless it was sent
-        because the terminal closed: then it shuts the node down, too.
+        It must run in the main thread. A second signal, half a second or more later, exits
+        the process with status 1. SIGHUP makes the node read its cookie file again, unless
+        it was sent because the terminal closed: then it shuts the node down, too.
 
         Before it runs, SIGTERM and SIGHUP kill the program as usual, and process 1 of a
         container ignores them. Give such a container an init process.

@@ -8,13 +8,18 @@ from __future__ import annotations
 
 import logging
 import signal
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 import trio
 
 from clusterkit.logs import log
 from clusterkit.node import early_signals
-from clusterkit.node.early_signals import Hangups, restored_in_children
+from clusterkit.node.early_signals import (
+    LINGER_TIME,
+    REPEAT_TIME,
+    Hangups,
+    restored_in_children,
+)
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
@@ -32,6 +37,10 @@ logger = logging.getLogger("clusterkit.cluster")
 STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 HANDLED_SIGNALS: Final = (*STOP_SIGNALS, signal.SIGHUP)
 """The signals that `serve_forever` handles."""
+
+REPEAT_STEPS: Final = 5
+"""Steps in which `REPEAT_TIME` is counted. A blocked loop uses up only one of them, so a
+signal that is read late still counts as repeated."""
 
 SAID_BY: Final = 0.1
 """Share of a shutdown's time that neighbours have to acknowledge that the node ends."""
@@ -164,10 +173,13 @@ async def in_foreground(
             await until_ending_signal(signals, hangups, reload)
             nursery.cancel_scope.cancel()
         say()
+        lingers_until = trio.current_time() + LINGER_TIME
         async with trio.open_nursery() as nursery:
-            cuts = () if early is not None and early.is_supervised else STOP_SIGNALS
-            nursery.start_soon(_exit_on_second_signal, signals, cuts, ending)
+            if early is None or not early.is_supervised:
+                nursery.start_soon(_exit_on_second_signal, signals, ending)
             await shutdown()
+            if early is None:  # otherwise its handlers take over
+                await trio.sleep_until(lingers_until)
             nursery.cancel_scope.cancel()
 
 
@@ -176,11 +188,8 @@ async def _cancel_when_over(ending: Shutdown, scope: trio.CancelScope) -> None:
     scope.cancel()
 
 
-async def _exit_on_second_signal(
-    signals: Any, cuts: tuple[int, ...], ending: Shutdown
-) -> None:
-    while await anext(signals) not in cuts:
-        pass  # a node that ends needs no new cookies
+async def _exit_on_second_signal(signals: AsyncIterator[int], ending: Shutdown) -> None:
+    await until_second_signal(signals)
     ending.cut()
     raise SystemExit(1)
 
@@ -199,8 +208,20 @@ async def until_ending_signal(
     """
     async for number in signals:
         if number != signal.SIGHUP or hangups.ends():
+            if early_signals.held is not None:
+                early_signals.held.note_request()
             return
         await reload()
+
+
+async def until_second_signal(signals: AsyncIterator[int]) -> None:
+    """Return at the next request to stop that does not just repeat the first."""
+    for _ in range(REPEAT_STEPS):
+        with trio.move_on_after(REPEAT_TIME / REPEAT_STEPS):
+            async for _ in signals:
+                pass
+    while await anext(signals) not in STOP_SIGNALS:
+        pass  # a node that ends needs no new cookies
 
 
 def log_unsent(kernel: Kernel, seconds: float) -> None:

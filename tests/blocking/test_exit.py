@@ -12,6 +12,7 @@ import trio
 
 from clusterkit.events import MemberDown, MemberSuspect, ServiceUp
 from tests.integration.nodes import COOKIE, running
+from tests.signals import insist_on_trio
 from tests.waiting import until
 
 PROGRAM = str(Path(__file__).with_name("program.py"))
@@ -89,7 +90,7 @@ async def test_a_second_signal_ends_the_process_at_once():
             await expect_output(process, b"serving")
             process.terminate()
             await expect_output(process, b"terminating")
-            process.terminate()
+            await insist_on_trio(process, signal.SIGTERM)
             assert await process.wait() == 1
 
 

@@ -12,6 +12,7 @@ import trio
 
 from clusterkit.events import MemberDown, MemberLeft, MemberUp, StateUpdated
 from tests.cli.conftest import TIMEOUT
+from tests.signals import insist
 
 ACTOR = """
 import logging, trio
@@ -74,7 +75,7 @@ def test_a_second_signal_ends_the_node_at_once(run):
         foo.read_line()
         foo.signal(signal.SIGTERM)
         assert foo.read_line() == "clinging"
-        foo.signal(signal.SIGTERM)
+        insist(foo.popen, signal.SIGTERM)
         ran = foo.wait()
     assert ran.status == 1
     assert "stopped" not in ran.out
@@ -239,7 +240,7 @@ async def test_the_shutdown_logs_what_it_waits_for(run, cli):
         await cli("-p", foo.port, "cast", "x@ghost@127.0.0.1:1", "y")
         foo.signal(signal.SIGTERM)
         line = next(line for line in foo.popen.stderr if " draining " in line)
-        foo.signal(signal.SIGTERM)
+        insist(foo.popen, signal.SIGTERM)
         assert foo.wait().status == 1
     assert line.split(" ", 1)[1] == (
         "INFO clusterkit.cluster draining messages=1 peers=ghost seconds=10 "

@@ -4,6 +4,8 @@ import signal
 
 import pytest
 
+from tests.signals import insist
+
 pytestmark = pytest.mark.long
 
 ACTORS = """
@@ -65,7 +67,7 @@ def test_ctrl_c_runs_terminate_and_a_second_one_ends_it(run, actor):
         assert foo.read_line().startswith("ready")
         foo.signal(signal.SIGINT)
         assert foo.read_line() == "in terminate"
-        foo.signal(signal.SIGINT)
+        insist(foo.popen, signal.SIGINT)
         ran = foo.wait()
     assert ran.status == 1
     assert "Traceback" not in ran.err

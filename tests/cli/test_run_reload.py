@@ -8,7 +8,6 @@ import signal
 import sys
 from contextlib import ExitStack, asynccontextmanager, suppress
 from math import inf
-from pathlib import Path
 from subprocess import DEVNULL, PIPE, Popen
 
 import pytest
@@ -19,10 +18,10 @@ from clusterkit.cli.output.printer import Output
 from clusterkit.cli.run import watcher
 from clusterkit.cli.run.reloader import Reloader, TemporaryStore
 from clusterkit.cli.run.settings import run_settings
-from clusterkit.cli.run.supervisor import Worker
 from clusterkit.errors import ClusterError, StoreDown
 from tests.cli.conftest import TIMEOUT
 from tests.cli.test_run_workers import Run
+from tests.signals import insist
 
 APP = """
 import asyncio
@@ -199,7 +198,10 @@ def test_ctrl_c_ends_a_factory_that_blocks(run, home, stage, status):
         command.ready(1)
         command.popen.send_signal(signal.SIGINT)
     command.logged("^blocks")
-    command.popen.send_signal(signal.SIGINT)
+    if stage == "closing":
+        insist(command.popen, signal.SIGINT)
+    else:
+        command.popen.send_signal(signal.SIGINT)
     assert command.end() == (status, "")
 
 
@@ -217,18 +219,6 @@ async def test_a_start_is_repeated_while_the_database_is_down(
     with trio.move_on_after(1000):
         await reloader._run_until_change()
     assert statuses == []
-
-
-async def test_a_worker_that_hangs_is_killed(monkeypatch, autojump_clock):
-    sent = []
-    monkeypatch.setattr(
-        Worker, "send", lambda _, n: sent.append((n, trio.current_time()))
-    )
-    values = {"name": "foo", "reload": True}
-    reloader = Reloader(run_settings(values, print), values, Output())
-    reloader._note_changes({Path("app.py")})
-    await reloader._stop_at_change()
-    assert sent == [(signal.SIGTERM, 0), (signal.SIGKILL, 17)]
 
 
 async def test_without_watchfiles_the_error_says_how_to_get_it(cli, monkeypatch):

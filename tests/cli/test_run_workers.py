@@ -15,6 +15,7 @@ from urllib.request import ProxyHandler, build_opener
 import pytest
 
 from tests.cli.conftest import TIMEOUT
+from tests.signals import insist
 
 ACTORS = """
 import logging, os, sys, time, trio
@@ -118,7 +119,7 @@ def test_workers_form_a_cluster_and_take_a_signal_to_their_group_once(run, home)
 
 
 @pytest.mark.long
-def test_a_dead_worker_returns_at_its_ports_until_its_code_is_wrong(
+def test_a_dead_worker_returns_at_its_ports_also_after_its_code_was_wrong(
     run, home, monkeypatch
 ):
     monkeypatch.delenv("CLUSTERKIT_COOKIE")
@@ -146,8 +147,13 @@ def test_a_dead_worker_returns_at_its_ports_until_its_code_is_wrong(
 
     (home / "foo.2.wrong").touch()
     os.kill(command.pid(r"foo\.2"), signal.SIGTERM)
-    assert command.end()[0] == 2
+    command.logged(r"worker_ended worker=foo\.2 status=2")
     command.logged("ImportError: a mistake")
+    assert terminated(home) == ["foo.2"]
+    (home / "foo.2.wrong").unlink()
+    command.logged(r"worker_ready worker=foo\.2$", 2)
+    command.popen.terminate()
+    assert command.end() == (0, "stopped foo\n")
     assert terminated(home) == ["foo", "foo.2"]
 
 
@@ -189,7 +195,7 @@ def test_a_second_signal_kills_the_workers(run, home):
     command.ready(1)
     command.popen.terminate()
     command.logged("terminating")
-    command.popen.terminate()
+    insist(command.popen, signal.SIGTERM)
     assert command.end() == (1, "")
 
 

@@ -9,6 +9,7 @@ import trio
 
 from clusterkit.errors import NodeDown
 from clusterkit.events import LinkDown, Undelivered
+from tests.signals import insist_on_trio
 from tests.waiting import until
 
 from .nodes import running
@@ -118,7 +119,7 @@ async def test_a_second_signal_ends_a_hanging_shutdown():
             with trio.fail_after(60):
                 while not await refused(b.port):  # until the first signal was handled
                     await trio.sleep(0.01)
-            b.process.send_signal(signal.SIGINT)
+            await insist_on_trio(b.process, signal.SIGINT)
             assert await b.process.wait() == 1
 
 

@@ -20,8 +20,8 @@ def carry_out_run(values: Mapping[str, Any], output: Output) -> int:
     supervision = Supervision.of_this_process()
     if supervision is not None:
         values = supervision.values
-        if values.get("reload"):  # the command goes on, so an error is not its result
-            output.as_json = False
+        if values.get("reload") or supervision.is_restart:
+            output.as_json = False  # the command goes on, so an error is not its result
     # The supervisor has shown the warnings, once for all workers.
     warn = output.note if supervision is None else lambda _: None
     settings = run_settings(values, warn)

@@ -19,12 +19,10 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.cli.output.printer import OK
-from clusterkit.cli.run.factories import CLOSE_TIME
 from clusterkit.cli.run.settings import run_settings
 from clusterkit.cli.run.supervisor import Supervisor, Worker
 from clusterkit.cli.run.watcher import named_paths, require_watchfiles, watch
-from clusterkit.cli.run.worker import EXIT_TIME
-from clusterkit.errors import ClusterError, StoreDown
+from clusterkit.errors import ClusterError, ConfigError, StoreDown
 from clusterkit.logs import log
 from clusterkit.settings.values import SOURCES
 
@@ -117,11 +115,14 @@ class Reloader(Supervisor):
         self._changed |= files
         self._woken.set()
 
-    @staticmethod
-    def _cannot_start(worker: Worker, status: int | None) -> bool:
-        """No change of a file brings a database back, so that start is repeated."""
-        is_down = status == StoreDown.exit_status
-        return not is_down and Supervisor._cannot_start(worker, status)  # noqa: SLF001
+    def _cannot_start(self, worker: Worker, status: int | None) -> bool:
+        """A mistake waits for a change. None brings a database back, so that start is repeated."""
+        if status == ConfigError.exit_status and not worker.is_ready:
+            return True
+        return status != StoreDown.exit_status and super()._cannot_start(worker, status)
+
+    async def _kill_if_silent(self, worker: Worker) -> None:
+        """Do nothing, because the worker may be at a breakpoint."""
 
     def _end(self) -> None:
         self._has_ended = True
@@ -172,11 +173,6 @@ class Reloader(Supervisor):
     async def _stop_at_change(self) -> None:
         await self._woken.wait()
         self._stop(OK)
-        seconds = self._settings["config.drain_timeout"] + CLOSE_TIME + EXIT_TIME
-        await trio.sleep(seconds)
-        reason = f"a worker has not ended in {seconds:g} s; a handler may block it"
-        log(logger, logging.ERROR, "killing_workers", reason=reason)
-        self._kill()
 
 
 class TemporaryStore:

@@ -4,6 +4,9 @@ The supervisor is no node, and imports none of the user's code. The first worker
 alone: so a mistake is reported once, and the others know its address before they run.
 Workers stay in the supervisor's process group, so a signal may reach them twice. They act
 on the first only; the supervisor counts the signals, and kills them at the second.
+
+The supervisor also kills a worker that hangs. It measures that time by counting its own
+sleeps, so a pause of the whole machine counts as one sleep, however long it was.
 """
 
 from __future__ import annotations
@@ -25,16 +28,22 @@ import trio
 
 from clusterkit.cli.destination import KEY_WARNING
 from clusterkit.cli.output.printer import OK, REFUSED
+from clusterkit.cli.run.factories import CLOSE_TIME
 from clusterkit.cli.run.log_lines import log_to_stderr
-from clusterkit.cli.run.worker import SOCKET_VARIABLE
+from clusterkit.cli.run.worker import EXIT_TIME, HEARTBEAT_INTERVAL, SOCKET_VARIABLE
 from clusterkit.cli.run.worker_settings import port_of, with_port, worker_options
 from clusterkit.cli.startup import INTERRUPTED, PROGRAM
 from clusterkit.core.backoff import Backoff
-from clusterkit.errors import ClusterError, ConfigError
+from clusterkit.errors import ClusterError
 from clusterkit.logs import log
 from clusterkit.node import early_signals
 from clusterkit.node.exception_groups import collapsed_groups
-from clusterkit.node.shutdown import HANDLED_SIGNALS, STOP_SIGNALS, until_ending_signal
+from clusterkit.node.shutdown import (
+    HANDLED_SIGNALS,
+    STOP_SIGNALS,
+    until_ending_signal,
+    until_second_signal,
+)
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Mapping
@@ -48,6 +57,12 @@ FIRST_PAUSE: Final = 0.5
 LONGEST_PAUSE: Final = 30.0
 """Bounds of the pause before a restart, in seconds. A worker that has run for the longest
 begins with the first again."""
+
+LONGEST_SILENCE: Final = 60.0
+"""Seconds without a heartbeat after which a worker hangs, unless `stuck_after` is longer."""
+
+SHUTDOWN_FACTOR: Final = 1.25
+"""The longest shutdown of a node in `drain_timeout`s; the last writes add the quarter."""
 
 STOPPED: Final = frozenset({OK, INTERRUPTED, *(-number for number in STOP_SIGNALS)})
 """How a worker ends at a signal: also before or after the time in which it handles one."""
@@ -65,6 +80,9 @@ class Worker:
         report: Its latest report, with its ports and its `ready` line.
         is_ready: Whether the latest process has become ready.
         settled: Set when the first process is ready, or has ended.
+        silence: Seconds since the latest process has started or sent a line.
+        grace: Seconds by which its tasks may prolong a shutdown.
+        has_heartbeat: Whether the latest process is ready, and sends heartbeats.
     """
 
     def __init__(self, values: dict[str, Any]) -> None:
@@ -77,10 +95,13 @@ class Worker:
         self.report: Mapping[str, Any] = {}
         self.is_ready = self._reloads = False
         self.settled = trio.Event()
+        self.silence = self.grace = 0.0
+        self.has_heartbeat = False
 
     async def start(self, theirs: socket.socket) -> trio.Process:
         """Start a process, and give it its end of the socket."""
-        self.is_ready = False
+        self.is_ready = self.has_heartbeat = False
+        self.silence = self.grace = 0.0
         self.process = await trio.lowlevel.open_process(
             [*_program(), "run", self.name],
             stdin=None if self.has_input else DEVNULL,
@@ -106,6 +127,11 @@ class Worker:
         http = self.values.get("http")
         if report["url"] is not None and http is not None and not port_of(http):
             self.values["http"] = with_port(http, urlsplit(report["url"]).port or 0)
+
+    def note_heartbeat(self, message: Mapping[str, Any]) -> None:
+        """Take a heartbeat or a report. An earlier release reports no grace."""
+        self.silence, self.grace = 0.0, message.get("grace", inf)
+        self.has_heartbeat = "grace" in message
 
     def note_ready(self, report: Mapping[str, Any]) -> None:
         """Take the report of the process. A port that it has chosen is kept from now on."""
@@ -188,8 +214,7 @@ class Supervisor:
         """Pass SIGHUP on; stop the workers at the first other signal, then kill them."""
         await until_ending_signal(signals, hangups, self._reload)
         self._end()
-        while await anext(signals) not in STOP_SIGNALS:
-            pass
+        await until_second_signal(signals)
         self._kill()
 
     def _end(self) -> None:
@@ -233,11 +258,9 @@ class Supervisor:
                     await self._stopping.wait()
         worker.settled.set()
 
-    @staticmethod
-    def _cannot_start(worker: Worker, status: int | None) -> bool:
-        """Whether to give up. A database that is down must not end the other workers."""
-        is_mistake = status == ConfigError.exit_status and not worker.is_ready
-        return worker.address is None or is_mistake
+    def _cannot_start(self, worker: Worker, status: int | None) -> bool:
+        """Whether to give up. A worker that has been ready is tried again for ever."""
+        return worker.address is None
 
     async def _run_once(self, worker: Worker) -> tuple[int | None, dict[str, object]]:
         """Run one process; return its status, if there was one, and fields for the log."""
@@ -263,28 +286,64 @@ class Supervisor:
         with trio.socket.from_stdlib_socket(ours) as end:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._instruct, worker, trio.SocketStream(end))
+                nursery.start_soon(self._kill_if_silent, worker)
+                nursery.start_soon(self._kill_if_not_stopped, worker)
                 # Not the end of the socket: a fork of the worker may hold that open.
                 status = await process.wait()
                 nursery.cancel_scope.cancel()
         return status
 
+    async def _kill_if_silent(self, worker: Worker) -> None:
+        """Warn of a silent worker at half the limit. A start may take any time."""
+        limit = max(LONGEST_SILENCE, self._settings["config.stuck_after"])
+        while not worker.has_heartbeat or worker.silence < limit:
+            await trio.sleep(HEARTBEAT_INTERVAL)
+            before, worker.silence = worker.silence, worker.silence + HEARTBEAT_INTERVAL
+            is_restart = worker.address is not None and not worker.is_ready
+            if before < limit / 2 <= worker.silence and (
+                is_restart or worker.has_heartbeat
+            ):
+                fields = {"worker": worker.name, "seconds": f"{worker.silence:g}"}
+                event = "worker_not_ready" if is_restart else "worker_silent"
+                log(logger, logging.WARNING, event, **fields)
+        remedy = "move blocking work to a thread, or raise stuck_after"
+        _kill_hung(worker, f"its event loop has not run for {limit:g} s; {remedy}")
+
+    async def _kill_if_not_stopped(self, worker: Worker) -> None:
+        await self._stopping.wait()
+        drain = self._settings["config.drain_timeout"]
+        limit, waited = SHUTDOWN_FACTOR * drain + CLOSE_TIME + EXIT_TIME, 0.0
+        while (left := limit + worker.grace - waited) > 0:
+            step = min(left, HEARTBEAT_INTERVAL)
+            await trio.sleep(step)
+            waited += step
+        _kill_hung(worker, f"it has not ended in {waited:g} s; a handler may block it")
+
     async def _instruct(self, worker: Worker, stream: trio.SocketStream) -> None:
-        """Send a process its orders, and wait for its report."""
+        """Send a process its orders, and read its report and its heartbeats."""
         siblings = [w.address for w in self._workers if w.address and w is not worker]
         orders = {
             "values": worker.values | {"meet": [*self._settings["meet"], *siblings]},
             "sibling": next(iter(siblings), None),
             "drain_timeout": self._settings["config.drain_timeout"],
+            "is_restart": worker.address is not None,
+            "heartbeat": True,
         }
-        report = b""
+        rest = b""
         with suppress(trio.BrokenResourceError):  # the status will say why it has ended
             await stream.send_all(json.dumps(orders).encode() + b"\n")
             async for data in stream:
-                report += data
-                if report.endswith(b"\n"):
-                    worker.note_ready(json.loads(report))
-                    log(logger, logging.INFO, "worker_ready", worker=worker.name)
-                    return
+                *lines, rest = (rest + data).split(b"\n")
+                for message in map(json.loads, lines):
+                    worker.note_heartbeat(message)
+                    if not worker.is_ready:
+                        worker.note_ready(message)
+                        log(logger, logging.INFO, "worker_ready", worker=worker.name)
+
+
+def _kill_hung(worker: Worker, reason: str) -> None:
+    log(logger, logging.ERROR, "killing_workers", worker=worker.name, reason=reason)
+    worker.send(signal.SIGKILL)
 
 
 def _not_started(how: Mapping[str, object]) -> ClusterError:

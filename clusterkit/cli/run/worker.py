@@ -1,7 +1,9 @@
 """A worker of `cluster-cli run --workers`: its side of the socket to its supervisor.
 
 The supervisor sends one line of JSON, the orders. The worker answers with one when it is
-ready. The socket stays open, and its end tells the worker that the supervisor has died.
+ready, and then its event loop sends one each second, a heartbeat. The end of the socket
+tells the worker that the supervisor has died. After a deploy or a rollback the two may be
+of different releases, so a worker sends heartbeats only if the orders ask for them.
 """
 
 from __future__ import annotations
@@ -13,6 +15,8 @@ import socket
 import threading
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
+
+import trio
 
 from clusterkit.cli.output.printer import REFUSED
 from clusterkit.errors import ClusterError
@@ -27,12 +31,16 @@ SOCKET_VARIABLE: Final = "_CLUSTERKIT_SUPERVISOR"
 EXIT_TIME: Final = 2.0
 """Seconds beyond `drain_timeout` that a worker without a supervisor has to end."""
 
+HEARTBEAT_INTERVAL: Final = 1.0
+"""Seconds between two heartbeats."""
+
 
 class Supervision:
     """What a worker has of its supervisor.
 
     Attributes:
         values: The arguments and options of `run` for this worker.
+        is_restart: Whether an earlier process of this worker has been ready.
     """
 
     def __init__(self, descriptor: int) -> None:
@@ -45,6 +53,8 @@ class Supervision:
             raise SystemExit(REFUSED) from None  # the supervisor has died already
         self.values: dict[str, Any] = orders["values"]
         self._sibling: str | None = orders["sibling"]
+        self.is_restart: bool = orders.get("is_restart", False)
+        self._has_heartbeat: bool = orders.get("heartbeat", False)
         if early_signals.held is not None:
             early_signals.held.supervise()
         threading.Thread(
@@ -74,8 +84,23 @@ class Supervision:
             with suppress(ClusterError):  # a seed: the node logs why, and tries again
                 await node.gossip.meet(self._sibling)
         report = {"address": node.address, "port": node.port, "url": url, "line": line}
+        report |= self._heartbeat(node)
         with suppress(ConnectionError):  # the thread ends the worker then
             self._socket.sendall(json.dumps(report).encode() + b"\n")
+        if self._has_heartbeat:  # a system task lasts through the shutdown
+            trio.lowlevel.spawn_system_task(self._send_heartbeats, node)
+
+    def _heartbeat(self, node: ClusterNode) -> dict[str, float]:
+        """Return a heartbeat, which says how long tasks may prolong a shutdown."""
+        grace = node._runtime.registry.longest_grace  # noqa: SLF001
+        return {"grace": 0.0 if self.values.get("reload") else grace}
+
+    async def _send_heartbeats(self, node: ClusterNode) -> None:
+        while True:
+            await trio.sleep(HEARTBEAT_INTERVAL)
+            line = json.dumps(self._heartbeat(node)).encode() + b"\n"
+            with suppress(OSError):  # the supervisor is paused, or has died
+                self._socket.send(line, socket.MSG_DONTWAIT)
 
     def _end_with_supervisor(self, seconds: float) -> None:
         """Run in a thread, so that it also ends a worker whose event loop is held."""
