@@ -14,6 +14,7 @@ from clusterkit.cli.entity.editor import chosen_editor, new_draft, run_editor
 from clusterkit.cli.entity.input_file import read_pieces
 from clusterkit.cli.entity.question import agrees, has_terminal
 from clusterkit.cli.entity.reading import stored_row
+from clusterkit.cli.entity.row_lines import NOT_FINITE
 from clusterkit.cli.errors import UsageError
 from clusterkit.cli.output.printer import Failure
 from clusterkit.errors import ClusterError, ConfigError, DecodeError, EncodeError, Stale
@@ -138,7 +139,10 @@ async def _save(invocation: Invocation, data: bytes, source: str) -> Any:
             f"{source} does not say which revision it replaces; add --revision with the "
             "one that `entity show` prints, or with 0 for a new key"
         )
-    state = json.dumps(new.state, ensure_ascii=False)
+    try:
+        state = json.dumps(new.state, ensure_ascii=False, allow_nan=False)
+    except ValueError:
+        raise ConfigError(f"{source}: {NOT_FINITE}") from None
     if new.revision not in (None, revision) and f'"{HIDDEN}#' in state:
         raise UsageError(
             f"the numbered masks in {source} stand for secrets of revision {new.revision}, "

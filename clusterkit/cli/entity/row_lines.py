@@ -34,6 +34,10 @@ ROUNDED: Final = (
 )
 """The warning for JSON with such a number."""
 
+NOT_FINITE: Final = (
+    'a number is not finite; write "NaN", "Infinity" or "-Infinity", in quotes'
+)
+
 _LONG_INTEGER: Final = re.compile(r'"(?:[^"\\]++|\\.)*+"|(?<![\d.])(\d{16,}+)(?![.eE])')
 """An integer that may be beyond `MAX_NUMBER`; or a text, in which digits do not count."""
 
@@ -239,9 +243,7 @@ def _row_in(line: dict[str, Any], shape: _Shape, member: str) -> bytes:
     except RecursionError:
         raise ConfigError(f"the {member} is nested too deeply") from None
     except ValueError:
-        raise ConfigError(
-            'a number is not finite; write "NaN", "Infinity" or "-Infinity", in quotes'
-        ) from None
+        raise ConfigError(NOT_FINITE) from None
 
 
 def _decoded(line: dict[str, Any], member: str) -> bytes:
