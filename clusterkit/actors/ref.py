@@ -418,11 +418,13 @@ class ActorRef(Generic[S_co]):
         runtime = self._runtime
         node: Any = runtime.node
         page = {"after": after, "before": before, "limit": limit}
-        read: Callable[..., Coroutine[Any, Any, list[LogEntry[R]]]]
         read = partial(node._read_log, self.name, log, page)  # noqa: SLF001
-        if runtime.thread.ours:
-            return read(self._timeout)
-        return runtime.foreign.run(self.name, read, self._timeout)
+        entries: Coroutine[Any, Any, list[LogEntry[R]]] = (
+            read(self._timeout)
+            if runtime.thread.ours
+            else runtime.foreign.run(self.name, read, self._timeout)
+        )
+        return entries
 
     def cast(
         self, handler: CastHandler[S_co, P], /, *args: P.args, **kwargs: P.kwargs
