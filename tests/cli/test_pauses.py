@@ -1,8 +1,13 @@
 """A tool that has paused, as after Ctrl-Z, connects again if its node has dropped it."""
 
+import signal
+import sys
+from subprocess import DEVNULL, PIPE
+
 import pytest
 import trio
 
+from clusterkit import GenServer, call
 from clusterkit.errors import NodeDown
 
 
@@ -28,9 +33,39 @@ async def test_a_pending_request_is_repeated_only_if_it_reads(client, foo, only_
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(drop)
-        call = client.call("nodes", {}, 30, only_reads=only_reads)
+        request = client.call("nodes", {}, 30, only_reads=only_reads)
         if only_reads:
-            assert len(await call) == 1
+            assert len(await request) == 1
         else:
             with pytest.raises(NodeDown):
-                await call
+                await request
+
+
+@pytest.mark.long
+async def test_an_answer_that_arrives_during_ctrl_z_is_printed(foo):
+    has_begun, may_end = trio.Event(), trio.Event()
+
+    class Slow(GenServer):
+        @call
+        async def work(self):
+            has_begun.set()
+            await may_end.wait()
+            return "done"
+
+    await foo.start("slow", Slow())
+    words = "-m", "clusterkit", "-p", str(foo.port), "--timeout", "3"
+    command = [sys.executable, *words, "call", "slow", "work"]
+    tool = await trio.lowlevel.open_process(command, stdin=DEVNULL, stdout=PIPE)
+    try:
+        await has_begun.wait()
+        tool.send_signal(signal.SIGSTOP)
+        may_end.set()
+        while foo.kernel.clients:
+            await trio.sleep(0.05)
+        tool.send_signal(signal.SIGCONT)
+        assert b'"done"' in await tool.stdout.receive_some()
+        assert await tool.wait() == 0
+    finally:
+        tool.kill()
+        await tool.wait()
+        await tool.stdout.aclose()

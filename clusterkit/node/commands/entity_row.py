@@ -42,8 +42,9 @@ ACTIONS: Final = {
     "edit": Action(
         "Change a stored state, in an editor or from a file.",
         "order/17",
-        "It saves only a state that fits its class, and only over the revision that it "
-        "came from. A mask keeps its secret, and a refused edit stays in a file. "
+        "It saves only a state that fits its class and omits no field that would be reset, "
+        "and only over the revision that it came from. "
+        "A mask keeps its secret, and a refused edit stays in a file. "
         "The entity then starts anew, so its timers end, and so do tasks that are not durable.",
         (
             _ENTITY,
@@ -69,7 +70,8 @@ ACTIONS: Final = {
     "export": Action(
         "Write a line of JSON for each key, each log and each entry.",
         "order orders.jsonl",
-        "Secrets are in clear. If an export to standard output fails, its error is the "
+        "Secrets are in clear. It replaces only an earlier export, and writes gzip for `.gz`. "
+        "If an export to standard output fails, its error is the "
         "last line there, and `import` refuses that file.",
         (_KIND, _FILE(help="The file; by default standard output.", times="perhaps")),
         only_reads=True,
@@ -77,7 +79,7 @@ ACTIONS: Final = {
     "import": Action(
         "Store the lines of an export.",
         "order orders.jsonl",
-        "It reads UTF-8 or UTF-16. An object may take several lines or stand in an "
+        "It reads UTF-8 or UTF-16, also in gzip. An object may take several lines or stand in an "
         "array, as `jq` writes it.",
         (_KIND, _FILE(help="The file, or `-` for standard input.")),
         takes=("overwrite",),
