@@ -31,7 +31,7 @@ def test_nothing_says_to_install_clusterkit_by_its_name(file) -> None:
         ('pip install "clusterkit[web]"', True),
         ("pip install -U clusterkit", True),
         ('pip install "path/to/clusterkit[web]"', False),
-        ("pip install clusterkit-0.2.0-py3-none-any.whl", False),
+        ("pip install clusterkit-0.3.0-py3-none-any.whl", False),
         ('pip install "clusterkit[web] @ git+https://example.org/x"', False),
     ],
 )
