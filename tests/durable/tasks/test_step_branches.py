@@ -40,6 +40,34 @@ async def test_a_sleep_that_has_lost_a_race_does_not_win_it_at_a_later_start(sim
     assert saga.calls == ["approved"] * 3
 
 
+@pytest.mark.parametrize("verb", ["step", "update"])
+@once
+async def test_a_new_step_does_not_let_a_cancelled_branch_begin(sim, verb):
+    async def script(order, run):
+        async def forwards():
+            if run.attempt == 1:
+                await saga.sleep(100)
+            await getattr(run, verb)("ship", saga.effect, "ship")
+
+        async def approval():
+            await run.until("ok", lambda: False, timeout=1)
+            raise TimeoutError
+
+        if run.attempt > 1:
+            await run.step("added", saga.effect, "added")
+        try:
+            await saga.together(forwards, approval)
+        except* TimeoutError:
+            await run.sleep("cool", 5)
+
+    saga = Saga(script, "asyncio")
+    await saga.start(sim)
+    await trio.sleep(2)
+    await saga.kill()
+    assert (await saga.end()).outcome == "done"
+    assert saga.calls == ["added"]
+
+
 @once
 async def test_an_error_in_a_branch_that_parking_ends_is_reported(sim):
     async def branch(run):

@@ -107,15 +107,16 @@ class StepRunner:
         loop = tasks.server._clusterkit_runner  # noqa: SLF001
         self.new_event: Callable[[], Event] = loop.new_event
         self._names: set[str] = set()
-        self._count = len(record.steps.keys() | record.open_steps.keys())
+        self._unreached = record.steps.keys() | record.open_steps.keys()
+        self._count = len(self._unreached)
         self._open: set[str] = set()  # the verbs that have not returned
         self._waiting: set[str] = set()  # those of them that pause, sleep or watch
         self._blocked: dict[str, trio.Event] = {}  # those that are blocked in `_wait`
         self._commits: dict[Event, None] = {}
         self._changed_at = 0
         self._is_refused = False  # whether `begin_turn` has found the task ended
-        self._replays = self._count  # it rises with each verb whose step is stored
-        self._checked_replays = 0  # its value when the last finished check began
+        # A stored outcome may cancel a branch, until a check has followed the last of them.
+        self._is_resuming = bool(self._unreached)
         self._confirmed_at = -inf  # when the last confirmed turn began
         self._current_until = -inf  # until when that turn can stand for a check
 
@@ -196,7 +197,7 @@ class StepRunner:
             while name not in self.record.steps:
                 step = self._current(name, "sleep", seconds)
                 if step.due <= self._now():
-                    if self._has_replayed:
+                    if self._is_resuming:
                         await self._check()
                     await self._commit(partial(self._conclude, name, step, b"null"))
                 elif step != self.record.open_steps.get(name):
@@ -208,7 +209,7 @@ class StepRunner:
     def _verb(self, name: str, *functions: object) -> Iterator[str]:
         """Surround a verb, which has a function or none; yield its checked name."""
         name = self._claim(name, functions)
-        self._replays += name in self.record.steps or name in self.record.open_steps
+        self._unreached.discard(name)
         self._open.add(name)
         try:
             yield name
@@ -292,7 +293,7 @@ class StepRunner:
             if is_condition and name in self._open and name not in self.record.steps:
                 self.tasks.parking.conditions[changed] = None
 
-        if self._has_replayed:
+        if self._is_resuming:
             await self._check()
         await StepTurn(self, conclude).call(call)
 
@@ -432,10 +433,6 @@ class StepRunner:
         await self.wait_for(settled)
 
     @property
-    def _has_replayed(self) -> bool:
-        return self._replays != self._checked_replays
-
-    @property
     def _is_current(self) -> bool:
         """Whether the turn that the task has just waited for proves all that `_check` would.
 
@@ -445,7 +442,7 @@ class StepRunner:
         activation = self.tasks.activation
         return (
             self._runtime.now() <= self._current_until
-            and not self._has_replayed
+            and not self._is_resuming
             and self._is_alive
             and activation.state == "running"
             and activation.turn is None
@@ -459,13 +456,14 @@ class StepRunner:
         That host may have finished the step. The wait also lets a stored outcome in another
         branch cancel this one, as it did in the earlier run.
         """
-        replays = self._replays
+        follows_all = not self._unreached
         for _ in range(2):
             began = self._runtime.now()
             await self._commit(lambda _: None)
             if self._runtime.now() - began <= SLOW_CHECK:
                 break
-        self._checked_replays = replays
+        if follows_all:
+            self._is_resuming = False
 
     async def wait_for(self, settled: Event) -> None:
         """Wait for the event of `begin_turn`; raise `NoTurn` if the task is over."""
