@@ -110,7 +110,11 @@ class _Range:
 
     def __init__(self, cls: type, field: IndexField, at_least: Any, below: Any) -> None:
         given = {"at_least": at_least, "below": below}
-        bounds = {n: _typed(cls, field, v) for n, v in given.items() if v is not None}
+        bounds = {
+            name: _indexed_bound(_typed(cls, field, value))
+            for name, value in given.items()
+            if value is not None
+        }
         self.texts = {name: _text(field, value) for name, value in bounds.items()}
         self._keys = {name: _sort_key(field, value) for name, value in bounds.items()}
         self._field = field
@@ -230,6 +234,16 @@ def _typed(cls: type, field: IndexField, value: Any) -> Any:
                 "give one value of the field's type"
             ) from None
     return value
+
+
+def _indexed_bound(value: Any) -> Any:
+    """Return a bound that sorts in the index where it does in Python.
+
+    A text with NUL at its end is the next one above that text. But a row stores NUL as U+FFFD,
+    so the next one in the index ends with U+0001.
+    """
+    is_next = type(value) is str and value.endswith("\0")
+    return f"{value[:-1]}\1" if is_next else value
 
 
 def _text(field: IndexField, value: Any) -> bytes:

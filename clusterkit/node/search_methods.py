@@ -161,6 +161,7 @@ class Search(FindAll):
         can be searched for, and sorts first. These types are allowed, and sort like this:
 
         - `str`: by code point, so case matters. Only the first 400 bytes count for the order.
+          NUL sorts as U+FFFD, but a bound that ends with it is the next text above the rest.
         - `int`: by value. Numbers beyond 64 bits have no order among themselves.
         - `bool`: False first.
         - an enum or a `Literal`: by value, not by the order of the definition.
