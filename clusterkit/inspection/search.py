@@ -25,6 +25,7 @@ from clusterkit.errors import (
     StoreDown,
 )
 from clusterkit.inspection.cursor import bad_cursor, cursor_of, position_in
+from clusterkit.inspection.operations import OPERATIONS
 from clusterkit.inspection.query import Query, checked_limit
 from clusterkit.inspection.sender import EarlierRelease, ask
 from clusterkit.names import check_name, check_timeout
@@ -117,7 +118,7 @@ class Hosts:
         self._runtime = runtime
         self._operation = operation
         self._action = action or operation
-        self._name = f"{kind}/{key}"
+        self._kind, self._name = kind, f"{kind}/{key}"
         self._to = self._name if key else kind
         default = runtime.durable.longest_call(kind)
         self._seconds = default if timeout is None else check_timeout(timeout)
@@ -145,8 +146,9 @@ class Hosts:
         )
 
     async def _try(self, arguments: dict[str, Any], seconds: float) -> dict[str, Any]:
-        runtime, name = self._runtime, self._name
+        runtime, kind, name = self._runtime, self._kind, self._name
         arguments = arguments | {"room": runtime.config.max_message}
+        before = runtime.router.placement
         try:
             page: dict[str, Any] = await ask(
                 runtime,
@@ -157,6 +159,11 @@ class Hosts:
                 timeout=seconds,
             )
         except EarlierRelease as error:  # as a `Rejected` it would reach browsers
+            # Without a host, a client asks its contact. A host that knows more may follow.
+            for placement in before, runtime.router.placement:
+                if OPERATIONS[self._operation].feature and kind not in placement.kinds:
+                    text = f"{kind} cannot be reached: {placement.no_host(kind)}"
+                    raise NodeDown(text, "not sent") from error
             raise NoSuchHandler(*error.args, to=self._to, event=self._action) from None
         return page
 

@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, Middleware, aio, blocking, call
-from clusterkit.errors import BadArguments, ConfigError, NoSuchHandler
+from clusterkit.errors import BadArguments, ConfigError, NodeDown, NoSuchHandler
 from clusterkit.inspection.receiver import Receiver
 from clusterkit.inspection.sender import ask
 from tests.aio.running import HERE, on_asyncio
@@ -71,6 +71,23 @@ async def test_bounds_select_what_python_would(store_url):
                     assert keys == expected[::step], (order, low, high)
 
 
+@pytest.mark.long
+async def test_a_final_nul_makes_a_bound_the_next_text(store_url):
+    texts = VALUES["text"]
+    async with node_with(store_url, entities=[Row]) as node:
+        for n in range(len(texts)):
+            await node.call(f"row/{n}", "put", "b", "text", n)
+        for n, text in enumerate(texts):
+            for bound, expected in (
+                ("at_least", texts[n + 1 :]),
+                ("below", texts[: n + 1]),
+            ):
+                page = await node.find(
+                    Row, {"group": "b"}, order="text", **{bound: f"{text}\0"}
+                )
+                assert [found.state.text for found in page.items] == expected
+
+
 @few_seeds
 async def test_a_host_reads_only_the_rows_within_the_bounds(sim):
     seen = []
@@ -129,6 +146,29 @@ async def test_a_host_without_bounds_is_passed_over(sim, monkeypatch):
     await host(sim, "b")
     page = await node.find(Order, OPEN, order="placed", below=minute(1))
     assert keys_of(page) == ["o0"]
+
+
+@few_seeds
+async def test_a_client_waits_for_a_host_although_its_contact_is_older(
+    sim, monkeypatch
+):
+    take = Receiver._take
+
+    async def earlier(self, operation, *rest):
+        is_old = self._runtime.name == "old"
+        return await take(self, "unknown" if is_old else operation, *rest)
+
+    async def start_host():
+        await trio.sleep(1)
+        await sim.start("a", entities=[Order], store="db", seeds=[contact.address])
+
+    monkeypatch.setattr(Receiver, "_take", earlier)
+    contact = await sim.start("old")
+    async with client_of(sim, contact) as client, trio.open_nursery() as nursery:
+        with pytest.raises(NodeDown, match="order cannot be reached"):
+            await client.find(Order, OPEN, **BOUNDS, timeout=1)
+        nursery.start_soon(start_host)
+        assert keys_of(await client.find(Order, OPEN, **BOUNDS)) == []
 
 
 @few_seeds
