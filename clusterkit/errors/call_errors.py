@@ -193,7 +193,7 @@ class NoSuchEntity(Rejected):
     """
 
     code = "no_such_entity"
-    http_status = 404
+    http_status: int = 404
 
     def __init__(self, *args: object, **where: Any) -> None:
         super().__init__(*args, **where)
