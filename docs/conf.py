@@ -16,6 +16,7 @@ extensions = [
     "site_docstrings",
     "site_names",
     "site_pages",
+    "site_search",
 ]
 
 # The sources begin at the top of the checkout, so that links to and from the README work

@@ -135,7 +135,7 @@ def test_the_build_fails_for_each_kind_of_broken_link(tmp_path):
         build, cwd=tmp_path, capture_output=True, text=True, check=False
     )
     assert run.returncode == 1
-    faults = "no-page no-heading not-here NoName no_file no-picture unlisted"
+    faults = "no-page no-heading not-here NoName no_file no-picture unlisted store#migrations"
     assert [fault for fault in faults.split() if fault not in run.stderr] == []
 
 
@@ -196,6 +196,35 @@ def test_search_knows_the_words_of_newcomers(tab, query, page):
     expect(
         tab.locator(f"ul.search a[href*='how-to/{page}.html']").first
     ).to_be_visible()
+
+
+@pytest.mark.parametrize(
+    ("query", "sections"),
+    [
+        ("alembic", "store#migrations"),
+        ("saga", "a-saga#a-saga"),
+        ("webhook", "a-saga#wait"),
+        ("webhooks", "a-saga#wait"),
+        ("approval", "a-saga#wait"),
+        ("retry", "a-saga#when-a-step-fails"),
+        ("GDPR", "repair-an-entity#erase-the-customer"),
+        ("pagination", "find-entities#a-page-of-open-orders"),
+        ("outbox", "sqlalchemy-and-django#from-your-transaction-to-an-entity"),
+        ("idempotency", "web-frameworks#a-request-that-takes-effect-once"),
+        ("cron", "only-one-at-a-time#write-a-schedule reminders#set-cancel-and-list"),
+        ("migration", "deploy-a-change#raise-the-version store#migrations"),
+    ],
+)
+def test_search_begins_with_the_sections_for_a_task(tab, query, sections):
+    wanted = {f"docs/how-to/{s.replace('#', '.html#')}" for s in sections.split()}
+    tab.goto(f"/search.html?q={query}")
+    links = tab.locator("ul.search > li > a")
+    found = [links.nth(n).get_attribute("href") for n in range(len(wanted))]
+    assert {link.removeprefix("./") for link in found} == wanted
+    for link in found:
+        tab.goto(f"/{link}")
+        word = query.removesuffix("s")
+        expect(tab.locator("section:target")).to_contain_text(word, ignore_case=True)
 
 
 def test_blocking_functions_return_nothing_async():
