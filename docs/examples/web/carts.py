@@ -28,15 +28,9 @@ DATABASE = os.environ["DATABASE"]
 PRICE = "select price from prices where item = $1"
 
 
-class Cart(aio.Entity, kind="cart"):
+class Cart(aio.DurableEntity[int], kind="cart"):
     def __init__(self, pool: asyncpg.Pool) -> None:
-        self.pool, self.total = pool, 0
-
-    def dump(self) -> int:
-        return self.total
-
-    def load(self, value: int) -> None:
-        self.total = value
+        self.pool = pool
 
     @call
     async def add(self, item: str) -> int:
@@ -44,9 +38,8 @@ class Cart(aio.Entity, kind="cart"):
             price = await self.pool.fetchval(PRICE, item)
         if price is None:
             raise Rejected(f"we have no {item}")
-        self.total += price
-        await self.save()
-        return self.total
+        self.state += price
+        return self.state
 
 
 @asynccontextmanager
