@@ -67,6 +67,9 @@ SECOND: Final = 1_000_000
 MAX_STEPS: Final = 10_000
 """The most steps of a task. Each load of its entity reads them."""
 
+SLICE: Final = 250
+"""Stored steps after which a task that skips them lets other tasks run."""
+
 LONGEST_PAUSE: Final = 3600
 """The most seconds between two tries of a step."""
 
@@ -106,6 +109,7 @@ class StepRunner:
         self._is_secret = is_secret(type(tasks.server), run.name)
         loop = tasks.server._clusterkit_runner  # noqa: SLF001
         self.new_event: Callable[[], Event] = loop.new_event
+        self._ask = partial(loop.ask, tasks.server)
         self._names: set[str] = set()
         self._unreached = record.steps.keys() | record.open_steps.keys()
         self._count = len(self._unreached)
@@ -117,6 +121,7 @@ class StepRunner:
         self._is_refused = False  # whether `begin_turn` has found the task ended
         # A stored outcome may cancel a branch, until a check has followed the last of them.
         self._is_resuming = bool(self._unreached)
+        self._yields = self._ended_yields = 0  # see `_share_loop`
         self._confirmed_at = -inf  # when the last confirmed turn began
         self._current_until = -inf  # until when that turn can stand for a check
 
@@ -204,6 +209,7 @@ class StepRunner:
                     await self._commit(partial(self._save, name, step))
                 else:
                     await self._wait(name, trio.Event())
+            await self._share_loop()
 
     @contextmanager
     def _verb(self, name: str, *functions: object) -> Iterator[str]:
@@ -353,6 +359,7 @@ class StepRunner:
         If that cannot be decoded, it waits for another release. An exception would make
         the task compensate, only because of a bad deploy.
         """
+        await self._share_loop()
         while True:
             try:
                 value, error = self._decode(name, verb, function)
@@ -367,6 +374,15 @@ class StepRunner:
         if error is not None:
             raise error
         return value
+
+    async def _share_loop(self) -> None:
+        """Let other tasks run now and then, since a stored step returns without a wait."""
+        if self._is_resuming and len(self._names) // SLICE > self._yields:
+            self._yields += 1
+            try:
+                await self._ask(trio.lowlevel.cancel_shielded_checkpoint)
+            finally:
+                self._ended_yields += 1
 
     def _store_again(self, name: str, turn: Turn) -> None:
         self.tasks.steps.save(turn, self.record, name, self.record.steps[name])
@@ -456,13 +472,15 @@ class StepRunner:
         That host may have finished the step. The wait also lets a stored outcome in another
         branch cancel this one, as it did in the earlier run.
         """
-        follows_all = not self._unreached
+        follows_all, yields = not self._unreached, self._ended_yields
         for _ in range(2):
             began = self._runtime.now()
             await self._commit(lambda _: None)
             if self._runtime.now() - began <= SLOW_CHECK:
                 break
-        if follows_all:
+        if self._yields > yields:  # that branch may have been on its way to the outcome
+            await self._check()
+        elif follows_all:
             self._is_resuming = False
 
     async def wait_for(self, settled: Event) -> None:
@@ -492,13 +510,12 @@ class StepRunner:
 
     async def _wait(self, name: str, woken: trio.Event) -> None:
         """Wait until an open step is due, or until an event is set."""
-        server = self.tasks.server
         self._blocked[name] = woken
         if name not in self._waiting:
             self._waiting.add(name)
             self._note_change()
         try:
-            await server._clusterkit_runner.ask(server, self._block, name, woken)  # noqa: SLF001
+            await self._ask(self._block, name, woken)
         finally:
             del self._blocked[name]
         self._require_alive()

@@ -1,0 +1,69 @@
+"""A task that skips many stored steps shares the loop, and its races end as before."""
+
+import asyncio  # noqa: TID251
+
+import pytest
+import trio
+
+from clusterkit.entities.durable.tasks import step_runner
+
+from .sagas import Saga, on_both_loops, once
+
+STEPS = 12
+
+
+@on_both_loops
+@pytest.mark.parametrize("verb", ["step", "sleep"])
+@once
+async def test_other_tasks_run_while_it_skips(sim, monkeypatch, loop, verb):
+    monkeypatch.setattr(step_runner, "SLICE", 4)
+    passed, seen = [], set()
+
+    async def skip(run):
+        for n in range(STEPS):
+            args = (saga.effect, "") if verb == "step" else (0,)
+            passed.append(await getattr(run, verb)(str(n), *args))
+
+    async def watch():
+        while saga.attempts == [1, 2] and len(passed) < STEPS:
+            seen.add(len(passed))
+            await saga.sleep(0)
+
+    async def script(order, run):
+        passed.clear()
+        await saga.together(watch, lambda: skip(run))
+        await run.sleep("nap", 10)
+
+    saga = Saga(script, loop)
+    await saga.start(sim)
+    await trio.sleep(1)
+    await saga.kill()
+    assert (await saga.end()).outcome == "done"
+    assert seen & {3, 7}  # trio runs the tasks of one round in any order
+
+
+@once
+async def test_a_loser_does_not_run_while_the_winner_skips(sim, monkeypatch):
+    monkeypatch.setattr(step_runner, "SLICE", 1)
+
+    async def winner(run):
+        for n in range(60):
+            await run.sleep(str(n), 0)
+
+    async def slow() -> None:
+        saga.calls.append("loser")
+        await asyncio.sleep(100)
+
+    async def script(order, run):
+        branches = map(asyncio.create_task, [run.step("slow", slow), winner(run)])
+        _, [loser] = await asyncio.wait(branches, return_when="FIRST_COMPLETED")
+        loser.cancel()
+        await run.sleep("nap", 10)
+
+    saga = Saga(script, "asyncio")
+    await saga.start(sim)
+    await trio.sleep(3)
+    saga.store.latency(0)
+    await saga.kill()
+    assert (await saga.end()).outcome == "done"
+    assert saga.calls == ["loser"]
