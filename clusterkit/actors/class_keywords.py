@@ -1,4 +1,4 @@
-"""Reads the class statement of an entity: `kind=`, and the type of its state."""
+"""Reads the class statement of an actor: its keywords, and the type of its state."""
 
 from __future__ import annotations
 
@@ -34,6 +34,28 @@ def take_kind(
     setattr(cls, _KIND, kind)
     if not is_taken:  # a mixin may accept any value; then `kind_of` checks it later
         kind_of(cls)
+
+
+def take_keyword(
+    cls: type,
+    name: str,
+    value: object,
+    check: Callable[[object, str], object],
+    next_hook: Callable[..., None],
+    /,
+    **others: Any,
+) -> None:
+    """Check a keyword and store it as `_clusterkit_<name>`, unless a mixin takes it."""
+    if not offer(name, value, next_hook, others):
+        checked = check(value, f"{name} of {cls.__qualname__}")
+        setattr(cls, f"_clusterkit_{name}", checked)
+
+
+def check_bool(value: object, what: str) -> bool:
+    """Return the value of a keyword; raise a `ConfigError` unless it is a `bool`."""
+    if not isinstance(value, bool):
+        raise ConfigError(f"{what} must be True or False, not {value!r:.100}")
+    return value
 
 
 def offer(

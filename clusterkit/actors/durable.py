@@ -21,9 +21,11 @@ from typing import (
 
 from clusterkit.actors.callables import is_async
 from clusterkit.actors.class_keywords import (
+    check_bool,
     has_type_variable,
     kind_of,
     offer,
+    take_keyword,
     type_argument,
 )
 from clusterkit.actors.entity import Entity
@@ -129,7 +131,9 @@ class DurableEntity(Entity, Generic[S]):
     ) -> None:
         next_hook: Callable[..., None] = super().__init_subclass__
         if must_exist is not None:
-            next_hook = partial(_take_must_exist, cls, must_exist, next_hook)
+            next_hook = partial(
+                take_keyword, cls, "must_exist", must_exist, check_bool, next_hook
+            )
         if index is None:
             next_hook(**kwargs)
         else:
@@ -410,22 +414,6 @@ def _backend(entity: DurableEntity[Any], name: str) -> DurableBackend:
             "__init__; return the first state from initial()"
         )
     return backend
-
-
-def _take_must_exist(
-    cls: type[DurableEntity[Any]],
-    value: object,
-    next_hook: Callable[..., None],
-    /,
-    **others: Any,
-) -> None:
-    """Store the keyword `must_exist`, unless a mixin has a keyword of that name."""
-    if not offer("must_exist", value, next_hook, others):
-        if not isinstance(value, bool):
-            raise ConfigError(
-                f"must_exist of {cls.__qualname__} must be True or False, not {value!r:.100}"
-            )
-        cls._clusterkit_must_exist = value
 
 
 def _state_type(cls: type[DurableEntity[Any]]) -> Any:

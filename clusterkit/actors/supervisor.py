@@ -25,7 +25,7 @@ from typing import (
     overload,
 )
 
-from clusterkit.actors.class_keywords import offer
+from clusterkit.actors.class_keywords import check_bool, take_keyword
 from clusterkit.actors.server import GenServer
 from clusterkit.errors import ConfigError
 from clusterkit.names import check_seconds
@@ -101,10 +101,12 @@ class Supervisor(GenServer):
         **kwargs: Any,
     ) -> None:
         next_hook: Callable[..., None] = super().__init_subclass__
-        if shutdown is not None:
-            next_hook = partial(_take, cls, "shutdown", shutdown, next_hook)
-        if stop_together is not None:
-            next_hook = partial(_take, cls, "stop_together", stop_together, next_hook)
+        for name, value, check in (
+            ("shutdown", shutdown, check_seconds),
+            ("stop_together", stop_together, check_bool),
+        ):
+            if value is not None:
+                next_hook = partial(take_keyword, cls, name, value, check, next_hook)
         next_hook(**kwargs)
         if cls.strategy not in STRATEGIES:
             must = ", ".join(map(repr, STRATEGIES))
@@ -157,17 +159,3 @@ class Supervisor(GenServer):
         return await self._clusterkit_runner.ask(
             self, process.start_child, name, server, args, kwargs
         )
-
-
-def _take(
-    cls: type, name: str, value: Any, next_hook: Callable[..., None], /, **others: Any
-) -> None:
-    """Check and store a class keyword, unless a mixin has one of that name."""
-    if offer(name, value, next_hook, others):
-        return
-    what = f"{name} of {cls.__qualname__}"
-    if name == "shutdown":
-        value = check_seconds(value, what)
-    elif not isinstance(value, bool):
-        raise ConfigError(f"{what} must be True or False, not {value!r}")
-    setattr(cls, f"_clusterkit_{name}", value)
