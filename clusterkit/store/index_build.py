@@ -86,15 +86,22 @@ async def build_or_warn(index: TableIndex, database: Database, cost: str) -> boo
     try:
         await build(index, database)
     except StoreError as error:
-        at = database.location
-        sql = Dialect(at.engine, at.prefix, at.schema).render(index.create(at.engine))
-        text = (
-            f"the index {index} is not built, so {cost}: {error}; let an "
-            f"administrator run `{sql}`"
-        )
-        log(logger, logging.WARNING, "index_not_built", error=text)
+        warn_not_built(index, database, cost, str(error))
         return False
     return True
+
+
+def warn_not_built(
+    index: TableIndex, database: Database, cost: str, reason: str
+) -> None:
+    """Log what the lack of an index costs, and what an administrator should run."""
+    at = database.location
+    sql = Dialect(at.engine, at.prefix, at.schema).render(index.create(at.engine))
+    text = (
+        f"the index {index} is not built, so {cost}: {reason}; let an "
+        f"administrator run `{sql}`"
+    )
+    log(logger, logging.WARNING, "index_not_built", error=text)
 
 
 async def _try(index: TableIndex, database: Database, stamp: int) -> bool:

@@ -56,9 +56,9 @@ class TableIndex:
     def __str__(self) -> str:
         return self.name
 
-    def create(self, engine: str) -> str:
-        """Return the statement that builds it; on PostgreSQL not in a transaction."""
-        how = "concurrently " * (engine == "postgresql")
+    def create(self, engine: str, *, concurrently: bool = True) -> str:
+        """Return the statement that builds it; a concurrent one runs in no transaction."""
+        how = "concurrently " * (concurrently and engine == "postgresql")
         on = f"ck_{self.table}{self._columns[engine]}"
         return f"create index {how}if not exists ck_{self.name} on {on}"
 
@@ -71,6 +71,12 @@ class TableIndex:
             table=dialect.qualified(self.table),
         )
         return bool(found[0][0]) if found else None
+
+
+def partial_index(table: str, name: str, columns: str, condition: str) -> TableIndex:
+    """Return an index on the rows that meet a condition; both engines spell it alike."""
+    definition = f" ({columns}) where {condition}"
+    return TableIndex(table, name, dict.fromkeys(("sqlite", "postgresql"), definition))
 
 
 class StoredIndex(TableIndex):

@@ -13,11 +13,13 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from clusterkit.errors import StoreError, StoreReadOnly
 from clusterkit.store import view
 from clusterkit.store.dialect import DURABLE_TABLES, LOG_TABLES, TABLES, TASK_TABLES
+from clusterkit.store.indexes import partial_index
 from clusterkit.store.step_rows import ACTIVE_INDEX, FAILING_INDEX
 
 if TYPE_CHECKING:
     from clusterkit.store.dialect import Dialect
     from clusterkit.store.engine import Transaction
+    from clusterkit.store.indexes import TableIndex
 
 FORMAT: Final = 1
 """The version of the tables and of the values in them."""
@@ -67,14 +69,12 @@ EXPIRING: Final = f"expires + 0 < {1 << 62}"
 query that has this condition can use the index. Without `+ 0`, SQLite would take it for the
 end of the range to read."""
 
-_CREATE_EXPIRES: Final = f"create index if not exists ck_answer_expires on ck_answer (expires) where {EXPIRING}"
+EXPIRES_INDEX: Final = partial_index("answer", "answer_expires", "expires", EXPIRING)
 
 FROM_SQL: Final = "sender = 'sql' and due = 0"
 """The condition for the posts that applications have inserted, and that have not failed."""
 
-_CREATE_FROM_SQL: Final = (
-    f"create index if not exists ck_post_sql on ck_post (kind, key) where {FROM_SQL}"
-)
+FROM_SQL_INDEX: Final = partial_index("post", "post_sql", "kind, key", FROM_SQL)
 
 # The index on `due` is an expression, so that only a query that asks for it uses it.
 _CREATE_DURABLE: Final = """\
@@ -254,6 +254,10 @@ def script(dialect: Dialect) -> str:
         text = transaction(*map(dialect.render, addition.statements()))
         return re.sub(r"(?m)^create (table|index)", r"\g<0> if not exists", text)
 
+    def indexed(*indexes: TableIndex) -> str:
+        texts = (index.create(dialect.engine, concurrently=False) for index in indexes)
+        return "\n".join(f"{dialect.render(text)};" for text in texts)
+
     parts = (
         transaction(*schema, *map(dialect.render, _statements(dialect))),
         f"-- For durable entities; an older store needs only this part.\n{added(DURABLE)}",
@@ -261,14 +265,10 @@ def script(dialect: Dialect) -> str:
         f"-- For their logs; a store that has the rest needs only this part.\n{added(LOGS)}",
         (
             "-- For expired answers; in a PostgreSQL store that is in use, write `create "
-            f"index concurrently`.\n{dialect.render(_CREATE_EXPIRES)};"
+            f"index concurrently`.\n{indexed(EXPIRES_INDEX)}"
         ),
-        f"-- For posts from SQL; likewise.\n{dialect.render(_CREATE_FROM_SQL)};",
-        "-- For parked tasks and failing steps; likewise.\n"
-        + "\n".join(  # the form for SQLite lacks only `concurrently`
-            f"{dialect.render(index.create('sqlite'))};"
-            for index in (ACTIVE_INDEX, FAILING_INDEX)
-        ),
+        f"-- For posts from SQL; likewise.\n{indexed(FROM_SQL_INDEX)}",
+        f"-- For parked tasks and failing steps; likewise.\n{indexed(ACTIVE_INDEX, FAILING_INDEX)}",
     )
     return "\n\n".join(parts)
 
@@ -408,8 +408,8 @@ def _add(addition: Addition, transaction: Transaction, store: str) -> None:
     for statement in addition.statements():
         transaction.execute(statement)
     if addition is DURABLE:
-        transaction.execute(_CREATE_EXPIRES)
-        transaction.execute(_CREATE_FROM_SQL)
+        for index in EXPIRES_INDEX, FROM_SQL_INDEX:
+            transaction.execute(index.create(dialect.engine, concurrently=False))
 
 
 def _create(transaction: Transaction) -> None:

@@ -15,7 +15,7 @@ import json
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from clusterkit.errors import DecodeError
-from clusterkit.store.indexes import TableIndex
+from clusterkit.store.indexes import partial_index
 
 if TYPE_CHECKING:
     from clusterkit.store.engine import Transaction
@@ -39,14 +39,10 @@ FAILING: Final = NEVER - 1
 NOT_PARKED: Final = f"state <> '{PARKED}'"
 IS_FAILING: Final = f"expires + 0 = {FAILING}"
 
-
-def _partial_index(table: str, name: str, condition: str) -> TableIndex:
-    columns = f" (kind, key, id) where {condition}"
-    return TableIndex(table, name, dict.fromkeys(("sqlite", "postgresql"), columns))
-
-
-ACTIVE_INDEX: Final = _partial_index("task", "task_active", NOT_PARKED)
-FAILING_INDEX: Final = _partial_index("answer", "answer_failing", IS_FAILING)
+ACTIVE_INDEX: Final = partial_index("task", "task_active", "kind, key, id", NOT_PARKED)
+FAILING_INDEX: Final = partial_index(
+    "answer", "answer_failing", "kind, key, id", IS_FAILING
+)
 """With these, a sweep skips the parked tasks, and a list reads only a page of the failing
 steps. A query must have the index's condition. A host builds them when it sees an alarm."""
 

@@ -14,10 +14,8 @@ import trio
 
 from clusterkit.errors import StoreError
 from clusterkit.logs import log
-from clusterkit.store.dialect import Dialect
-from clusterkit.store.index_build import build
-from clusterkit.store.indexes import TableIndex
-from clusterkit.store.schema import EXPIRING
+from clusterkit.store.index_build import build, warn_not_built
+from clusterkit.store.schema import EXPIRES_INDEX, EXPIRING
 from clusterkit.store.sweep import STEP, TIMEOUT, Garbage, sweep_table
 
 if TYPE_CHECKING:
@@ -29,11 +27,6 @@ logger = logging.getLogger("clusterkit.store")
 SQLITE_BUILD_ROWS: Final = 100_000
 """Most answers that a host indexes on SQLite, where commits wait for a build."""
 
-_INDEX: Final = TableIndex(
-    "answer",
-    "answer_expires",
-    dict.fromkeys(("sqlite", "postgresql"), f" (expires) where {EXPIRING}"),
-)
 _EXPIRED: Final = Garbage(
     "answer", {"kind": "", "key": "", "id": ""}, "expires <= (select {wall})"
 )
@@ -59,7 +52,7 @@ async def prune_regularly(database: Database, interval: float) -> None:
 
 async def prune(database: Database) -> bool:
     """Remove expired answers that no commit has locked; return whether they are indexed."""
-    if not await database.read_in_background(_INDEX.is_valid):
+    if not await database.read_in_background(EXPIRES_INDEX.is_valid):
         await sweep_table(_EXPIRED, database)
         return False
     # One transaction removes up to `STEP` rows.
@@ -71,20 +64,14 @@ async def prune(database: Database) -> bool:
 
 async def add_index(database: Database) -> None:
     """Build the index, or log what an administrator should run."""
-    location = database.location
     try:
         if not await database.read_in_background(_would_block):
-            await build(_INDEX, database)
+            await build(EXPIRES_INDEX, database)
             return
         reason = "commits would wait for the build"
     except StoreError as error:
         reason = str(error)
-    dialect = Dialect(location.engine, location.prefix, location.schema)
-    text = (
-        f"the index {_INDEX} is not built, so expired answers stay longer: {reason}; "
-        f"let an administrator run `{dialect.render(_INDEX.create(location.engine))}`"
-    )
-    log(logger, logging.WARNING, "index_not_built", error=text)
+    warn_not_built(EXPIRES_INDEX, database, "expired answers stay longer", reason)
 
 
 def _would_block(transaction: Transaction) -> bool:

@@ -21,8 +21,7 @@ from clusterkit.entities.durable.posts.post import SQL_SENDER
 from clusterkit.entities.durable.posts.reads import HAS_FAILED
 from clusterkit.errors import StoreError
 from clusterkit.store.index_build import build_or_warn
-from clusterkit.store.indexes import TableIndex
-from clusterkit.store.schema import FROM_SQL
+from clusterkit.store.schema import FROM_SQL, FROM_SQL_INDEX
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -40,12 +39,6 @@ PAUSE_FACTOR: Final = 4
 
 DURATION: Final = 3600.0
 """Seconds for which the polls go on after a post."""
-
-_INDEX: Final = TableIndex(
-    "post",
-    "post_sql",
-    dict.fromkeys(("sqlite", "postgresql"), f" (kind, key) where {FROM_SQL}"),
-)
 
 _FIRST: Final = f"from ck_post where {FROM_SQL} and (kind, key) >= <least> order by kind, key limit 1"
 # No key has a control character, so none lies between a key and this one.
@@ -122,7 +115,9 @@ class SqlPoller:
             StoreError: The store does not answer, or refuses.
         """
         read = self._host.poll.read
-        self._has_index = self._has_index or bool(await read(_INDEX.is_valid, 1))
+        self._has_index = self._has_index or bool(
+            await read(FROM_SQL_INDEX.is_valid, 1)
+        )
         if self._has_index:
             rows = await read(partial(_receivers, *self._least), 1)
             self._least = rows[-1][:2] if len(rows) == scan.PAGE_SIZE else ("", "")
@@ -130,7 +125,7 @@ class SqlPoller:
 
     async def _add_index(self) -> None:
         cost = "posts from SQL may come late while many posts are blocked"
-        if await build_or_warn(_INDEX, self._database, cost):
+        if await build_or_warn(FROM_SQL_INDEX, self._database, cost):
             self._has_index = True
 
 
