@@ -42,6 +42,10 @@ _PSYCOPG: Final = ("psycopg.Connection", "psycopg2.extensions.connection")
 _BLOCKING: Final = (*_ALCHEMY, *DJANGO, *_PSYCOPG, "sqlite3.Connection")
 _ASYNC: Final = (*_ASYNC_ALCHEMY, _ASYNCPG, _ASYNC_PSYCOPG)
 
+NO_PRIVILEGE: Final = "42501"
+_UNDEFINED_TABLE: Final = "42P01"
+"""PostgreSQL's codes for these errors."""
+
 WALL: Final = {
     "postgresql": "cast(extract(epoch from statement_timestamp()) * 1000000 as bigint)",
     "sqlite": "cast((julianday('now') - 2440587.5) * 86400000000 as integer)",
@@ -144,6 +148,12 @@ def sqlstate_of(error: BaseException) -> str | None:
     """Return PostgreSQL's code for an error, also if a library has wrapped the error."""
     code = getattr(error, "sqlstate", None) or getattr(error, "pgcode", None)
     return code or (sqlstate_of(error.__cause__) if error.__cause__ else None)
+
+
+def is_missing_table(error: BaseException, table: str) -> bool:
+    """Return whether a statement on a table has failed because the database lacks it."""
+    on_sqlite = f"no such table: {table}" in str(error)
+    return on_sqlite or sqlstate_of(error) == _UNDEFINED_TABLE
 
 
 def _run_on_cursor(db: Any, *arguments: object) -> None:

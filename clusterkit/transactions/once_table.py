@@ -15,7 +15,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import ConfigError
 from clusterkit.store.dialect import Dialect
-from clusterkit.transactions.drivers import WALL, sqlstate_of
+from clusterkit.transactions.drivers import (
+    NO_PRIVILEGE,
+    WALL,
+    is_missing_table,
+    sqlstate_of,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -36,8 +41,7 @@ _CREATE: Final = (
 _GRANT: Final = "grant select, insert, update, delete on ck_once to USER"
 _CREATION_LOCK: Final = f"select pg_advisory_xact_lock({int.from_bytes(b'ck_once')})"
 _EXISTS: Final = "select 1 from pg_tables where schemaname = current_schema() and tablename = 'ck_once'"
-_UNDEFINED_TABLE: Final = "42P01"
-_NO_RIGHT: Final = ("42501", "3F000")  # the second: the user can see no schema
+_NO_RIGHT: Final = (NO_PRIVILEGE, "3F000")  # the second: the user can see no schema
 _ROLLED_BACK: Final = (
     "a function that ExactlyOnce runs must not roll back; raise an exception of your own "
     "instead, or use a savepoint"
@@ -109,8 +113,7 @@ class OnceTable:
                 self._keep,
             )
         except Exception as error:
-            code = sqlstate_of(error)
-            if code == _UNDEFINED_TABLE or "no such table: ck_once" in str(error):
+            if is_missing_table(error, "ck_once"):
                 raise _NoTable from error
             _explain(error, "use", _GRANT)
             raise

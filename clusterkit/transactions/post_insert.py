@@ -22,7 +22,13 @@ from clusterkit.runtime.addressing import kind_and_key
 from clusterkit.runtime.send.turn_posts import check_arguments
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.location import check_identifier
-from clusterkit.transactions.drivers import WALL, check_connection, sqlstate_of
+from clusterkit.transactions.drivers import (
+    NO_PRIVILEGE,
+    WALL,
+    check_connection,
+    is_missing_table,
+    sqlstate_of,
+)
 from clusterkit.transactions.once_table import is_inside_once
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.values.class_codecs import Findings
@@ -32,8 +38,6 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
 _INSERT: Final = "insert into ck_post (kind, key, data, due, sender, posted, tries)"
-_UNDEFINED_TABLE: Final = "42P01"
-_INSUFFICIENT_PRIVILEGE: Final = "42501"
 _MAX_MESSAGE: Final = Config().max_message
 
 
@@ -126,8 +130,7 @@ class PostInsert:
         try:
             yield
         except Exception as error:
-            code = sqlstate_of(error)
-            if code == _UNDEFINED_TABLE or f"no such table: {table}" in str(error):
+            if is_missing_table(error, table):
                 raise ConfigError(
                     f"this database has no table {table}; connect to the database of the "
                     "store, and pass the prefix= and schema= of its URL to using(); if the "
@@ -135,7 +138,7 @@ class PostInsert:
                     "what `cluster-cli store sql` prints",
                     may_pass=True,
                 ) from error
-            if code == _INSUFFICIENT_PRIVILEGE:
+            if sqlstate_of(error) == NO_PRIVILEGE:
                 schema = self._source.schema
                 usage = f'grant usage on schema "{schema}" to USER; ' * bool(schema)
                 raise ConfigError(
