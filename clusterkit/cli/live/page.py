@@ -112,8 +112,7 @@ def _lead(figures: Figures) -> list[tuple[str, bool]]:
         listed = [f for f in group if f.state != "failed"]  # those have left the store
         worst = max(listed, key=lambda f: (f.tone == "bad", f.tone, f.number or 0))
         if worst.number:
-            option = "--to" if subject == "posts" else "--of"
-            which = "--failed" if worst.tone == "bad" else f"{option} {worst.kind}"
+            which = "--failed" if worst.tone == "bad" else f"--of {worst.kind}"
             text += f"  → {subject} {which}"
         lines.append((text.rstrip(), any(figure.tone for figure in group)))
     if figures.missing:
