@@ -141,11 +141,11 @@ class Client:
         if command.timed:
             values = {**values, "timeout": timeout}
             timeout += ANSWER_MARGIN
-        hedge = f"; {command.if_late}" if command.changes else ""
+        action = command.actions.get(values.get("action", "list"))
+        only_reads = action.only_reads if action else not command.changes
+        hedge = "" if only_reads else f"; {command.if_late}"
         try:
-            return await self.call(
-                command.name, values, timeout, only_reads=not command.changes
-            )
+            return await self.call(command.name, values, timeout, only_reads=only_reads)
         except CallTimeout as error:
             raise CallTimeout(f"{error}{hedge}") from error
         except (BadArguments, NoSuchHandler) as error:

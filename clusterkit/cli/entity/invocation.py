@@ -4,21 +4,17 @@ from __future__ import annotations
 
 import json
 import shlex
-from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from clusterkit.cli.output.printer import result_line
 from clusterkit.frozen import frozen
-from clusterkit.node.commands.entity_row import ACTIONS, ENTITY
+from clusterkit.node.commands.entity_row import ENTITY
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from clusterkit.cli.client import Client
     from clusterkit.cli.output.printer import Output
-
-_READING: Final = replace(ENTITY, changes="")
-"""The row for an action whose timeout leaves nothing in doubt."""
 
 
 @frozen(kw_only=True)
@@ -49,9 +45,7 @@ class Invocation:
             ClusterError: The node refused, or did not answer.
         """
         request = {"action": action, "name": self.name, **values}
-        only_reads = ACTIONS[self.values["action"]].only_reads
-        command = _READING if only_reads else ENTITY
-        return await self.client.ask(command, request, self.timeout)
+        return await self.client.ask(ENTITY, request, self.timeout)
 
     def quoted(self, word: str) -> str:
         """Return a word as the user has to type it here: in a shell, or at the prompt."""

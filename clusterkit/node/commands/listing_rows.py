@@ -59,6 +59,7 @@ REMINDERS: Final = Command(
             "--failed",
             "Without `--of` it leaves out what middleware refuses, and says so.",
             takes=("failed", "limit", "after"),
+            only_reads=True,
         ),
         "drop": Action(
             "Delete the reminders of a kind that no member hosts.",
@@ -110,6 +111,7 @@ TASKS: Final = Command(
             "It shows no arguments or results. Without `--of` it leaves out what "
             "middleware refuses, and says so.",
             takes=("failed", "active", "limit", "after"),
+            only_reads=True,
         ),
         "retry": Action(
             "End the pauses of failing steps.",
@@ -170,6 +172,7 @@ JOBS: Final = Command(
         "list": Action(
             "List jobs in the order of their names, or show one.",
             takes=("prefix", "limit", "after"),
+            only_reads=True,
         ),
         "run": Action(
             "Make a job due now.",
@@ -207,7 +210,7 @@ LOCKS: Final = Command(
     f"others; `remaining` is the seconds of the lease; {_AFTER}",
     example=("locks", "report  lock  24.1 s  foo  bar"),
     arguments=(_action(),),
-    actions={"list": Action("List the locks that are in use.")},
+    actions={"list": Action("List the locks that are in use.", only_reads=True)},
     options=(PREFIX, *PAGE_OPTIONS),
     details="It reads the store of the connected node, and lists only what is in use. "
     "Of the waiters it shows the first of each node.",
@@ -234,6 +237,7 @@ POSTS: Final = Command(
             "The error `Unfinished` means that the last try still runs, or may have ended "
             "its process.",
             takes=("failed",),
+            only_reads=True,
         ),
         "retry": Action(
             "Make failed posts due now, unless a try is under way.",

@@ -86,6 +86,23 @@ async def test_a_silent_node_gets_some_extra_time():
 
 
 @virtual
+async def test_an_action_warns_of_a_late_effect_only_if_it_changes_something():
+    async def warns(name, **values):
+        with pytest.raises(CallTimeout) as caught:
+            await client.ask(COMMANDS[name], values, 5.0)
+        return str(caught.value).endswith("it may still take effect")
+
+    async with spoken_to() as client:
+        client.serving._runtime.local("command").pause()
+        for name in ("posts", "tasks", "reminders", "jobs", "locks", "entity"):
+            assert not await warns(name)
+            assert not await warns(name, action="list")
+        assert not await warns("entity", action="export")
+        assert await warns("entity", action="import")
+        assert await warns("posts", action="drop")
+
+
+@virtual
 async def test_a_query_that_times_out_warns_of_no_effect():
     async with spoken_to() as client:
         client.serving._runtime.local("command").pause()
