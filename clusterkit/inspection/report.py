@@ -15,13 +15,7 @@ import trio
 
 from clusterkit.actors.display.objects import package_of
 from clusterkit.actors.display.stored import masked, masked_entry
-from clusterkit.actors.display.values import (
-    FORBIDDEN,
-    HIDDEN,
-    SIZE,
-    public_attributes,
-    shown,
-)
+from clusterkit.actors.display.values import FORBIDDEN, SIZE, public_attributes, shown
 from clusterkit.actors.durable import DurableEntity
 from clusterkit.actors.log import entry_codec, logs_of
 from clusterkit.actors.secrecy import is_secret
@@ -38,6 +32,7 @@ from clusterkit.inspection.task_list import steps_of
 from clusterkit.locks.schedule import as_text
 from clusterkit.runtime.process.loop import BETWEEN
 from clusterkit.store.log_rows import Head, PageRequest, read_heads, read_pages
+from clusterkit.text.passwords import HIDDEN
 from clusterkit.wire.state.json_text import plain_of
 
 if TYPE_CHECKING:

@@ -22,12 +22,13 @@ from clusterkit import (
     feed,
     task,
 )
-from clusterkit.actors.display.values import FORBIDDEN, HIDDEN
+from clusterkit.actors.display.values import FORBIDDEN
 from clusterkit.errors import NoSuchActor, RemoteFault
 from clusterkit.inspection.report import STORE_WAIT, TURN_WAIT
 from clusterkit.inspection.requester import Requester
 from clusterkit.inspection.sender import ask
 from clusterkit.testing import simulated
+from clusterkit.text.passwords import HIDDEN
 from tests.waiting import until
 
 once = simulated(seeds=[0])

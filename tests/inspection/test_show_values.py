@@ -19,9 +19,10 @@ from pydantic import BaseModel, Field, PostgresDsn, RootModel, SecretBytes, Secr
 
 from clusterkit import DurableEntity, GenServer
 from clusterkit.actors.display.stored import masked, unmasked
-from clusterkit.actors.display.values import HIDDEN, SIZE, shown
+from clusterkit.actors.display.values import SIZE, shown
 from clusterkit.actors.durable import state_codec
 from clusterkit.errors import ConfigError
+from clusterkit.text.passwords import HIDDEN
 
 SECRET = "sesame"
 

@@ -27,7 +27,7 @@ from clusterkit.actors.display.objects import (
     package_of,
 )
 from clusterkit.actors.ref import ActorRef
-from clusterkit.text.passwords import HIDDEN as HIDDEN, LOOK_AHEAD, without_passwords  # noqa: PLC0414
+from clusterkit.text.passwords import HIDDEN, LOOK_AHEAD, without_passwords
 from clusterkit.wire.values import arrays
 from clusterkit.wire.values.class_fields import unshown_fields
 

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from clusterkit.actors.display.values import HIDDEN
 from clusterkit.cli.entity.document import document_of, read_edit
 from clusterkit.cli.entity.editor import chosen_editor, new_draft, run_editor
 from clusterkit.cli.entity.input_file import read_pieces
@@ -18,6 +17,7 @@ from clusterkit.cli.entity.row_lines import NOT_FINITE
 from clusterkit.cli.errors import UsageError
 from clusterkit.cli.output.printer import Failure
 from clusterkit.errors import ClusterError, ConfigError, DecodeError, EncodeError, Stale
+from clusterkit.text.passwords import HIDDEN
 from clusterkit.text.paths import full_path
 from clusterkit.wire.state.json_text import bytes_of
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.actors.display.values import HIDDEN, shown
+from clusterkit.actors.display.values import shown
 from clusterkit.errors import ConfigError, Rejected
 from clusterkit.inspection.known_kind import require_known_kind
 from clusterkit.inspection.sender import ask
@@ -20,6 +20,7 @@ from clusterkit.node.commands.paging import (
     number_in,
 )
 from clusterkit.node.multi_call import gather
+from clusterkit.text.passwords import HIDDEN
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
