@@ -63,7 +63,7 @@ class Bridge(BaseBridge[Literal[True]]):
         return callbacks
 
     def check_loop(self) -> None:
-        """Raise if a wait in the running loop would keep the node from running."""
+        """Raise a `ConfigError` if the node cannot run while this loop waits for it."""
 
     def _submit_for(self, request: BridgeRequest, waiter: Waiter) -> None:
         request.on_done = waiter.notify

@@ -103,7 +103,10 @@ class BaseBridge(ABC, Generic[IsAsync]):
         self.thread.withdraw(request)
 
     def _give_up(self, request: BridgeRequest, timeout: float) -> Any:
-        """Withdraw a request that has outlasted its timeout, and give its outcome."""
+        """Withdraw a request that has outlasted its timeout, and raise `CallTimeout`.
+
+        A `multi_call` returns its answers instead, with that error for each missing one.
+        """
         self._withdraw(request)
         why = STOPPED_LOOP if self.thread.is_stalled else _HELD
         error = CallTimeout(f"no answer within {timeout:g} s, since {why}")
@@ -146,7 +149,7 @@ class BaseBridge(ABC, Generic[IsAsync]):
         *args: Any,
         timeout: Duration | None,
     ) -> Any:
-        """Like `run`, for a request to the hosts of a kind. It ends as a call to them does.
+        """Like `run`, for a request to the hosts of a kind; it times out as a call does.
 
         Args:
             kind: A class of entities, a kind, or the name of an entity.

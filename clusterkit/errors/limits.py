@@ -1,8 +1,9 @@
-"""Tells the error for an input past a limit from that for a mistake in the program.
+"""Marks an error that an input has caused by passing a limit, so that HTTP gets a 4xx.
 
-Both have the same classes, which programs rely on. So the check of an input marks its
-error, and a Fault carries the mark to the caller. An input is an argument, or a value to
-be stored. The error for an answer or for a wrong type has no mark.
+Such an error has the same class as one for a mistake in the program, and programs rely on
+these classes. So the check of an input marks its error, and a Fault carries the mark to the
+caller. An input is an argument, or a value to be stored. The error for an answer or for a
+wrong type has no mark.
 """
 
 from datetime import timedelta

@@ -67,9 +67,7 @@ def field_changes(
         shows_values: Whether the keys of a stored dict may be named, if it has no secrets.
         root: The beginning of each path.
     """
-    if not data.startswith(
-        b'{"version"'
-    ):  # `dump` has stored it, and nobody edits that
+    if not data.startswith(b'{"version"'):  # nobody edits what `dump` has stored
         return FieldChanges([], [], [])
     given, context = codec.read_row(data, retired)
     unknown, reset, removed = _unknown_fields(context), [], []

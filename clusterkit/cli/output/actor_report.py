@@ -119,7 +119,8 @@ def _lines(label: str, value: Any, width: int) -> list[str]:
 
 
 def _failed_posts(data: Mapping[str, Any], style: Style) -> Iterator[tuple[str, str]]:
-    if (posts := data.get("posts", [])) is None:  # 0.2.0 sends none
+    posts = data.get("posts", [])  # the report of 0.2.0 lacks this field
+    if posts is None:
         yield "failed posts", "the store does not answer"
     elif posts:
         more = "… there are more; " if "posts" in data["more"] else ""

@@ -116,7 +116,7 @@ class Reloader(Supervisor):
         self._woken.set()
 
     def _cannot_start(self, worker: Worker, status: int | None) -> bool:
-        """A mistake waits for a change. None brings a database back, so that start is repeated."""
+        """Whether to wait for a change of a file. That cannot help if the store is down."""
         if status == ConfigError.exit_status and not worker.is_ready:
             return True
         return status != StoreDown.exit_status and super()._cannot_start(worker, status)

@@ -73,10 +73,8 @@ class KindMeter:
         total = committer.counts[kind], committer.seconds[kind]
         before, self._commits[kind] = self._commits.get(kind, total), total
         commits, seconds = total[0] - before[0], total[1] - before[1]
-        cls, ends = (
-            self._durables.host.kinds[kind].cls,
-            self._runtime.registry.task_ends,
-        )
+        cls = self._durables.host.kinds[kind].cls
+        ends = self._runtime.registry.task_ends
         names = cls._clusterkit_tasks
         return KindRow(
             kind=kind,
@@ -97,9 +95,7 @@ class KindMeter:
             for kind in self._kinds:
                 work = partial(_counts, kind)
                 self._stored[kind] = await self._database.read_in_background(work)
-        except (
-            StoreError
-        ):  # the rows show the counts as unknown, and polls log an outage
+        except StoreError:  # the counts become unknown, and the polls log the outage
             self._stored = {}
         now = self._runtime.now()
         self._due = now + min(PAUSE_FACTOR * (now - began), self._database.timeout)
