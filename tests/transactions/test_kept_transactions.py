@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import timedelta
 from pathlib import Path
+from typing import Literal
 from uuid import UUID, uuid4
 
 import pytest
@@ -32,6 +33,7 @@ SCHEMA = "kept_transactions"
 @dataclass
 class KeptItem:
     name: str
+    kind: Literal["item"] = "item"
 
 
 class KeptPayment(BaseModel):
