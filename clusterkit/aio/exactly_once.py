@@ -7,6 +7,8 @@ has the SQL.
 from __future__ import annotations
 
 import asyncio
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
 from datetime import timedelta
 from functools import partial
 from inspect import isawaitable, iscoroutine
@@ -55,7 +57,9 @@ class ExactlyOnce:
 
     Args:
         db: An engine or a sessionmaker of SQLAlchemy, a pool of asyncpg or psycopg, or
-            `django.db.connection`; on PostgreSQL or SQLite.
+            `django.db.connection`; on PostgreSQL or SQLite. In the store's own SQLite
+            file, a function stops all entities while it runs. One that takes several
+            seconds is then rolled back whenever its entity fails to commit.
         keep: How long an id is remembered after its last use. It must outlast the pauses
             between the tries of a step. A post that is older is refused.
 
@@ -72,6 +76,8 @@ class ExactlyOnce:
             )
         self._source = source_of(db)
         self._table = OnceTable(self._source, seconds)
+        # Slow SQL would fill the loop's own threads, which also resolve all host names.
+        self._threads = ThreadPoolExecutor(thread_name_prefix="ExactlyOnce")
 
     def __repr__(self) -> str:
         return f"<ExactlyOnce keep={self._keep:g}>"
@@ -164,7 +170,9 @@ class ExactlyOnce:
                 await _wait_for_earlier(turn)
             run = partial(self._table.run, key, work)
             if self._source.is_blocking:
-                return codec.decode(await asyncio.to_thread(_complete, run))
+                in_context = partial(copy_context().run, _complete, run)
+                in_thread = asyncio.get_running_loop().run_in_executor
+                return codec.decode(await in_thread(self._threads, in_context))
             return codec.decode(await run())
         except BaseException:
             is_abandoned = True

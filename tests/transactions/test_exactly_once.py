@@ -8,6 +8,7 @@ import sqlite3
 import subprocess
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, closing
 from contextvars import Context
 from dataclasses import dataclass
@@ -315,6 +316,19 @@ async def test_a_cancelled_function_rolls_back_in_its_thread(shop):
         await asyncio.wait([run])
         may_end.set()
         assert await once("a", shop.selling(), "repeat") == Receipt("repeat")
+    assert shop.stock == 9
+
+
+@with_each(["engine-pysqlite"])
+async def test_a_blocking_function_leaves_the_threads_of_the_loop_free(shop):
+    loop = asyncio.get_running_loop()
+    loop.set_default_executor(ThreadPoolExecutor(1))
+
+    def use_thread(_):
+        asyncio.run_coroutine_threadsafe(asyncio.to_thread(int), loop).result(20)
+
+    async with shop.open() as once:
+        await once("a", shop.selling(use_thread))
     assert shop.stock == 9
 
 
