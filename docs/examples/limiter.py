@@ -1,15 +1,14 @@
 """A rate limiter for each user. An argument names a store: a file or a PostgreSQL URL."""
 
+import asyncio
 import sys
 import time
 from functools import partial
 
-import trio
-
-from clusterkit import Entity, call, create_cluster
+from clusterkit import aio, call
 
 
-class Limiter(Entity, kind="limit"):
+class Limiter(aio.Entity, kind="limit"):
     idle = 60
     hits: tuple[float, ...] = ()
 
@@ -28,7 +27,7 @@ class Limiter(Entity, kind="limit"):
 
 async def main(store: str | None) -> None:
     host = partial(
-        create_cluster,
+        aio.create_cluster,
         port=0,
         cookie="monster",
         entities=[Limiter],
@@ -37,11 +36,11 @@ async def main(store: str | None) -> None:
     async with host("bar") as bar, host("foo", seeds=[bar.address]) as foo:
         alice = foo.entity(Limiter, "alice")
         print("alice:", [await alice.call(Limiter.allow, 2) for _ in range(3)])
-        print("her limiter is on", foo.owner("alice", kind="limit").id)
+        print("her limiter is on", (await foo.owner("alice", kind="limit")).id)
         await bar.shutdown()
-        print("her limiter is on", foo.owner("alice", kind="limit").id)
+        print("her limiter is on", (await foo.owner("alice", kind="limit")).id)
         print("alice:", await alice.call(Limiter.allow, 2))
         print("bob:", await foo.entity(Limiter, "bob").call(Limiter.allow, 2))
 
 
-trio.run(main, sys.argv[1] if sys.argv[1:] else None)
+asyncio.run(main(sys.argv[1] if sys.argv[1:] else None))
