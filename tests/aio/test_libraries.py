@@ -125,7 +125,7 @@ async def test_the_example_keeps_a_cart_from_one_run_to_the_next(shop, monkeypat
     monkeypatch.setenv("CLUSTERKIT_PORT", "0")
     with psycopg.connect(os.environ["DATABASE"]) as connection:
         connection.execute("create table prices as select 'tea' as item, 3 as price")
-    app = load("shop").app
+    app = load("carts").app
 
     async def served(scope, receive, send):
         await app(scope | {"state": state}, receive, send)

@@ -39,6 +39,7 @@ import logging, math, os, signal
 import trio
 from functools import partial
 from clusterkit import *
+from clusterkit import aio
 from clusterkit.errors import *
 from clusterkit.events import *
 from clusterkit.testing import *
