@@ -7,13 +7,17 @@ import socket
 import subprocess
 import sys
 import time
+from contextlib import closing
+from datetime import timedelta
 
 import pexpect
 import pytest
 
 from clusterkit.cli.demo import tour
+from clusterkit.cli.demo.bank import Account, Order
 from clusterkit.cli.demo.tour import NAMES, Demo, NodeProcess, free_ports
 from clusterkit.errors import ClusterError
+from clusterkit.testing import simulated
 from tests.marks import some_long
 
 
@@ -34,7 +38,8 @@ def test_the_demo_shows_all_steps_and_exits(tmp_path):
         capture_output=True,
         text=True,
         timeout=100,
-        env={"HOME": str(tmp_path), "PATH": "/usr/bin:/bin"},
+        cwd=tmp_path,
+        env={"HOME": str(tmp_path), "TMPDIR": str(tmp_path), "PATH": "/usr/bin:/bin"},
         check=False,
     )
     assert done.returncode == 0, done.stderr
@@ -45,6 +50,68 @@ def test_the_demo_shows_all_steps_and_exits(tmp_path):
     assert any("-> 5" in line for line in lines)
     assert any("10 queued" in line for line in lines)
     assert any("1 2 3 4 5 6 7 8 9 10" in line for line in lines)
+    assert re.search(
+        r"kill -9 baz .*\n  60 transfers, and no call has failed\n"
+        r".* charged on baz, paid on (foo|bar)\n  the sum holds: .* = 6000\n",
+        done.stdout,
+    )
+    assert list(tmp_path.iterdir()) == []
+
+
+async def test_the_audit_notices_a_lost_cent():
+    class Poorer:
+        async def call(self, command, values, timeout):
+            return {"posts": []} if command == "posts" else 999
+
+    with pytest.raises(ClusterError, match=r"hold \{'ann': 999\}, not \{'ann': 1000\}"):
+        await Demo({}, "monster", print)._audit(Poorer(), {"ann": 1000})
+
+
+@pytest.mark.long
+@simulated
+async def test_an_order_without_money_or_confirmation_pays_nobody(sim):
+    node = await sim.start("foo", entities=[Account, Order], store="db")
+    large, forgotten = node.entity(Order, "1"), node.entity(Order, "2")
+    await large.call(Order.place, "ann", "bob", 1001)
+    await forgotten.call(Order.place, "ann", "bob", 5)
+    await sim.skip(timedelta(days=1, minutes=1))
+    assert await large.call(Order.status) == "declined"
+    assert await forgotten.call(Order.status) == "refunded"
+    for key in ("ann", "bob"):
+        assert await node.entity(Account, key).call(Account.balance) == 1000
+
+
+@pytest.mark.long
+def test_the_commands_work_at_the_prompt(tmp_path):
+    with closing(at_the_prompt(tmp_path)) as demo:
+        suggested = re.findall(
+            r"^  (.+)\r$", demo.before.split("Try these")[1], re.MULTILINE
+        )
+        answers = ["checkout.*confirm", "confirmed", "Account.*movements"]
+        for command, answer in [
+            *zip(suggested, answers, strict=True),
+            ("entity list account", "ann.*fay"),
+            ("posts --failed", "no posts"),
+            ("reminders", "no reminders"),
+            ("jobs", "no jobs"),
+        ]:
+            demo.send(f"{command}\r")
+            demo.expect(answer)
+        demo.send("exit\r")
+        demo.expect(pexpect.EOF)
+    assert demo.exitstatus == 0
+    assert list(tmp_path.iterdir()) == []
+
+
+def at_the_prompt(folder):
+    """Run the demo on a terminal, until it has opened its prompt."""
+    env = {"HOME": str(folder), "TMPDIR": str(folder), "TERM": "xterm"}
+    env |= {"PATH": "/usr/bin:/bin", "PROMPT_TOOLKIT_NO_CPR": "1"}
+    demo = pexpect.spawn(
+        sys.executable, ["-m", "clusterkit", "demo"], env=env, encoding="utf-8"
+    )
+    demo.expect("protocol 1", timeout=100)
+    return demo
 
 
 @pytest.mark.long
@@ -52,21 +119,13 @@ def test_the_demo_shows_all_steps_and_exits(tmp_path):
     "number", some_long([signal.SIGKILL, signal.SIGHUP], signal.SIGHUP)
 )
 def test_the_nodes_end_with_a_demo_that_is_killed(tmp_path, number):
-    env = {"HOME": str(tmp_path), "TMPDIR": str(tmp_path), "TERM": "xterm"}
-    env |= {"PATH": "/usr/bin:/bin", "PROMPT_TOOLKIT_NO_CPR": "1"}
-    demo = pexpect.spawn(
-        sys.executable, ["-m", "clusterkit", "demo"], env=env, encoding="utf-8"
-    )
-    try:
-        demo.expect("protocol 1", timeout=60)
+    with closing(at_the_prompt(tmp_path)) as demo:
         nodes = children(demo.pid)
         assert len(nodes) == len(NAMES)
         os.kill(demo.pid, number)
         demo.expect(pexpect.EOF)
         until(lambda: not any(map(runs, nodes)))
         until(lambda: not list(tmp_path.glob("clusterkit-demo-*")))
-    finally:
-        demo.close(force=True)
 
 
 def children(parent):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from contextlib import suppress
 from math import sin
 from random import Random
@@ -13,6 +14,7 @@ from clusterkit.actors.entity import Entity
 from clusterkit.actors.handlers import cast
 from clusterkit.actors.server import GenServer
 from clusterkit.actors.supervisor import Supervisor
+from clusterkit.cli.demo.bank import CUSTOMERS, Account, Order
 from clusterkit.errors import ClusterError
 
 PRICES: Final = {"tea": 4, "bread": 3, "cheese": 7}
@@ -63,10 +65,33 @@ class Customers(GenServer):
                 await self.node.ref(Cart, "cart", key=key).cast(Cart.add)
 
 
-class Shop(Supervisor):
-    """Supervises the checkout and the customers."""
+class Buyers(GenServer):
+    """Moves money between durable accounts, and keeps a few orders in their sagas."""
 
     async def init(self) -> None:
-        """Start both."""
+        """Begin to buy."""
+        self._random = Random()  # noqa: S311 - no secret
+        self._open: deque[str] = deque()
+        self.send_after(0, None)
+
+    async def handle_info(self, message: Any) -> None:
+        """Make a transfer and an order; confirm the oldest of five open orders."""
+        buyer, seller = self._random.sample(CUSTOMERS, 2)
+        with suppress(ClusterError):  # an account may be empty, or a node drained
+            await self.node.entity(Account, buyer).call(Account.transfer, seller, 1)
+            key = f"{self._random.getrandbits(32):08x}"
+            await self.node.entity(Order, key).call(Order.place, buyer, seller, 1)
+            self._open.append(key)
+            if len(self._open) > 4:
+                await self.node.entity(Order, self._open.popleft()).call(Order.confirm)
+        self.send_after(1, message)
+
+
+class Shop(Supervisor):
+    """Supervises the checkout, the customers and the buyers."""
+
+    async def init(self) -> None:
+        """Start all three."""
         await self.start_child("checkout", Checkout)
         await self.start_child("customers", Customers)
+        await self.start_child("buyers", Buyers)

@@ -1,8 +1,8 @@
-"""`cluster-cli demo`: three nodes, a call, a killed node, and a ring that heals.
+"""`cluster-cli demo`: three nodes, a call, killed nodes, and money that is not lost.
 
 The nodes are processes of `cluster-cli run` on loopback; they end with the demo, even if
-it is killed. Their state files are in a temporary folder, which is deleted at the end.
-Everything that the demo prints is read from the running cluster.
+it is killed. Their state files and their store are in a temporary folder, which is deleted
+at the end. Everything that the demo prints is read from the running cluster.
 """
 
 from __future__ import annotations
@@ -18,11 +18,13 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
+from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
 from clusterkit.cli.client import Client, Destination, open_client
+from clusterkit.cli.demo.bank import CUSTOMERS, OPENING_BALANCE
 from clusterkit.cli.destination import TLS_VARIABLES
 from clusterkit.cli.output.printer import OK
 from clusterkit.cli.output.ring_picture import bar
@@ -43,8 +45,20 @@ ACTORS: Final = tuple(
     for name in ("Counter", "Journal", "Guide")
 )
 
-STEP_TIMEOUT: Final = 10.0
-"""Seconds that each step may take; on an idle machine each takes less than one."""
+BANK: Final = tuple(
+    f"--entity={__package__}.bank:{name}" for name in ("Account", "Order")
+)
+
+ORDER: Final = "order/5"
+"""An order that baz hosts, because of the hash of its key."""
+
+TRANSFERS: Final = 10
+"""How many transfers each customer makes."""
+
+SUGGESTIONS: Final = ("tasks", "call order/6 confirm", "show account/bob")
+
+STEP_TIMEOUT: Final = 30.0
+"""Seconds that each step may take; on an idle machine a failover takes about four."""
 
 START_TIMEOUT: Final = 60.0
 """Seconds that a node may take to start; its first start also compiles the modules."""
@@ -72,13 +86,14 @@ class NodeProcess:
 
     def start(self) -> None:
         """Start the process; do not wait until the node is ready."""
-        state = self.folder / f"{self.name}.state"
+        state, store = self.folder / f"{self.name}.state", self.folder / "store.db"
         with (self.folder / f"{self.name}.log").open("ab") as log:
             self.process = subprocess.Popen(  # noqa: S603 - our own program
                 [
                     *(sys.executable, "-m", f"{__package__}.node"),
                     *(str(self.folder), "run", self.name),
-                    *(f"--port={self.port}", f"--state={state}", *self.options),
+                    *(f"--port={self.port}", f"--state={state}", f"--store={store}"),
+                    *(*BANK, *self.options),
                 ],
                 stdin=subprocess.PIPE,  # it ends with this process
                 stdout=log,
@@ -147,7 +162,9 @@ class Demo:
         Raises:
             ClusterError: A step took too long.
         """
-        self._title("Three processes, each a node with three actors")
+        self._title(
+            "Three processes, each a node with three actors; they share a SQLite file"
+        )
         for node in self._nodes.values():
             node.start()
         async with self._client("foo") as foo:
@@ -155,6 +172,7 @@ class Demo:
             await self._call(foo)
             await self._queue(foo)
             await self._heal(foo)
+            await self._bank(foo)
 
     async def _meet(self, foo: Client) -> None:
         for name in self._nodes:
@@ -163,8 +181,7 @@ class Demo:
         self._title("foo meets bar and baz: gossip makes them one ring")
         for name in NAMES[1:]:
             node = self._nodes[name]
-            values = {"id": name, "host": "127.0.0.1", "port": node.port}
-            await foo.call("meet", {**values, "timeout": STEP_TIMEOUT}, STEP_TIMEOUT)
+            await self._timed(foo, "meet", id=name, host="127.0.0.1", port=node.port)
             self._tell(f"  foo> meet {name} 127.0.0.1 {node.port}")
         for name in self._nodes:
             await self._until(f"{name} to know all three", self._sees, name, 3)
@@ -180,8 +197,7 @@ class Demo:
 
     async def _queue(self, foo: Client) -> None:
         bar = self._nodes["bar"]
-        self._title(f"kill -9 bar (process {bar.process.pid if bar.process else '-'})")
-        bar.kill()
+        self._kill(bar)
         await self._until("foo to notice", self._link_is_down, foo, "bar")
         await self._ask(foo, "guide", "note", "bar", 1, 10)
         [link] = [
@@ -208,15 +224,89 @@ class Demo:
             await self._until(f"{name} to know all three", self._sees, name, 3)
         await self._show_ring(foo)
 
+    async def _bank(self, foo: Client) -> None:
+        self._title("Durable entities: an order waits in its saga, and money moves")
+        await self._until(f"baz to host {ORDER}", self._is_on_baz, foo, ORDER)
+        await self._ask(foo, ORDER, "place", "ann", "bob", 50)
+        await self._until(f"{ORDER} to wait", self._waits, foo, ORDER)
+        self._tell(f"  {ORDER} on baz has charged ann 50, and waits to be confirmed")
+        on_baz = [c for c in CUSTOMERS if await self._is_on_baz(foo, f"account/{c}")]
+        self._tell(
+            f"  {len(CUSTOMERS)} accounts of {OPENING_BALANCE} pay each other; "
+            f"baz hosts {', '.join(on_baz)}"
+        )
+        expected = dict.fromkeys(CUSTOMERS, OPENING_BALANCE)
+        expected["ann"] -= 50
+        expected["bob"] += 50
+        async with trio.open_nursery() as nursery:
+            for customer in CUSTOMERS:
+                nursery.start_soon(self._transfer, foo, customer, expected, on_baz[0])
+        self._tell(f"  {len(CUSTOMERS) * TRANSFERS} transfers, and no call has failed")
+        await self._finish_order(foo)
+        self._nodes["baz"].start()
+        await self._audit(foo, expected)
+        await self._ask(foo, "order/6", "place", "ann", "bob", 25)
+        await self._until("order/6 to wait", self._waits, foo, "order/6")
+        async with self._client("baz"):
+            self._tell("  baz is back, and a second order, order/6, waits in its saga")
+
+    async def _transfer(
+        self, foo: Client, payer: str, expected: dict[str, int], killer: str
+    ) -> None:
+        """Make a customer's transfers; kill baz after half of those of `killer`."""
+        random = Random(payer)  # noqa: S311 - no secret
+        for number in range(TRANSFERS):
+            if payer == killer and number == TRANSFERS // 2:
+                self._kill(self._nodes["baz"])
+            to = random.choice([c for c in CUSTOMERS if c != payer])
+            cents = random.randint(1, 50)
+            await self._ask(foo, f"account/{payer}", "transfer", to, cents)
+            expected[payer] -= cents
+            expected[to] += cents
+
+    async def _finish_order(self, foo: Client) -> None:
+        async def has_ended() -> bool:
+            return bool(await self._ask(foo, ORDER, "status") != "placed")
+
+        await self._ask(foo, ORDER, "confirm")
+        await self._until(f"{ORDER} to end", has_ended)
+        status = await self._ask(foo, ORDER, "status")
+        if not status.startswith("charged on baz, paid on "):
+            raise ClusterError(f"{ORDER} has ended as {status!r}")
+        self._tell(f"  foo> call {ORDER} confirm: the saga goes on; {status}")
+
+    async def _audit(self, foo: Client, expected: dict[str, int]) -> None:
+        """Check each balance against the answered calls, once no money is in a post."""
+
+        async def is_delivered() -> bool:
+            return not (await self._timed(foo, "posts"))["posts"]
+
+        await self._until("the posts", is_delivered)
+        found = {c: await self._ask(foo, f"account/{c}", "balance") for c in expected}
+        if found != expected:
+            raise ClusterError(f"the accounts hold {found}, not {expected}")
+        terms = " + ".join(map(str, found.values()))
+        self._tell(f"  the sum holds: {terms} = {sum(found.values())}")
+
+    def _kill(self, node: NodeProcess) -> None:
+        pid = node.process.pid if node.process else "-"
+        self._title(f"kill -9 {node.name} (process {pid})")
+        node.kill()
+
     async def _show_ring(self, foo: Client) -> None:
         for row in await foo.call("ring", {}, STEP_TIMEOUT):
             share = row["share"]
             self._tell(f"  {row['id']}  {share:6.1%}  {bar(share)}")
 
     async def _ask(self, client: Client, target: str, event: str, *args: Any) -> Any:
-        values = {"target": target, "event": event, "args": list(args)}
+        return await self._timed(
+            client, "call", target=target, event=event, args=[*args]
+        )
+
+    async def _timed(self, client: Client, command: str, **values: Any) -> Any:
+        """Send a command that takes a time limit."""
         return await client.call(
-            "call", {**values, "timeout": STEP_TIMEOUT}, STEP_TIMEOUT
+            command, {**values, "timeout": STEP_TIMEOUT}, STEP_TIMEOUT
         )
 
     async def _sees(self, name: str, members: int) -> bool:
@@ -229,6 +319,14 @@ class Demo:
 
     async def _has_lines(self, client: Client, count: int) -> bool:
         return len(await self._ask(client, "journal", "read")) >= count
+
+    async def _is_on_baz(self, client: Client, entity: str) -> bool:
+        shown = await self._timed(client, "show", target=entity)
+        return bool(shown["node"] == "baz")
+
+    async def _waits(self, client: Client, order: str) -> bool:
+        listed = await self._timed(client, "tasks", of=order)
+        return any(task["state"] == "waiting" for task in listed["tasks"])
 
     async def _until(
         self, what: str, condition: Callable[..., Awaitable[bool]], *args: Any
@@ -295,10 +393,13 @@ async def run_demo(output: Output) -> int:
             if not sys.stdin.isatty() or not sys.stdout.isatty():
                 output.text("\ndemo: ok")
                 return OK
-            output.text("\nTry the cluster yourself: nodes, ring, links, help, exit.\n")
+            output.text(
+                "\nTry these three; `help` lists more, and `exit` ends the demo:"
+            )
+            output.text("".join(f"  {command}\n" for command in SUGGESTIONS))
             from clusterkit.cli.prompt.repl import interact
 
-            return await interact(demo.destination("foo"), output)
+            return await interact(demo.destination("foo"), output, Path(folder))
         finally:
             await stop_all(list(nodes.values()))
 

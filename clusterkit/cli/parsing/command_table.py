@@ -244,8 +244,9 @@ LOCAL: Final = (
         data="none; it prints the same text as on a terminal, and `demo: ok` as the "
         "last line",
         example=("demo", "demo: ok"),
-        details="It takes a few seconds. Three processes on loopback meet, and call "
-        "and cast to each other's actors; one is killed and comes back. On a terminal "
+        details="It takes about ten seconds. Three processes on loopback meet, and call "
+        "and cast to each other's actors; one is killed and comes back. Another is "
+        "killed amid transfers between durable accounts and a saga. On a terminal "
         "you can then try commands on the cluster yourself. Leaving the prompt stops "
         "the nodes and deletes their files.",
         view=View.STORY,

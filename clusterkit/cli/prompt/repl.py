@@ -23,6 +23,7 @@ from clusterkit.node.exception_groups import collapsed_groups
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
+    from pathlib import Path
 
     from clusterkit.cli.client import Destination
     from clusterkit.cli.output.printer import Output
@@ -127,13 +128,16 @@ class Repl:
             self._prompt.redraw()
 
 
-async def interact(to: Destination, output: Output) -> int:
-    """Run a prompt on this terminal; return the exit status."""
+async def interact(to: Destination, output: Output, folder: Path | None = None) -> int:
+    """Run a prompt on this terminal; return the exit status.
+
+    It keeps its history in `folder`, by default in the user's folder for state.
+    """
 
     def make_prompt(repl: Repl) -> Asking:
         from clusterkit.cli.prompt.line_editor import Prompt
 
-        history = open_history(state_folder(), to.cookies)
+        history = open_history(folder or state_folder(), to.cookies)
         return Prompt(lambda: repl.text, lambda: repl.known, history)
 
     return await Repl(to, output).run(make_prompt)
