@@ -4,7 +4,8 @@ A block marked `save=` is written to that file.
 Every line of an `sh` block is a command, typed in a terminal. `run` and `uvicorn`
 get one of their own and go on; a command without a subcommand is a prompt, left
 again by `exit`. A `text` block shows what the command before it prints: its lines, in
-that order, others between them, `…` for anything. What a page says in prose
+that order, others between them, `…` for anything. If it begins with `foo> `, its
+lines with that prompt are typed there. What a page says in prose
 stands in a comment that is not shown: `<!-- test: stop bar -->` presses Ctrl-C
 where bar runs, `<!-- test: kill uvicorn -->` sends SIGKILL, and
 `<!-- test: status 1 -->` expects the next block to fail so.
@@ -34,6 +35,7 @@ PORTS = (7022, 7023, 8000)
 """What the pages use; replaced, as they may be in use here."""
 RUN = re.compile(r"(?:bin/)?cluster-cli run (\w+) .*")
 PROMPT = re.compile(r"(?:bin/)?cluster-cli( -p \d+)?")
+AT_PROMPT = "foo> "
 SKIPPED = "bin/test"
 """It would run this very test."""
 
@@ -73,6 +75,8 @@ class Follower:
                 self._status = 0
             elif kind == "text" and self._last is not None:
                 wanted = [*filter(str.strip, self.with_ports(text).splitlines())]
+                if text.startswith(AT_PROMPT):
+                    wanted = self._type_at_prompt(wanted)
                 self._repeat_until(wanted)
                 self._compare(wanted, self._last)
             elif kind == "test":
@@ -113,6 +117,17 @@ class Follower:
                 terminal.wait_for("foo>")
                 terminal.type("exit\r")
             assert terminal.end() == self._status, f"{command}:\n{terminal.text}"
+
+    def _type_at_prompt(self, lines: list[str]) -> list[str]:
+        """Open the prompt again, and type the commands; return the other lines."""
+        terminal = self._open(self._command)
+        self._ended.append(terminal)
+        terminal.wait_for("foo>")
+        typed = [line for line in lines if line.startswith(AT_PROMPT)]
+        for line in [*typed, "exit"]:
+            terminal.type(f"{line.removeprefix(AT_PROMPT)}\r")
+        assert terminal.end() == 0, terminal.text
+        return [line for line in lines if line not in typed]
 
     def _open(self, command: str) -> Terminal:
         self._last = Terminal(self.with_ports(command), self._checkout.path, self._env)

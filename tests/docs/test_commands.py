@@ -81,7 +81,7 @@ def test_the_page_of_the_package_has_no_relative_links(first_run: FirstRun) -> N
 def test_the_first_screen_of_the_readme_works(
     first_run: FirstRun, tmp_path: Path
 ) -> None:
-    screen, _ = (ROOT / "README.md").read_text(encoding="utf-8").split("## Install")
+    screen = (ROOT / "README.md").read_text(encoding="utf-8").split("```python")[0]
     with closing(Follower(first_run.checkout, tmp_path)) as newcomer:
         newcomer.follow(screen)
 

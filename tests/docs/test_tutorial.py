@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import signal
+import subprocess
 import sys
 from contextlib import closing
 from pathlib import Path
@@ -13,10 +15,12 @@ from playwright.sync_api import expect
 from tests.web.dashboard.chromium import PROGRAM, chromium
 
 from .checkouts import ROOT, Checkout, clean_environment, run_python
-from .follower import Follower
+from .follower import Follower, commands
+from .pages import blocks
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 
+README = ROOT / "README.md"
 STEPS = [
     page.read_text(encoding="utf-8")
     for page in sorted((ROOT / "docs" / "tutorial").glob("*.md"))
@@ -35,9 +39,29 @@ def reader(tmp_path):
         yield follower
 
 
-def test_the_programs_of_the_readme_run(reader):
-    _, programs = (ROOT / "README.md").read_text(encoding="utf-8").split("## Install")
-    reader.follow(programs)
+def test_the_order_of_the_readme_survives_its_crash(tmp_path):
+    _, program, typed, *_ = blocks(README)
+    (tmp_path / program.saved_as).write_text(program.text, encoding="utf-8")
+    runs = [
+        subprocess.run(
+            [sys.executable, *command.split()[1:]],
+            cwd=tmp_path,
+            capture_output=True,
+            text=True,
+            timeout=100,
+            check=False,
+        )
+        for command in commands(typed.text)
+    ]
+    assert [(run.returncode, run.stdout, run.stderr) for run in runs] == [
+        (-signal.SIGKILL, "charged the card\n", ""),
+        (0, "shipped the parcel\n", ""),
+    ]
+
+
+def test_the_nodes_of_the_readme_meet(reader):
+    _, rest = README.read_text(encoding="utf-8").split("## A GenServer")
+    reader.follow(rest.split("## Install")[0])
 
 
 @pytest.mark.timeout(360)

@@ -1,4 +1,4 @@
-"""The README's cart with idempotency keys, on a node inside the web server."""
+"""A cart with idempotency keys, on a node inside the web server."""
 
 import os
 import secrets
