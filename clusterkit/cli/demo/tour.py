@@ -58,7 +58,7 @@ TRANSFERS: Final = 10
 SUGGESTIONS: Final = ("tasks", "call order/6 confirm", "show account/bob")
 
 STEP_TIMEOUT: Final = 30.0
-"""Seconds that each step may take; on an idle machine a failover takes about four."""
+"""Seconds that each step may take; on an idle machine a failover takes a few."""
 
 START_TIMEOUT: Final = 60.0
 """Seconds that a node may take to start; its first start also compiles the modules."""

@@ -13,11 +13,11 @@ if __name__ == "__main__":
         page.goto(url)
         expect(page.locator("#summary")).to_contain_text("1 dead")
         expect(page.locator("#events")).to_contain_text("member_down")
-        last = page.locator("#actors").bounding_box()
+        last = page.locator("#events").bounding_box()
         clip = {
             "x": 0,
             "y": 0,
             "width": 1360,
-            "height": last["y"] + last["height"] + 12,
+            "height": last["y"] + last["height"] + 10,
         }
         page.screenshot(path=Path(__file__).parents[3] / "docs/picture.png", clip=clip)
