@@ -13,7 +13,7 @@ OPENING_BALANCE: Final = 1000
 CUSTOMERS: Final = ("ann", "bob", "cem", "dee", "eve", "fay")
 
 
-@dataclass
+@dataclass(slots=True)
 class Wallet:
     """The state of an account."""
 
@@ -45,7 +45,7 @@ class Account(DurableEntity[Wallet], kind="account"):
         await self.node.entity(Account, to).post(Account.book, cents)
 
 
-@dataclass
+@dataclass(slots=True)
 class Purchase:
     """The state of an order."""
 
