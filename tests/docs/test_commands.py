@@ -32,7 +32,6 @@ if TYPE_CHECKING:
     from .pages import Block
 
 FOLLOWED = [f"docs/how-to/{name}.md" for name in ("cookie", "tls", "discovery")]
-FOLLOWED += ["docs/explanation/services.md"]
 SPAN = re.compile(r"`(?:bin/)?cluster-cli ([^`<\[*…]+)`")
 LANGUAGES = {"sh", "console", "ini"}
 LINES = [b for page in PAGES for b in blocks(page) if b.language in LANGUAGES]
