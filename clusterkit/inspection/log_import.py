@@ -137,11 +137,16 @@ async def take_entries(
 
 
 async def write_with_logs(
-    request: InspectionRequest, data: object, logs: Any, overwrite: object
+    request: InspectionRequest,
+    data: object,
+    logs: Any,
+    overwrite: object,
+    *,
+    notes: object = False,
 ) -> str:
     """Commit a state and its staged logs. Return `created`, `replaced` or `exists`.
 
-    Warnings about fields follow that word, one in each line.
+    With `notes`, warnings about fields follow that word, one in each line.
     An entity that runs stops first, since it has the numbers of its logs in memory.
     """
     _check_heads(logs)
@@ -173,8 +178,8 @@ async def write_with_logs(
     if request.host and request.host.durables:
         request.host.durables.versions.note_stored(*names, row)
     expect_alarms(request)
-    notes = changes_of(request, data, row, old).notes()
-    return "\n".join(["created" if old is None else "replaced", *notes])
+    lines = changes_of(request, data, row, old).notes() if notes is True else ()
+    return "\n".join(["created" if old is None else "replaced", *lines])
 
 
 def _check_heads(logs: object) -> None:

@@ -6,9 +6,12 @@ nothing in between, and the work ends when the tool does.
 
 from __future__ import annotations
 
+from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from clusterkit.errors import (
+    BadArguments,
     CallError,
     CallTimeout,
     ConfigError,
@@ -100,7 +103,11 @@ async def import_batch(
 
     async def write(key: str) -> str:
         if key in logs:
-            return str(await ask_with_logs("write_with_logs", key, data=rows[key]))
+            commit = partial(ask_with_logs, "write_with_logs", key, data=rows[key])
+            # A host of an earlier release refuses `notes` before it does anything.
+            with suppress(BadArguments):
+                return str(await commit(notes=True))
+            return str(await commit())
         try:
             written = await asker.key("write", key, data=rows[key], revision=revision)
         except Stale:
