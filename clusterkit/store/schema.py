@@ -71,7 +71,10 @@ end of the range to read."""
 
 EXPIRES_INDEX: Final = partial_index("answer", "answer_expires", "expires", EXPIRING)
 
-FROM_SQL: Final = "sender = 'sql' and due = 0"
+SQL_SENDER: Final = "sql"
+"""The sender of the posts that an application inserts in its own transactions."""
+
+FROM_SQL: Final = f"sender = '{SQL_SENDER}' and due = 0"
 """The condition for the posts that applications have inserted, and that have not failed."""
 
 FROM_SQL_INDEX: Final = partial_index("post", "post_sql", "kind, key", FROM_SQL)

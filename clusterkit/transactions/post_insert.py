@@ -15,13 +15,14 @@ from clusterkit.actors.metadata import checked
 from clusterkit.actors.ref import take_ref
 from clusterkit.actors.turn import current_turn
 from clusterkit.config import Config
-from clusterkit.entities.durable.posts.post import AT_ONCE, SQL_SENDER, Content
+from clusterkit.entities.durable.posts.post import AT_ONCE, Content
 from clusterkit.errors import ConfigError
 from clusterkit.names import OWNER, entity_name
 from clusterkit.runtime.addressing import kind_and_key
 from clusterkit.runtime.send.turn_posts import check_arguments
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.location import check_identifier
+from clusterkit.store.schema import SQL_SENDER
 from clusterkit.transactions.drivers import (
     NO_PRIVILEGE,
     WALL,

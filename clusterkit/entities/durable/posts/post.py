@@ -35,9 +35,6 @@ past. Unlike `AT_ONCE`, it holds back the later posts of the same sender."""
 BEGUN: Final = ""
 """The `error` of an overdue post that a host may have begun without counting its try."""
 
-SQL_SENDER: Final = "sql"
-"""The sender of the posts that an application inserts in its own transactions."""
-
 MAX_TRIES: Final = 12
 """Tries after which a post is set aside."""
 

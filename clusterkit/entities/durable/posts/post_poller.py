@@ -34,7 +34,6 @@ from clusterkit.cluster.reserved_names import ENTITIES
 from clusterkit.config import MIB
 from clusterkit.entities.contention import Contention
 from clusterkit.entities.durable.posts import reads, scan
-from clusterkit.entities.durable.posts.post import SQL_SENDER
 from clusterkit.entities.durable.posts.sql_poller import SqlPoller
 from clusterkit.entities.durable.starter import Starter
 from clusterkit.entities.handover.protocol import MAX_KEYS
@@ -42,6 +41,7 @@ from clusterkit.errors import ClusterError, MailboxFull, StoreError
 from clusterkit.logs import LogThrottle, log
 from clusterkit.runtime.faults import describe
 from clusterkit.runtime.send.turn_posts import SLICE
+from clusterkit.store.schema import SQL_SENDER
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

@@ -17,11 +17,10 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from clusterkit.entities.durable.posts import scan
-from clusterkit.entities.durable.posts.post import SQL_SENDER
 from clusterkit.entities.durable.posts.reads import HAS_FAILED
 from clusterkit.errors import StoreError
 from clusterkit.store.index_build import build_or_warn
-from clusterkit.store.schema import FROM_SQL, FROM_SQL_INDEX
+from clusterkit.store.schema import FROM_SQL, FROM_SQL_INDEX, SQL_SENDER
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
