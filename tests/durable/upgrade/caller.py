@@ -1,0 +1,145 @@
+"""Keeps the accounts busy until SIGTERM, on either release of clusterkit.
+
+    python caller.py NAME client|node old|new ADDRESS…
+
+It appends each request to `requests.jsonl`, with the lines that it must cause, and repeats
+the requests of other callers. Any error ends it.
+"""
+
+import asyncio  # noqa: TID251 - the application runs on it
+import json
+import random
+import signal
+import sys
+from itertools import count
+from pathlib import Path
+from uuid import UUID, uuid4
+
+from accounts import KEYS, Account, Note
+
+from clusterkit import aio
+
+NAME, ROLE, CODE, *NODES = sys.argv[1:]
+RUN = f"{NAME}-{uuid4().hex[:6]}"
+REQUESTS = Path("requests.jsonl")
+WORKERS = 3
+
+
+def record(file, **fields):
+    with Path(file).open("a") as out:
+        out.write(json.dumps(fields) + "\n")
+
+
+async def send(node, handler, key, text, to, note):
+    """Make a request with an idempotency key, and return its answer."""
+    account = node.entity(Account, key).idempotent(text)
+    if handler == "post":
+        return await account.post(Account.note, note)
+    arguments = {"note": [note], "send": [text, to]}.get(handler, [text])
+    return await account.call(getattr(Account, handler), *arguments)
+
+
+async def use_old_feature(node, key, text):
+    to = random.choice(KEYS)
+    effects = {
+        "note": [],
+        "post": [],
+        "send": [(to, "received")],
+        "plan": [(key, "due")],
+        "begin": [(key, "half"), (key, "done")],
+    }
+    handler, note = random.choice([*effects]), Note(text=text)
+    request = [handler, key, text, to]
+    answer = await send(node, *request, note)
+    lines = [(key, text), *((at, f"{text} {word}") for at, word in effects[handler])]
+    record(REQUESTS, request=request, id=str(note.id), answer=answer, lines=lines)
+
+
+async def repeat(node, _key, _text):
+    earlier = [line for line in REQUESTS.read_text().split("\n")[:-1] if '"id"' in line]
+    first = json.loads(random.choice(earlier))
+    note = Note(text=first["request"][2], id=UUID(first["id"]))
+    assert await send(node, *first["request"], note) == first["answer"], first
+    record(REQUESTS, repeats=first["request"], lines=[])
+
+
+async def call_without_key(node, key, text):
+    answer = await node.entity(Account, key).call(Account.note, Note(text=text))
+    record(REQUESTS, answer=answer, lines=[(key, text)])
+
+
+async def use_new_feature(node, key, text):
+    import new_accounts as new
+
+    from clusterkit import blocking
+
+    def post():
+        with new.engine.begin() as db:
+            account = blocking.using(db).entity(new.Account, typed_key)
+            account.post(new.Account.order, new.Order(text))
+
+    typed_key = int(key) if key.isdigit() else UUID(key)
+    account = node.entity(new.Account, typed_key)
+    if random.getrandbits(1):
+        await asyncio.to_thread(post)
+    else:
+        await account.call(new.Account.order, new.Order(text))
+        assert text in [e.value for e in await account.read(new.Account.statement)]
+    lines = [(key, text + word) for word in ("", " sold", " shipped")]
+    record(REQUESTS, sells=text, lines=lines)
+
+
+async def work(node, number, stop):
+    actions = [use_old_feature] * 4 + [repeat, call_without_key]
+    actions += [use_new_feature] * (CODE == "new")
+    loop = asyncio.get_running_loop()
+    for serial in count():
+        action, began = random.choice(actions) if serial else actions[0], loop.time()
+        await action(node, random.choice(KEYS), f"{RUN}.{number}.{serial}")
+        record("ends.jsonl", worker=f"{NAME}.{number}", seconds=loop.time() - began)
+        if stop.is_set():
+            return
+        await asyncio.sleep(0.2)
+
+
+async def watch(node, key, stop):
+    """Follow a journal, and after the stop go on until the feed has shown all of it."""
+    account, seen = node.entity(Account, key), []
+
+    async def follow(updates):
+        async for update in updates:
+            if update.is_snapshot:
+                assert update.value[: len(seen)] == seen
+                seen[:] = update.value
+            else:
+                seen.append(update.value[1])
+                assert update.value[0] == len(seen)
+
+    async with (
+        account.subscribe(Account.lines) as updates,
+        asyncio.TaskGroup() as group,
+    ):
+        following = group.create_task(follow(updates))
+        await stop.wait()
+        journal = (await account.call(Account.books))["journal"]
+        while len(seen) < len(journal):
+            await asyncio.sleep(0.05)
+        assert seen[: len(journal)] == journal
+        following.cancel()
+
+
+async def main():
+    stop = asyncio.Event()
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
+    if ROLE == "client":
+        opening = aio.create_client(NAME, nodes=NODES)
+    else:
+        opening = aio.create_cluster(NAME, port=0, seeds=NODES)
+    async with opening as node, asyncio.TaskGroup() as group:
+        for number in range(WORKERS):
+            group.create_task(work(node, number, stop))
+        for key in KEYS[::4]:
+            group.create_task(watch(node, key, stop))
+
+
+asyncio.run(main())
