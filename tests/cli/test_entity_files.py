@@ -136,7 +136,7 @@ async def test_a_host_that_knows_no_notes_takes_a_key_with_logs(import_, monkeyp
 
     write = log_import.write_with_logs
     monkeypatch.setattr(log_import, "write_with_logs", earlier)
-    ran = await import_(lines({"town": "Kiel"}, TEA, key="b"))
+    ran = await import_(lines(STATE | {"town": "Kiel"}, TEA, key="b"))
     assert (ran.status, ran.data["created"], ran.err) == (0, 1, "")
 
 
