@@ -19,12 +19,17 @@ import trio
 from trio.to_thread import run_sync
 
 from tests.docs.pages import blocks
-from tests.store.nodes import ROUNDS, long_only
 from tests.waiting import until
 
 from .hosts import ROOT, Hosts, environment, until_hosted_by
 
-pytestmark = [pytest.mark.long, long_only, pytest.mark.timeout(1500)]
+ANSWERS = int(os.environ.get("CLUSTERKIT_TEST_UPGRADE") or 0)
+"""Stored answers over which the new indexes are built."""
+
+pytestmark = [
+    pytest.mark.skipif(not ANSWERS, reason="set CLUSTERKIT_TEST_UPGRADE"),
+    pytest.mark.timeout(1500),
+]
 
 HOSTS = ("one", "two")
 CALLERS = {"first": "client", "web": "node", "last": "client"}
@@ -34,7 +39,7 @@ INDEXES = {"ck_answer_expires", "ck_post_sql", "ck_task_active", "ck_answer_fail
 FILL = f"""
 insert into ck_answer select 'account', 'idle' || n, 'k' || n,
   (extract(epoch from now()) + 86400) * 1e6, ''::bytea
-from generate_series(1, {ROUNDS * 100_000}) as n"""
+from generate_series(1, {ANSWERS}) as n"""
 UNFINISHED = """
 select key from ck_post union all select key from ck_task
 union all select key from ck_reminder where every <> -1
