@@ -42,6 +42,10 @@ _GRANT: Final = "grant select, insert, update, delete on ck_once to USER"
 _CREATION_LOCK: Final = f"select pg_advisory_xact_lock({int.from_bytes(b'ck_once')})"
 _EXISTS: Final = "select 1 from pg_tables where schemaname = current_schema() and tablename = 'ck_once'"
 _NO_RIGHT: Final = (NO_PRIVILEGE, "3F000")  # the second: the user can see no schema
+_LOST_TABLE: Final = (
+    "ExactlyOnce has created the table ck_once, but its next connection does not see it; "
+    "give all connections the same database and search_path, and on SQLite use a file"
+)
 _ROLLED_BACK: Final = (
     "a function that ExactlyOnce runs must not roll back; raise an exception of your own "
     "instead, or use a savepoint"
@@ -73,7 +77,8 @@ class OnceTable:
         """Return the stored result of an id, or else run `work` and store its result.
 
         Raises:
-            ConfigError: The database is of another kind, or its user lacks a right.
+            ConfigError: The database is of another kind, its user lacks a right, or its
+                connections do not share the table.
         """
         token = _run_ended.set(ended := Event())  # also for hooks of the last flush
         try:
@@ -81,6 +86,8 @@ class OnceTable:
                 return await self._run(key, work)
             await self._create()
             return await self._run(key, work)
+        except _NoTable as missing:
+            raise ConfigError(_LOST_TABLE, may_pass=True) from missing.__cause__
         finally:
             ended.set()
             _run_ended.reset(token)

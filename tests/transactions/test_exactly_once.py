@@ -364,6 +364,17 @@ async def test_a_missing_right_prints_the_sql_that_mends_it(shop):
     assert (shop.stock, shop.runs) == (9, 1)
 
 
+@with_each(SHORT)
+async def test_connections_that_share_no_table_are_refused(shop):
+    from sqlalchemy import NullPool
+
+    shop.url = ":memory:"
+    async with shop.open(poolclass=NullPool) as once:
+        with pytest.raises(ConfigError, match="the same database and search_path"):
+            await once("a", shop.selling())
+    assert shop.runs == 0
+
+
 @with_each(LIBRARIES)
 async def test_a_repeat_renews_its_row_and_expired_rows_are_deleted(shop):
     async with shop.open() as once:
