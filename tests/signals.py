@@ -7,20 +7,26 @@ from subprocess import TimeoutExpired
 
 import trio
 
-PAUSE = 0.05
+from clusterkit.node.early_signals import REPEAT_TIME
+
+PAUSES = (REPEAT_TIME + 0.15, 2, 4, 8, 16)
+"""Seconds before each signal. One is enough, unless a busy machine has stretched the
+moment. The next leaves time to exit: it would kill a process whose handlers are gone."""
 
 
 def insist(popen, number):
-    """Send a signal again and again, until a `Popen` has ended."""
-    while popen.poll() is None:
-        popen.send_signal(number)
+    """Send a signal after the moment, and again if a `Popen` does not end."""
+    for pause in PAUSES:
         with suppress(TimeoutExpired):
-            popen.wait(PAUSE)
+            popen.wait(pause)
+            return
+        popen.send_signal(number)
 
 
 async def insist_on_trio(process, number):
     """Do the same for a `trio.Process`."""
-    while process.returncode is None:
-        process.send_signal(number)
-        with trio.move_on_after(PAUSE):
+    for pause in PAUSES:
+        with trio.move_on_after(pause):
             await process.wait()
+            return
+        process.send_signal(number)

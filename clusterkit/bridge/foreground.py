@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from clusterkit.bridge.requests import BridgeRequest, RunAsync, RunSync
 from clusterkit.events import EventsLost
-from clusterkit.node.early_signals import LINGER_TIME, REPEAT_TIME, Hangups
+from clusterkit.node.early_signals import REPEAT_TIME, Hangups
 from clusterkit.node.node import ClusterNode, cut_off
 
 if TYPE_CHECKING:
@@ -76,7 +76,7 @@ class Foreground:
 
     def time_to_linger(self) -> float:
         """Return the seconds for which the handlers stay after the shutdown."""
-        return max(self._asked_at + LINGER_TIME - monotonic(), 0.0)
+        return max(self._asked_at + REPEAT_TIME - monotonic(), 0.0)
 
     def _submit(self, request: BridgeRequest) -> None:
         request.on_done = lambda: None

@@ -7,6 +7,7 @@ module imports nothing slow for that reason.
 
 from __future__ import annotations
 
+import atexit
 import os
 import signal
 from contextlib import contextmanager
@@ -20,11 +21,8 @@ HELD_SIGNALS: Final = (signal.SIGTERM, signal.SIGHUP)
 
 REPEAT_TIME: Final = 0.5
 """Seconds after a request to stop in which another signal only repeats it. systemd signals
-all processes of a service, and a parent such as `uv run` passes its own signal on."""
-
-LINGER_TIME: Final = 0.1
-"""Seconds after a request to stop for which `serve_forever` keeps its handlers at least.
-After a quick shutdown, the repeated signal would otherwise kill the program."""
+all processes of a service, and a parent such as `uv run` passes its own signal on. After a
+quick shutdown, `serve_forever` keeps its handlers for the rest of this time."""
 
 _before: dict[int, Any] = {}
 """The handlers that this process had before those of clusterkit."""
@@ -80,6 +78,7 @@ class EarlySignals:
             _before[number] = signal.signal(number, self._handle)
         # `env --block-signal` keeps them for this moment, while Python itself starts.
         signal.pthread_sigmask(signal.SIG_UNBLOCK, HELD_SIGNALS)
+        atexit.register(self._ignore_repeats)
 
     def supervise(self) -> None:
         """Leave a second signal and a closed terminal to the parent process.
@@ -97,7 +96,17 @@ class EarlySignals:
     def note_ending(self) -> None:
         """Let the next signal, Ctrl-C too, count as a second one: the node has ended."""
         self._acted = True
+        self.hold_interrupts()
+
+    def hold_interrupts(self) -> None:
+        """Handle Ctrl-C, too. Otherwise a repeated one would raise `KeyboardInterrupt`."""
         _before.setdefault(signal.SIGINT, signal.signal(signal.SIGINT, self._handle))
+
+    def _ignore_repeats(self) -> None:
+        """Python drops its handlers before the process ends, but a signal stays ignored."""
+        if monotonic() < self._repeats_until:
+            for number in (*HELD_SIGNALS, signal.SIGINT):
+                signal.signal(number, signal.SIG_IGN)
 
     def _handle(self, number: int, _: object) -> None:
         if number == signal.SIGHUP and not self.hangups.ends():

@@ -14,12 +14,7 @@ import trio
 
 from clusterkit.logs import log
 from clusterkit.node import early_signals
-from clusterkit.node.early_signals import (
-    LINGER_TIME,
-    REPEAT_TIME,
-    Hangups,
-    restored_in_children,
-)
+from clusterkit.node.early_signals import REPEAT_TIME, Hangups, restored_in_children
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
@@ -160,20 +155,23 @@ async def in_foreground(
     """
     early = early_signals.held
     hangups = Hangups() if early is None else early.hangups
+    if early is not None:
+        early.hold_interrupts()
     with (
         restored_in_children(*HANDLED_SIGNALS),
         trio.open_signal_receiver(*HANDLED_SIGNALS) as signals,
     ):
         task_status.started()
+        lingers_until = trio.current_time()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(_cancel_when_over, ending, nursery.cancel_scope)
             if early is not None and early.reload:
                 early.reload = False
                 await reload()
             await until_ending_signal(signals, hangups, reload)
+            lingers_until = trio.current_time() + REPEAT_TIME
             nursery.cancel_scope.cancel()
         say()
-        lingers_until = trio.current_time() + LINGER_TIME
         async with trio.open_nursery() as nursery:
             if early is None or not early.is_supervised:
                 nursery.start_soon(_exit_on_second_signal, signals, ending)

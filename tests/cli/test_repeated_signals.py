@@ -93,6 +93,37 @@ def test_the_shutdown_goes_on(home, front):
             popen.kill()
 
 
+LAST_WORDS = """
+import os, signal
+from clusterkit import GenServer
+from clusterkit.node import early_signals
+
+early_signals.REPEAT_TIME = 600  # a busy machine does not outlast the moment
+
+class Last:
+    def __del__(self, kill=os.kill, pid=os.getpid(), numbers=(signal.SIGTERM, signal.SIGINT)):
+        for number in numbers:  # Python has dropped its handlers by now
+            kill(pid, number)
+
+class Idle(GenServer): ...
+
+last = Last()
+"""
+
+
+@pytest.mark.long
+def test_a_repeated_signal_does_not_kill_a_process_that_exits(home):
+    (home / "last.py").write_text(LAST_WORDS)
+    words = [sys.executable, *RUN[:-1], "a=last:Idle"]
+    with subprocess.Popen(words, cwd=home, stdout=subprocess.PIPE, text=True) as popen:
+        try:
+            assert popen.stdout.readline().startswith("ready")
+            popen.terminate()
+            assert popen.wait(TIMEOUT) == 0
+        finally:
+            popen.kill()
+
+
 async def test_only_a_later_signal_is_a_second_request(autojump_clock):
     send, signals = trio.open_memory_channel(inf)
 

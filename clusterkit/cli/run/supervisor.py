@@ -178,12 +178,13 @@ class Supervisor:
         Raises:
             ClusterError: A worker could not start, and could not say why.
         """
+        if (early := early_signals.held) is not None:
+            early.hold_interrupts()
         with (
             log_to_stderr(as_json=self._settings["log_format"] == "json"),
             collapsed_groups(),
             trio.open_signal_receiver(*HANDLED_SIGNALS) as signals,
         ):
-            early = early_signals.held
             if early is not None and early.ended:
                 return OK
             hangups = early_signals.Hangups() if early is None else early.hangups
