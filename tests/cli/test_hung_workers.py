@@ -118,16 +118,24 @@ async def test_silence_that_is_no_hang(attended, caplog, monkeypatch, case):
     assert (process.killed_at, events(caplog)) == (None, [])
 
 
-@pytest.mark.parametrize(
-    ("address", "logged"), [(None, []), (REPORT["address"], ["worker_not_ready"])]
-)
 @virtual
-async def test_a_start_may_take_any_time(attended, caplog, address, logged):
-    async with attended(address=address) as (_, process):
+async def test_the_first_start_may_take_any_time(attended, caplog):
+    async with attended() as (_, process):
         await trio.sleep(200)
         process.say(**REPORT, grace=0)
         await process.beat(5)
-    assert (process.killed_at, events(caplog)) == (None, logged)
+    assert (process.killed_at, events(caplog)) == (None, [])
+
+
+@virtual
+async def test_a_restart_that_hangs_is_killed_and_the_next_has_longer(attended, caplog):
+    async with attended(address=REPORT["address"]) as (supervisor, first):
+        await first.wait()
+        [worker] = supervisor._workers
+        worker.process, worker.silence = Process(first.end), 0
+        await supervisor._kill_if_silent(worker)
+    assert (first.killed_at, worker.process.killed_at) == (60, 60 + 180)
+    assert events(caplog) == ["worker_not_ready", "killing_workers"] * 2
 
 
 @pytest.mark.parametrize("cls", [Supervisor, Reloader])

@@ -81,6 +81,7 @@ class Worker:
         is_ready: Whether the latest process has become ready.
         settled: Set when the first process is ready, or has ended.
         silence: Seconds since the latest process has started or sent a line.
+        longest_start: The most seconds that one of its processes has spent on a start.
         grace: Seconds by which its tasks may prolong a shutdown.
         has_heartbeat: Whether the latest process is ready, and sends heartbeats.
     """
@@ -95,7 +96,7 @@ class Worker:
         self.report: Mapping[str, Any] = {}
         self.is_ready = self._reloads = False
         self.settled = trio.Event()
-        self.silence = self.grace = 0.0
+        self.silence = self.grace = self.longest_start = 0.0
         self.has_heartbeat = False
 
     async def start(self, theirs: socket.socket) -> trio.Process:
@@ -295,20 +296,31 @@ class Supervisor:
         return status
 
     async def _kill_if_silent(self, worker: Worker) -> None:
-        """Warn of a silent worker at half the limit. A start may take any time."""
+        """Warn of a silent worker at half the limit. Its first start may take any time.
+
+        A restart also gets twice the time of the longest start so far, even of one that was
+        killed. So a start that has become slow succeeds in the end.
+        """
         limit = max(LONGEST_SILENCE, self._settings["config.stuck_after"])
-        while not worker.has_heartbeat or worker.silence < limit:
+        for_start = inf if worker.address is None else limit + 2 * worker.longest_start
+        while True:
             await trio.sleep(HEARTBEAT_INTERVAL)
             before, worker.silence = worker.silence, worker.silence + HEARTBEAT_INTERVAL
-            is_restart = worker.address is not None and not worker.is_ready
-            if before < limit / 2 <= worker.silence and (
-                is_restart or worker.has_heartbeat
-            ):
+            if worker.is_ready:
+                most, event = limit if worker.has_heartbeat else inf, "worker_silent"
+            else:
+                most, event = for_start, "worker_not_ready"
+                worker.longest_start = max(worker.longest_start, worker.silence)
+            if before < most / 2 <= worker.silence:
                 fields = {"worker": worker.name, "seconds": f"{worker.silence:g}"}
-                event = "worker_not_ready" if is_restart else "worker_silent"
                 log(logger, logging.WARNING, event, **fields)
-        remedy = "move blocking work to a thread, or raise stuck_after"
-        _kill_hung(worker, f"its event loop has not run for {limit:g} s; {remedy}")
+            if worker.silence >= most:
+                break
+        if worker.is_ready:
+            remedy = "move blocking work to a thread, or raise stuck_after"
+            _kill_hung(worker, f"its event loop has not run for {most:g} s; {remedy}")
+        else:
+            _kill_hung(worker, f"it has not started in {most:g} s")
 
     async def _kill_if_not_stopped(self, worker: Worker) -> None:
         await self._stopping.wait()
