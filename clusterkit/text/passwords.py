@@ -40,6 +40,10 @@ _FORMS: Final = (
     ),
     # A token in place of the user.
     (rf"(?:https?|wss?|rediss?|nats){_SLASHES}", r"[^\s:/?#]{1,1024}(?=@)"),
+    # A URL without its scheme, and a URL or a connection string inside a query.
+    (r"(?<![^\s'\"=])//[^\s:/\[]{0,256}:(?!\d+[/?#])", r"\S{1,256}(?=@)"),
+    (r"%3A%2F%2F(?:[\w.~-]|%25){0,256}+%3A", r"[^\s&]{1,256}(?=%40)"),
+    (rf"(?:{_NAMES})%3D", r"%7B[^\s&]{0,1024}%7D|(?:(?!%3B)[^\s&])+"),
     # Oracle's JDBC, and Go's form for MySQL.
     (r"jdbc:oracle:\w{1,9}:[^\s/@:]{1,256}/", r"[^\n]{1,256}?(?=@[^\s@]*(?!\S))"),
     (r"(?<![^\s'\"=])[\w.-]{1,64}:(?!\\?/\\?/)", r"\S{1,256}(?=@(?:tcp|unix)\()"),
@@ -66,7 +70,7 @@ def without_passwords(text: str) -> str:
     >>> without_passwords("postgresql://me:a/b@db/shop?sslpassword=c&user=me")
     'postgresql://me:**********@db/shop?sslpassword=**********&user=me'
     """
-    if not ("=" in text or "@" in text or ":/" in text):
+    if not ("=" in text or "@" in text or ":/" in text or "%3" in text):
         return text
     return re.sub(_PASSWORD, lambda found: found[found.lastindex or 0] + HIDDEN, text)
 

@@ -45,6 +45,10 @@ FORMS = [
     ("jdbc:sqlserver://db:1433;user=me;password=", "sesame", ";encrypt=true"),
     ("jdbc:oracle:thin:me/", "ses@me", "@//db:1521/shop"),
     ("me:", "sesame", "@tcp(db:3306)/shop"),
+    ("//me:", "sesame", "@db/shop"),
+    ("mssql+pyodbc:///?odbc_connect=UID%3Dme%3BPWD%3D", "ses%26ame", "%3BSERVER%3Ddb"),
+    ("UID%3Dme%3BPWD%3D", "%7Bses%3Bame%7D", "%3BSERVER%3Ddb"),
+    ("https://example.test/?db=mysql%3A%2F%2Fme%3A", "ses%40me", "%40db%2Fshop&a=1"),
 ]
 
 
