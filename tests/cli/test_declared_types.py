@@ -116,6 +116,8 @@ def test_a_word_becomes_the_declared_type(own_names, annotation, word, value):
         (int, "true", "x is int, not bool"),
         (int, "1.5", "x is int, not float"),
         (int, "1,000", "x is int, not str"),
+        (int, "5.000", "x may mean 5 or 5000"),
+        (list[int], "[25.000]", "may mean 25 or 25000"),
         (float, "1e999", "x is too large"),
         (str, "null", "x is str, not None"),
         (bytes, "abcd", "base64"),
@@ -144,6 +146,13 @@ def test_a_word_becomes_the_declared_type(own_names, annotation, word, value):
 def test_another_word_is_refused(own_names, annotation, word, text):
     with pytest.raises(BadArguments, match=text):
         built(annotation, word)
+
+
+def test_a_long_number_is_refused_with_its_spelling_as_text():
+    with pytest.raises(UsageError, match=f"write '\"{2**64}\"'"):
+        built(str, str(2**64))
+    assert built(str, f'"{2**64}"') == str(2**64)
+    assert built(int, str(2**64 - 1)) == 2**64 - 1
 
 
 @pytest.mark.parametrize("word", ['{"a": 1, "a": 2}', ' {"a": ', "\ufeff[1,]"])

@@ -44,6 +44,9 @@ if TYPE_CHECKING:
 _SEQUENCES: Final = (tuple, set, frozenset)
 """What a list of JSON becomes, if that is declared."""
 
+_THOUSANDS: Final = -3
+"""The exponent of a number such as 5.000, which is five thousand in many countries."""
+
 _BOOLEANS: Final = {"true": True, "false": False, "1": True, "0": False}
 
 
@@ -190,6 +193,10 @@ def _scalar(cls: type, value: Any, path: str) -> Any:
     if cls is float and value in ("NaN", "Infinity", "-Infinity", "nan", "inf", "-inf"):
         return float(value)
     is_whole = cls is int and type(value) is Decimal and value == int(value)
+    if is_whole and value and value.as_tuple().exponent == _THOUSANDS:
+        raise BadArguments(
+            f"{path} may mean {value:.0f} or {value * 1000:.0f}; write one"
+        )
     if is_whole or (cls is bool and type(value) is int and value in (0, 1)):
         return cls(value)
     if type(value) is not cls:

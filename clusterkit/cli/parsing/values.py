@@ -107,11 +107,16 @@ def _json(word: str) -> Any:
     """Parse JSON; a word that does not begin like an object, list or text is text."""
     bare = trimmed(word)
     try:
-        return json.loads(bare, parse_constant=_no_constant, object_pairs_hook=_object)
+        value = json.loads(bare, parse_constant=_no_constant, object_pairs_hook=_object)
     except (ValueError, RecursionError) as error:
         if bare[:1] and bare[0] in _BEGINS_JSON:
             raise ConfigError(f"{bare} is not JSON: {json_mistake(error)}") from None
         return word.removeprefix("\ufeff")
+    if type(value) is int and not -(2**63) <= value < 2**64:
+        raise ConfigError(
+            f"{bare} has more than 64 bits; to send it as text, write '\"{bare}\"'"
+        )
+    return value
 
 
 def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
