@@ -20,6 +20,8 @@ if TYPE_CHECKING:
     from clusterkit.inspection.request import InspectionRequest
     from clusterkit.store.engine import Transaction
 
+    Found = tuple[list[dict[str, Any]], bool]  # rows, and whether the read left any out
+
 
 async def waiting_posts(request: InspectionRequest) -> dict[str, Any]:
     """Return the receivers for which posts wait, that of the oldest post first."""
@@ -37,25 +39,25 @@ async def overdue_reminders(request: InspectionRequest) -> dict[str, Any]:
 
 
 async def _listed(
-    request: InspectionRequest, read: Callable[[str, Transaction], list[dict[str, Any]]]
+    request: InspectionRequest, read: Callable[[str, Transaction], Found]
 ) -> dict[str, Any]:
     work = partial(read, request.hosted_kind().name)
-    found = await request.store.database().read_in_background(work)
+    found, is_cut = await request.store.database().read_in_background(work)
     request.admit(dict.fromkeys(row["key"] for row in found[:MAX_ROWS]))
-    return {"rows": found[:MAX_ROWS], "more": len(found) > MAX_ROWS}
+    return {"rows": found[:MAX_ROWS], "more": is_cut or len(found) > MAX_ROWS}
 
 
-def _tasks(kind: str, transaction: Transaction) -> list[dict[str, Any]]:
+def _tasks(kind: str, transaction: Transaction) -> Found:
     found = {}
     for which in (TaskFilter(kind, None, only_failed=True), TaskFilter(kind, None)):
         for task in select(which, ("", "", 0), MAX_ROWS + 1, lambda _: "", transaction):
             found[task["key"], task["id"]] = task
-    return list(found.values())
+    return list(found.values()), False
 
 
-def _reminders(kind: str, transaction: Transaction) -> list[dict[str, Any]]:
+def _reminders(kind: str, transaction: Transaction) -> Found:
     found = sql.overdue(kind, scan.PAGE_SIZE, transaction)
     return [
         {"key": key, "name": name, "due": as_text(kept.due), "failures": kept.failures}
         for (key, name), kept in sorted(found.items(), key=lambda row: row[1].due)
-    ]
+    ], False

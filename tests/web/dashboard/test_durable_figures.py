@@ -164,6 +164,21 @@ async def test_an_incident_is_counted_once_and_leads_to_its_lists(sim, monkeypat
 
 @pytest.mark.long
 @once
+async def test_a_list_of_posts_says_that_its_read_has_stopped(sim, monkeypatch):
+    front, *_ = await cluster(sim)
+    for _ in range(3):
+        await front.entity(Parcel, "a").post(Parcel.refuse)
+    await trio.sleep(3)
+    assert "waiting_posts" not in await Page(front).cards(entities="parcel")
+    monkeypatch.setattr("clusterkit.entities.durable.posts.scan.PAGE_SIZE", 3)
+    await trio.sleep(3)
+    assert (
+        "may be more" in (await Page(front).cards(entities="parcel"))["waiting_posts"]
+    )
+
+
+@pytest.mark.long
+@once
 async def test_commits_an_outage_and_lost_hosts_are_shown(sim):
     front, *_ = await cluster(sim)
     page = Page(front)

@@ -64,9 +64,10 @@ select count(*), coalesce(min(id), 0) from (select id from ck_post
 ) as head"""  # noqa: S608
 
 _RECEIVERS: Final = f"""
-select key, count(*), {{wall}} - min(posted) from (select key, due, posted from ck_post
+select key, count(*), count(posted), {{wall}} - min(posted) from (
+  select key, case when due < {SET_ASIDE} then posted end as posted from ck_post
   where kind = :kind order by key, due limit {PAGE_SIZE}) as head
-where due < {SET_ASIDE} group by key order by min(posted), key"""  # noqa: S608
+group by key order by min(posted), key"""  # noqa: S608
 
 
 class Depth(NamedTuple):
@@ -178,12 +179,14 @@ def due(transaction: Transaction) -> tuple[dict[str, float], bool]:
     return ages, sum(row[2] for row in rows) < PAGE_SIZE
 
 
-def receivers(kind: str, transaction: Transaction) -> list[dict[str, Any]]:
-    """Return the backlogs within the first page of a kind's posts, the oldest first."""
+def receivers(kind: str, transaction: Transaction) -> tuple[list[dict[str, Any]], bool]:
+    """Return the backlogs in a page of a kind's posts, oldest first, and whether it is full."""
+    rows = transaction.execute_by_index(_RECEIVERS, kind=kind)
     return [
         {"key": key, "count": n, "age": age / SECOND, "is_late": age > LATE * SECOND}
-        for key, n, age in transaction.execute_by_index(_RECEIVERS, kind=kind)
-    ]
+        for key, _, n, age in rows
+        if n
+    ], sum(row[1] for row in rows) >= PAGE_SIZE
 
 
 def depths(names: Iterable[str], limit: int, transaction: Transaction) -> list[Depth]:
