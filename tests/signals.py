@@ -9,7 +9,7 @@ import trio
 
 from clusterkit.node.early_signals import REPEAT_TIME
 
-PAUSES = (REPEAT_TIME + 0.15, 2, 4, 8, 16)
+PAUSES = (REPEAT_TIME + 0.15, 4, 8, 16)
 """Seconds before each signal. One is enough, unless a busy machine has stretched the
 moment. The next leaves time to exit: it would kill a process whose handlers are gone."""
 

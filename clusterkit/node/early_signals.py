@@ -138,9 +138,12 @@ class EarlySignals:
             self._end = None
 
     def release(self) -> None:
-        """Restore the handlers from before, and repeat a signal that had no effect."""
-        if monotonic() < self._repeats_until:
-            self.note_ending()  # a repeated signal must not change the exit status
+        """Restore the handlers from before, and repeat a signal that had no effect.
+
+        After a request to stop they stay, so that another signal has its usual status.
+        """
+        if self._repeats_until:
+            self.note_ending()
             return
         if signal.getsignal(signal.SIGINT) == self._handle:
             signal.signal(signal.SIGINT, _before.pop(signal.SIGINT))
