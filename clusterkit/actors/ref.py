@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from functools import partial
+from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar
 
 from clusterkit.actors.call_options import (
@@ -579,3 +579,12 @@ def take_ref(value: object) -> list[Any] | None:
     if isinstance(value, Proxy):
         raise TypeError(f"{value!r} cannot be sent; send a reference from node.ref")
     return [value.name, value.node] if isinstance(value, ActorRef) else None
+
+
+def with_answer_type(function: Callable[..., Any], args: object) -> Callable[..., Any]:
+    """Give the `call` of a reference the annotations of the handler that `args` begin with."""
+    match getattr(function, "__self__", None), args:
+        case ActorRef() | IdempotentRef() as ref, [CallHandler() as called, *_]:
+            if function == ref.call:
+                return wraps(called.handler.function)(lambda *given: function(*given))  # noqa: PLW0108
+    return function

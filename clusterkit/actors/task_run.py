@@ -106,7 +106,7 @@ class TaskRun:
     ) -> T:
         """Call an async function until it succeeds, and store its result.
 
-        The function runs beside the handlers, so it cannot use `self.state`. Its result is
+        The function runs beside the handlers, so `self.state` needs a `turn`. Its result is
         stored like a state, by its return annotation, and even the first run gets a copy.
         If a later release cannot decode that, the task waits and logs `step_unreadable`.
 
@@ -116,7 +116,8 @@ class TaskRun:
 
         Args:
             name: Up to 256 bytes.
-            function: It needs a return annotation, so it cannot be a lambda.
+            function: It needs a return annotation, so it cannot be a lambda. The `call`
+                of a reference has that of its handler.
             args: Its arguments. They are not stored.
             tries: How many tries may fail. Give a number only if you catch `StepFailed`.
                 The death of a host uses up none.

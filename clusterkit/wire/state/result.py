@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 MAX_RESULT: Final = MAX_ROW
 """The most bytes of a result."""
 
-_AWAITABLES: Final = (abc.Awaitable, abc.Coroutine)
+_AWAITABLES: Final = {"Awaitable": abc.Awaitable, "Coroutine": abc.Coroutine}
 _RETURNS: Final[WeakKeyDictionary[FunctionType, Any]] = WeakKeyDictionary()
 
 
@@ -108,13 +108,17 @@ def _annotation_of(function: Callable[..., object]) -> Any:
         annotation = _declared_return(function)
     except ValueError:  # it is built in
         return Signature.empty
-    if isinstance(annotation, str) and any(
-        cls.__name__ in annotation for cls in _AWAITABLES
-    ):
+    if isinstance(annotation, str) and any(name in annotation for name in _AWAITABLES):
         with suppress(Exception):  # the codec reports what it cannot evaluate
-            annotation = evaluated(annotation, unwrap(function).__globals__)
-    is_awaitable = get_origin(annotation) in _AWAITABLES and get_args(annotation)
-    return get_args(annotation)[-1] if is_awaitable else annotation
+            # Modules often import these two only for type checkers.
+            names = _AWAITABLES | unwrap(function).__globals__
+            annotation = evaluated(annotation, names)
+    is_awaitable = get_origin(annotation) in _AWAITABLES.values()
+    return (
+        get_args(annotation)[-1]
+        if is_awaitable and get_args(annotation)
+        else annotation
+    )
 
 
 def _declared_return(function: Callable[..., object]) -> Any:

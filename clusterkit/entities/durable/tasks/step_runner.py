@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.actors.callables import result_of
+from clusterkit.actors.ref import with_answer_type
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.entities.durable.encoded_answer import encode_error, error_in
 from clusterkit.entities.durable.tasks.step_log import report_step
@@ -140,6 +141,7 @@ class StepRunner:
         """Try a function beside the turns, until its outcome is stored."""
         if tries is not None and (type(tries) is not int or tries < 1):
             raise ConfigError(f"tries must be 1 or more, or None, not {tries!r:.100}")
+        function = with_answer_type(function, args)
         with self._verb(name, function) as name:  # noqa: PLR1704
             while name not in self.record.steps:
                 codec = result_codec(
@@ -172,6 +174,7 @@ class StepRunner:
         self, name: str, function: Callable[..., Any], args: Sequence[Any]
     ) -> Any:
         """Try a function in a turn, until that turn commits its result."""
+        function = with_answer_type(function, args)
         with self._verb(name, function) as name:  # noqa: PLR1704
             while name not in self.record.steps:
                 await self._pause(name)
