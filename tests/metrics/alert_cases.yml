@@ -208,3 +208,17 @@ tests:
           - exp_labels: {severity: warning, job: clusterkit, kind: order, task: pay}
             exp_annotations: {summary: "A step of order.pay keeps failing; see cluster-cli tasks."}
       - {alertname: ClusterkitStepFailing, eval_time: 160m}
+  - interval: 1m
+    input_series:
+      - series: clusterkit_task_ends_total{job="clusterkit", node="a", class="Order", task="pay", outcome="done"}
+        values: 0+1x60
+      - series: clusterkit_task_ends_total{job="clusterkit", node="a", class="Order", task="pay", outcome="failed"}
+        values: 0x20 1x40
+    alert_rule_test:
+      - {alertname: ClusterkitTaskFailed, eval_time: 20m}
+      - alertname: ClusterkitTaskFailed
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: clusterkit, node: a, class: Order, task: pay, outcome: failed}
+            exp_annotations: {summary: "Order.pay has failed on a; see task_failed in its log."}
+      - {alertname: ClusterkitTaskFailed, eval_time: 35m}

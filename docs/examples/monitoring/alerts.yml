@@ -109,6 +109,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A post to {{ $labels.kind }} on {{ $labels.node }} has waited for five minutes."
+      # The same three lines as for ClusterkitActorGivenUp.
+      - alert: ClusterkitTaskFailed
+        expr: |
+          increase(clusterkit_task_ends_total{outcome="failed"}[10m]) > 0
+          or clusterkit_task_ends_total{outcome="failed"} > (last_over_time(clusterkit_task_ends_total[10m] offset 10m) or 0 * clusterkit_task_ends_total)
+          or clusterkit_task_ends_total{outcome="failed"} > 0 and on (job, instance) time() - process_start_time_seconds < 600
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.class }}.{{ $labels.task }} has failed on {{ $labels.node }}; see task_failed in its log."
       # The tries of a step are up to an hour apart.
       - alert: ClusterkitStepFailing
         expr: sum by (job, kind, task) (increase(clusterkit_step_stuck_retries_total[75m])) > 0
