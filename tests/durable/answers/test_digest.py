@@ -135,6 +135,13 @@ def test_the_stored_form_of_a_digest_stays():
     )
 
 
+def test_a_field_without_a_default_costs_no_encoding(monkeypatch):
+    encoded = []
+    monkeypatch.setattr(Codec, "encode", lambda _, value: encoded.append(value) or b"")
+    digest(DigestLine("x"))
+    assert encoded == []
+
+
 def test_an_argument_that_cannot_be_sent_is_refused():
     circle = []
     circle += [circle, circle]

@@ -31,7 +31,7 @@ from clusterkit.wire.frame import pack
 from clusterkit.wire.messages import LEAVES
 from clusterkit.wire.validation import MAX_DEPTH
 from clusterkit.wire.values import arrays
-from clusterkit.wire.values.class_codecs import OPTIONAL, OptionalValue
+from clusterkit.wire.values.class_codecs import MISSING, OPTIONAL, OptionalValue
 from clusterkit.wire.values.class_fields import fields_of, is_model
 from clusterkit.wire.values.registration import record_parts
 from clusterkit.wire.values.stream_values import encode_value
@@ -130,7 +130,7 @@ def _parameters(handler: Handler) -> tuple[dict[str, int], dict[int | str, Any]]
 @lru_cache(maxsize=1024)
 def _field_defaults(cls: Any) -> dict[str, Any]:
     """Return the defaults of the fields of a class that are the same for each instance."""
-    # Other fields get `MISSING`, which has no canonical form.
+    # Other fields get `MISSING`.
     return {
         name: field.factory()
         if field.factory and field.factory in _CONTAINERS
@@ -181,8 +181,8 @@ class _Canonical:
         """Return the form of a mapping, without the entries that equal their defaults."""
         entries = []
         for name, value in passed.items():
-            form = self.of(value, level)
-            if name not in defaults or not self._is_form_of(defaults[name], form):
+            form, default = self.of(value, level), defaults.get(name, MISSING)
+            if default is MISSING or not self._is_form_of(default, form):
                 entries.append(self.of(name, level) + form)
                 self.has_unset |= name in unset
         return _joined(b"d", sorted(entries))
