@@ -115,8 +115,8 @@ class Entity(GenServer):
     Cart}`. Then name the kind in the reference: `node.ref(Cart, "wishes", key="alice")`.
 
     A key is text of 1 to 128 bytes of UTF-8, without control characters. It may contain
-    `@`, `/` and spaces. `node.owner("alice", kind="cart")` names its host. A host's share
-    of the keys follows its weight in the ring.
+    `@`, `/` and spaces. `node.owner("alice", kind="cart")` returns its host's `NodeInfo`.
+    A host's share of the keys follows its weight in the ring.
 
     Class attributes:
         idle: Seconds, or a `timedelta`, without a call or cast after which the entity

@@ -504,6 +504,11 @@ class ClusterSimulation(Simulation):
         self._record(kind, process.name, text)
 
     def _process(self, host: str) -> _Process:
+        if not isinstance(host, str):
+            raise ConfigError(
+                f"a host must be a name, not a {type(host).__name__}; for a NodeInfo, "
+                "pass its .host"
+            )
         if host not in self.nodes:
             raise ConfigError(f"no node runs on host {host}")
         return self._processes[host]

@@ -46,6 +46,8 @@ def test_a_paused_node_can_be_killed(sim_seed):
         assert [*sim.nodes] == ["a"]
         with pytest.raises(ConfigError, match="no node runs"):
             sim.resume("b")
+        with pytest.raises(ConfigError, match=r"not a NodeInfo; .* pass its \.host"):
+            await sim.crash(sim.nodes["a"].owner("k"))
 
     simulate(main, seed=sim_seed)
 
