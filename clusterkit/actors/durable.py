@@ -231,8 +231,9 @@ class DurableEntity(Entity, Generic[S]):
         That removes its state, logs, reminders and tasks, and the posts that it has sent to
         itself in earlier turns. It also removes the posts to it that are set aside, and logs
         them as `set_aside_posts_deleted`. Other senders' waiting posts still arrive, and so do
-        those of this turn. The tasks end without their hooks. Watchers get a new snapshot.
-        A `Log` begins again at 1, and the store removes its old entries within minutes.
+        those of this turn. The tasks end without their hooks. A `Log` begins again at 1, and
+        the store removes its old entries within minutes. Watchers get a new snapshot. If that
+        raises `NoSuchEntity`, as with `must_exist=True`, their subscriptions end with it.
 
         From here on `state` is `initial()` again, or missing with `must_exist=True`. For about
         a day the store keeps the key, and no read brings it back: what `init` does counts

@@ -347,7 +347,8 @@ class ActorRef(Generic[S_co]):
             The subscription. Entering its block waits for the host as a call does, and
             raises as a call does, for example the `Rejected` of the feed's method or of
             middleware. `DecodeError` means that the snapshot cannot be decoded here. Once
-            it is open it raises nothing: it tries again, and `error` says why.
+            it is open, only `NoSuchEntity` is raised, and ends it. After other errors it
+            tries again, and `error` says why.
 
         Raises:
             TypeError: `feed` is not marked `@feed`.

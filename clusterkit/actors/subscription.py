@@ -61,7 +61,8 @@ class Subscription(Generic[E_co]):
                 print(update.value)
 
     The loop goes on through moves, crashes and lost connections. It ends when the
-    watcher's own node or client ends, or when another task leaves the block.
+    watcher's own node or client ends, or when another task leaves the block. It raises
+    `NoSuchEntity` when an entity with `must_exist=True` is deleted.
 
     Cancellation:
         A cancelled wait loses no update.
@@ -107,6 +108,9 @@ class Subscription(Generic[E_co]):
         """Return the next update if it is here, and otherwise None.
 
         After a gap it may have to ask for the snapshot, which a later call returns.
+
+        Raises:
+            NoSuchEntity: The entity was deleted, and no update is left.
         """
         return self._cursor.take()
 

@@ -76,6 +76,7 @@ class BlockingSubscription(Generic[E_co]):
         Raises:
             TimeoutError: None has arrived. The subscription goes on, and loses nothing.
             NodeDown: This node or client has ended, or the block was left.
+            NoSuchEntity: The entity was deleted, and no update is left.
         """
         update = self._next(check_timeout(timeout))
         if update is None:

@@ -43,6 +43,10 @@ async def erase(
         # As a `Rejected` it would reach browsers.
         text = "its host has a release that does not let this caller erase; upgrade it"
         raise NoSuchHandler(text, to=name, event="erase") from error
+    finally:
+        # The watches hear of the erasure only after this answer.
+        if runtime.watcher is not None:
+            runtime.watcher.outdated(name)
 
 
 async def delete(request: InspectionRequest) -> dict[str, Any]:

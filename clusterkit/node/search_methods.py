@@ -258,9 +258,9 @@ class Search(FindAll):
             await node.erase(Customer, "ann")
 
         Its host ends it, and interrupts a handler that still runs after half a second. The
-        host then deletes its state, reminders, tasks, stored answers and the posts to it,
-        and sends its watchers a new snapshot. The state is not loaded, and the caller needs
-        no store. A later message starts an empty entity.
+        host then deletes its state, reminders, tasks, stored answers and the posts to it.
+        Watchers get a new snapshot, or `NoSuchEntity` with `must_exist=True`. The state is not
+        loaded, and the caller needs no store. A later message starts an empty entity.
 
         Middleware at the host sees the event `inspect:delete`. In a handler the erasure is
         no part of the turn, so an undo does not take it back. A durable entity erases itself

@@ -115,8 +115,6 @@ async def test_an_entity_exists_from_its_assignment_until_its_deletion(sim):
         assert await order.call(Order.remove) is False
         await assert_missing(order)
         assert isinstance(updates.error, NoSuchEntity)
-        await order.call(Order.place, "rum")
-        assert (await anext(updates)).is_snapshot
 
 
 @once

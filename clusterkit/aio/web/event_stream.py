@@ -17,7 +17,7 @@ from starlette.responses import Response
 from clusterkit.aio.web import messages
 from clusterkit.aio.web.shutdown import server_shutdown
 from clusterkit.aio.web.statuses import log_failure
-from clusterkit.errors import EncodeError, Rejected
+from clusterkit.errors import EncodeError, NoSuchEntity, Rejected
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -70,7 +70,7 @@ class EventStream(Response):
     But an `EventSource` gives up at an error status, and most errors end with an outage or
     a deploy. So a request with the id of an earlier update gets such a status only for
     `Rejected`. After any other error it gets an empty stream, and the browser tries again
-    after a second.
+    after a second. `NoSuchEntity` also ends an open stream, and the next request gets 404.
 
     After 15 seconds of silence it sends a comment, so that proxies keep the connection. The
     stream ends if the browser leaves, and when uvicorn or Hypercorn begins to shut down for
@@ -180,6 +180,8 @@ class _Writer:
             except TimeoutError:
                 await self.write(_PING)
                 continue
+            except NoSuchEntity:  # the browser reconnects, and gets the status
+                return
             if update is None:
                 return
             batch = bytearray()
@@ -187,6 +189,8 @@ class _Writer:
                 while update is not None:
                     batch += _frame(update)
                     update = updates.next_nowait() if len(batch) < BATCH else None
+            except NoSuchEntity:
+                pass  # the next read raises it again, after this batch is written
             except EncodeError as error:
                 messages.log_unsent(self._connection, error)
                 # Reset the browser's last id, or it would reconnect to the same update.

@@ -114,7 +114,7 @@ async def _respond(connection: HTTPConnection, error: ClusterError) -> Any:
         detail = _DETAILS[status]
         log_failure(connection, error)
     if isinstance(connection, WebSocket):
-        await _close(connection, status, error.code)
+        await _close(connection, error)
         return None
     headers = {"retry-after": "1"} if status == NO_EFFECT else None
     return JSONResponse({"detail": detail, "code": error.code}, status, headers)
@@ -137,13 +137,16 @@ async def _accept(socket: WebSocket) -> None:
         await socket.accept()
 
 
-async def _close(socket: WebSocket, status: int, code: str) -> None:
+async def _close(socket: WebSocket, error: ClusterError) -> None:
     await _accept(socket)
     if is_open(socket):
-        # A reason may have 123 bytes.
-        await socket.close(
-            CLOSE_CODES + status, code.encode()[:123].decode(errors="ignore")
-        )
+        await socket.close(*close_frame(error))
+
+
+def close_frame(error: ClusterError) -> tuple[int, str]:
+    """Return the close code for an error, and the reason, which may have 123 bytes."""
+    reason = error.code.encode()[:123].decode(errors="ignore")
+    return CLOSE_CODES + status_of(error), reason
 
 
 def is_open(socket: WebSocket) -> bool:

@@ -10,8 +10,8 @@ from starlette.websockets import WebSocketDisconnect, WebSocketState
 
 from clusterkit.aio.web import messages
 from clusterkit.aio.web.shutdown import server_shutdown
-from clusterkit.aio.web.statuses import is_open
-from clusterkit.errors import EncodeError
+from clusterkit.aio.web.statuses import close_frame, is_open
+from clusterkit.errors import EncodeError, NoSuchEntity
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -62,7 +62,8 @@ async def send_events(
       stalled. Connect again, with the last `id` as `since`.
     - 1011: A value has no JSON. Connect again without `since`.
     - 4000 plus a status: The subscription or a call in the block has raised, and `reason`
-      has the error's `code`. Connect again after 4503 and 4504.
+      has the error's `code`. Connect again after 4503 and 4504. A deleted entity with
+      `must_exist=True` gives 4404.
 
     Args:
         socket: The WebSocket. It is accepted after the subscription, unless it was before.
@@ -119,7 +120,7 @@ class _Sender:
             ends: list[asyncio.Future[Any]] = [pump, shutdown]
             await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
             block.reschedule(asyncio.get_running_loop().time() + LINGER)
-            await self.close(RESTART if pump.cancel() else pump.result())
+            await self.close(*((RESTART, "") if pump.cancel() else pump.result()))
 
         tasks: list[asyncio.Task[Any]] = [pump, asyncio.create_task(finish())]
         try:
@@ -134,28 +135,31 @@ class _Sender:
                 if error is not None:
                     raise error
 
-    async def _pump(self, updates: Subscription[Any]) -> int:
-        """Send updates for as long as possible; return the code to close with."""
+    async def _pump(self, updates: Subscription[Any]) -> tuple[int, str]:
+        """Send updates for as long as possible; return the close code and the reason."""
         try:
             async for update in updates:
                 message = {"type": "websocket.send", "text": _text(update)}
                 if not await self._send(message, messages.WRITE_TIMEOUT):
-                    return TRY_AGAIN
+                    return TRY_AGAIN, ""
                 await asyncio.sleep(0)  # yield, since reading and sending may not
+        except NoSuchEntity as error:
+            return close_frame(error)
         except EncodeError as error:
             messages.log_unsent(self._socket, error)
-            return INTERNAL_ERROR
+            return INTERNAL_ERROR, ""
         except TimeoutError:
             messages.log_stall(self._socket)
-            return TRY_AGAIN
-        return RESTART
+            return TRY_AGAIN, ""
+        return RESTART, ""
 
-    async def close(self, code: int) -> None:
+    async def close(self, code: int, reason: str = "") -> None:
         """Close the socket, unless that was already tried."""
         if not self._has_closed:
             self._has_closed = True
+            message = {"type": "websocket.close", "code": code, "reason": reason}
             with suppress(TimeoutError):  # the server closes it after the view
-                await self._send({"type": "websocket.close", "code": code}, LINGER)
+                await self._send(message, LINGER)
 
     async def _send(self, message: Message, timeout: float) -> bool:
         """Send a message; return False if the socket is closed."""

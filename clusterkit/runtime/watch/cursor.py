@@ -101,7 +101,19 @@ class Cursor:
         return self._is_closed or self._replica.watcher.has_ended
 
     def take(self) -> Update[Any] | None:
-        """Return the next update; None if there is none now."""
+        """Return the next update; None if there is none now.
+
+        Raises:
+            NoSuchEntity: The feed has ended with its entity, and no update is left.
+        """
+        # Read the error first: the node's thread adds the last updates before it sets that.
+        error = None if self._replica is None else self._replica.final_error
+        update = self._take()
+        if update is None and error is not None and not self._is_closed:
+            raise copy(error)
+        return update
+
+    def _take(self) -> Update[Any] | None:
         if self.is_unplaced or (buffer := self.buffer) is None:
             return None
         if (update := self._snapshot) is not None:
@@ -116,7 +128,7 @@ class Cursor:
             return None
         self.is_unplaced = True
         self._call_in_node(self._catch_up)
-        return self.take()
+        return self._take()
 
     def may_sleep(self, wake: Callable[[], object]) -> bool:
         """Register a wake-up for the next update; return False if there is no need to wait.
@@ -141,7 +153,7 @@ class Cursor:
             or buffer.is_over
             or buffer.events.last > self.number
         )
-        if has_update or self.has_ended:
+        if has_update or self.has_ended or self._replica.final_error is not None:
             self.stop_sleeping()
             return False
         return True

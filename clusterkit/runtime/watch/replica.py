@@ -40,6 +40,8 @@ class Replica:
         names: The number of subscriptions for each `who`; None until one gives a name.
         waiters: The function that wakes each waiting cursor. Any thread may add to it.
         error: Why the last watch has ended; None once the next one is answered.
+        final_error: Why no further watch follows. Cursors raise it after their last update.
+        is_outdated: Whether the buffer gives no positions until the host's next answer.
         host: The stream that has its watch; None between two tries.
         id: The number of that watch.
         tries: How many watches in a row have ended before all cursors had a position.
@@ -51,8 +53,10 @@ class Replica:
         "_unplaced",
         "cursors",
         "error",
+        "final_error",
         "host",
         "id",
+        "is_outdated",
         "key",
         "names",
         "tries",
@@ -67,6 +71,8 @@ class Replica:
         self.names: dict[str, int] | None = None
         self.waiters: dict[Cursor, Callable[[], object]] = {}
         self.error: Exception | None = None
+        self.final_error: Exception | None = None
+        self.is_outdated = False
         self.host: HostStream | None = None
         self._buffer: UpdateBuffer | None = None
         self._unplaced: dict[Cursor, None] = {}
@@ -132,7 +138,7 @@ class Replica:
         has them, and the cursor gets a snapshot.
         """
         buffer = self._buffer
-        if buffer is None or self.error is not None:
+        if buffer is None or self.error is not None or self.is_outdated:
             return False
         if (since := cursor.since) is not None and since[0] == buffer.epoch:
             if buffer.events.reaches(since[1]):
@@ -164,7 +170,7 @@ class Replica:
 
     def retry(self) -> None:
         """Begin a watch, unless it has one or needs none."""
-        if self.host is None and self.cursors:
+        if self.host is None and self.cursors and self.final_error is None:
             self.watcher.route(self)
 
     def attach(self, host: HostStream) -> None:
@@ -191,6 +197,13 @@ class Replica:
             del self._unplaced[cursor]
             cursor.refusal = error
             self._wake(cursor)
+
+    def end(self, error: Exception) -> None:
+        """End its watch and its subscriptions. Later subscriptions get a new replica."""
+        self.detach()
+        self.watcher.forget(self)
+        self.error = self.final_error = error
+        self.wake_all()
 
     def _request_position(self) -> None:
         """Request the oldest position that a cursor needs, or else a snapshot."""
@@ -220,6 +233,7 @@ class Replica:
                     raise
         if isinstance(item, (Snapshot, Past)):
             answered, self._requested, self.error = self._requested, None, None
+            self.is_outdated = False
             self._unplaced = {
                 c: None for c in self._unplaced if not self._place(c, answered)
             }

@@ -1,7 +1,8 @@
 """`Watcher`: finds the host of each feed that a process watches, also after a failure.
 
 The watching process owns its subscriptions, and a host does not store them. So a watch
-that ends for any reason begins again after the last event that has arrived.
+that ends begins again after the last event that has arrived. Only `NoSuchEntity` ends the
+subscriptions, since their watchers would otherwise go on showing a deleted state.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from clusterkit.errors import (
     Moved,
     NodeDown,
     NoSuchActor,
+    NoSuchEntity,
     NotSaved,
     StreamError,
 )
@@ -96,8 +98,15 @@ class Watcher:
         return found
 
     def forget(self, replica: Replica) -> None:
-        """Forget a replica that has no cursor left."""
-        del self.replicas[replica.key]
+        """Forget a replica that has ended, or has no cursor left."""
+        if self.replicas.get(replica.key) is replica:
+            del self.replicas[replica.key]
+
+    def outdated(self, actor: str) -> None:
+        """Let new subscriptions to an actor ask its host, instead of reading a buffer."""
+        for (_, name, _), replica in self.replicas.items():
+            if name == actor:
+                replica.is_outdated = True
 
     # Finding the host
 
@@ -127,10 +136,13 @@ class Watcher:
             self.fail(replica, Moved(node, to=actor, event=feed))
 
     def fail(self, replica: Replica, error: Exception) -> None:
-        """End a watch with an error, and begin another after a pause."""
+        """End a watch with an error, and begin another unless the entity is missing."""
         if not (replica.key[0] == OWNER and isinstance(error, _TRANSIENT)):
             replica.refuse(error)
-        self._back_off(replica, error)
+        if isinstance(error, NoSuchEntity):
+            replica.end(error)
+        else:
+            self._back_off(replica, error)
 
     def fail_decoding(
         self, replica: Replica, error: DecodeError, *, is_final: bool
