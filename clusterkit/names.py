@@ -123,7 +123,8 @@ def entity_name(kind: object, key: object) -> str:
         why = f"it has more than {MAX_KEY} bytes of UTF-8; use a hash of it"
     else:
         why = "it is empty"
-    raise past_limit(ConfigError(f"key {key[:60]!r} is not valid: {why}"))
+    rule = f"a key must have 1 to {MAX_KEY} bytes of UTF-8, without control characters"
+    raise past_limit(ConfigError(f"key {key[:60]!r} is not valid: {why}"), rule=rule)
 
 
 def is_place(text: str) -> bool:

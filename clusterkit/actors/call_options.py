@@ -75,7 +75,7 @@ def checked_key(key: object, name: str, node: str | None) -> str:
     key = key_text(key)
     if (why := why_no_key(key)) is not None:
         error = ConfigError(f"an idempotency key {why}")
-        raise past_limit(error) if isinstance(key, str) else error
+        raise past_limit(error, rule=str(error)) if isinstance(key, str) else error
     return str.__str__(key)  # a plain `str`, even if `key` is of a subclass
 
 

@@ -343,16 +343,12 @@ def check_page(after: object, before: object, limit: object) -> None:
     """Raise a `ConfigError` unless these are valid arguments of a read."""
     for name, number in ("after", after), ("before", before):
         if number is not None and not (type(number) is int and 0 <= number < 2**63):
-            raise out_of_range(
-                f"{name} must be the number of an entry, 0 or None, not {number!r:.100}",
-                number,
-            )
+            rule = f"{name} must be the number of an entry, 0 or None"
+            raise out_of_range(f"{rule}, not {number!r:.100}", number, rule=rule)
     if type(limit) is not int or not 1 <= limit <= MAX_LIMIT:
-        raise out_of_range(
-            f"limit must be a whole number from 1 to {MAX_LIMIT:,}, not {limit!r:.100}; "
-            "read further pages with after= or before=",
-            limit,
-        )
+        rule = f"limit must be a whole number from 1 to {MAX_LIMIT:,}"
+        text = f"{rule}, not {limit!r:.100}; read further pages with after= or before="
+        raise out_of_range(text, limit, rule=rule)
 
 
 def checked_version(owner: str, version: object) -> int:

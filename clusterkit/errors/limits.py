@@ -20,10 +20,14 @@ RANGE: Final = "range"
 E = TypeVar("E", bound=BaseException)
 
 
-def past_limit(error: E, limit: object = RANGE) -> E:
-    """Mark an error with `SIZE` or `RANGE`, and return it. Other values mark nothing."""
+def past_limit(error: E, limit: object = RANGE, *, rule: str | None = None) -> E:
+    """Mark an error with `SIZE` or `RANGE`, and return it. Other values mark nothing.
+
+    A `rule` names the parameter and what it allows. Browsers get it, so it must not have
+    the value or a name of the program. A Fault does not carry it.
+    """
     if limit in (SIZE, RANGE):
-        vars(error)["_clusterkit_limit"] = limit
+        vars(error).update(_clusterkit_limit=limit, _clusterkit_rule=rule)
     return error
 
 
@@ -32,7 +36,12 @@ def limit_of(error: BaseException) -> str | None:
     return vars(error).get("_clusterkit_limit")
 
 
-def out_of_range(text: str, value: object) -> ConfigError:
+def rule_of(error: BaseException) -> str | None:
+    """Return the rule in the mark of an error, if it has one."""
+    return vars(error).get("_clusterkit_rule")
+
+
+def out_of_range(text: str, value: object, *, rule: str | None = None) -> ConfigError:
     """Return the error for a refused number or duration; no mark for another type."""
     is_number = isinstance(value, (int, float, timedelta)) and type(value) is not bool
-    return past_limit(ConfigError(text), RANGE if is_number else None)
+    return past_limit(ConfigError(text), RANGE if is_number else None, rule=rule)

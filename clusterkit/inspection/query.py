@@ -165,11 +165,9 @@ def checked_limit(limit: object) -> int:
         ConfigError: It is out of range.
     """
     if type(limit) is not int or not 1 <= limit <= MAX_LIMIT:
-        raise out_of_range(
-            f"limit must be a whole number from 1 to {MAX_LIMIT:,}, not {limit!r:.100}; "
-            "read more in several pages",
-            limit,
-        )
+        rule = f"limit must be a whole number from 1 to {MAX_LIMIT:,}"
+        text = f"{rule}, not {limit!r:.100}; read more in several pages"
+        raise out_of_range(text, limit, rule=rule)
     return limit
 
 

@@ -155,6 +155,14 @@ async def test_each_limit_has_its_status(tmp_path, monkeypatch, side):
     for answer in [refused, *answers]:
         if answer.status_code == 422:
             assert type(answer.json()["detail"]) is str
+    details = {a.json()["detail"] for a in answers if a.status_code == 422}
+    assert details >= {
+        "limit must be a whole number from 1 to 1,000",
+        "after must be the number of an entry, 0 or None",
+        "a key must have 1 to 128 bytes of UTF-8, without control characters",
+        "an idempotency key must not be empty",
+    }
+    assert not any("xxx" in detail or "5000" in detail for detail in details)
 
 
 @on_asyncio

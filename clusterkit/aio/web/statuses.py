@@ -17,7 +17,7 @@ from starlette.websockets import WebSocket, WebSocketState
 
 from clusterkit import errors
 from clusterkit.errors import ClusterError, Rejected
-from clusterkit.errors.limits import SIZE, limit_of
+from clusterkit.errors.limits import SIZE, limit_of, rule_of
 from clusterkit.logs import log
 
 if TYPE_CHECKING:
@@ -106,7 +106,7 @@ async def _respond(connection: HTTPConnection, error: ClusterError) -> Any:
     elif isinstance(error, Rejected):
         detail = str(error).removeprefix(f"{error.to} {error.event}: ")
     elif limit_of(error):
-        detail = "a value of the request is too large, or not allowed"
+        detail = rule_of(error) or "a value of the request is too large, or not allowed"
         log_failure(connection, error)
     elif status not in _DETAILS:
         return await _pass_on(connection, error)
@@ -180,7 +180,8 @@ Other errors stay with the framework, which answers 500. A status describes only
 that has failed. Earlier calls of the same view may have taken effect.
 
 The `detail` of a `Rejected` is its text; only `TaskRunning` has a fixed one. The texts of
-other errors name nodes and addresses, so they go to the log as `request_failed`.
+other errors name nodes and addresses, so they go to the log as `request_failed`. If the
+view itself passes a bad key or bound of a page, `detail` names the parameter and its rule.
 
 To answer an error yourself, write `web.ERRORS | {CallTimeout: too_slow}`.
 """
