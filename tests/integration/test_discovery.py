@@ -20,7 +20,7 @@ from clusterkit.cluster.joining.listen_address import (
     outward,
     placed,
 )
-from clusterkit.core.rate_limit import BURST, RATE
+from clusterkit.core import rate_limit
 from clusterkit.discovery import (
     Beacons,
     Dns,
@@ -141,7 +141,9 @@ def flood(reach, number):
 
 
 @pytest.mark.long
-async def test_calls_are_answered_during_a_flood_of_beacons(port):
+async def test_calls_are_answered_during_a_flood_of_beacons(port, monkeypatch):
+    # On a busy machine, the node reads too slowly to reach the usual limit.
+    monkeypatch.setattr(rate_limit, "RATE", rate := 40)
     beacons = Beacons(port=port)
     reach = beacons.at("127.0.0.1").reach
     answered = 0
@@ -166,7 +168,7 @@ async def test_calls_are_answered_during_a_flood_of_beacons(port):
             await until(lambda: len(c.ring.nodes()) == len(a.ring.nodes()) == 3)
         refused = a.discovery.refused
         looked_at = len(a.discovery.found()) + refused["forged"] + refused["replayed"]
-        assert looked_at <= BURST + RATE * (trio.current_time() - began) + 10
+        assert looked_at <= rate_limit.BURST + rate * (trio.current_time() - began) + 10
         assert set(refused) <= {"flood", "forged", "replayed", "stale", "unreachable"}
         assert {m.id for m in b.ring.nodes()} <= {"a", "b", "c"}
     assert answered > 10

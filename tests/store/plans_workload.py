@@ -373,6 +373,7 @@ async def _operators(node, command, folder):
     await entity("show", "order/o1")
     file.write_text('{"key": "o5", "version": 1, "state": {"cents": 77}}')
     await entity("import", "order", file, "--overwrite")  # it makes alarms due
+    file.unlink()
     await entity("export", "invoice", file)
     await entity("import", "invoice", file)
     await node.entity(Invoice, "a").call(Invoice.add)
