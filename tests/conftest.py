@@ -19,7 +19,7 @@ from hypothesis import settings
 
 from clusterkit import shortcuts
 from tests import builds
-from tests.marks import LONG
+from tests.marks import FULL, LONG
 
 pytest_plugins = ["tests.kinds.plugin", "tests.registrations", "tests.store.fixtures"]
 
@@ -30,7 +30,7 @@ settings.register_profile(
     deadline=None,
     derandomize=False,
     print_blob=True,
-    max_examples=60 if LONG else 20,
+    max_examples=60 if FULL else 20,
 )
 settings.register_profile("long", settings.get_profile("house"), max_examples=500)
 PROFILE = os.environ.get("HYPOTHESIS_PROFILE", "house")
@@ -49,6 +49,8 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
+    # pytest-xdist would begin with the files that have most tests, and end with the slow ones.
+    config.option.loadscopereorder = False
     if config.getoption("compiled") and builds.compiled() != builds.compilable():
         raise pytest.UsageError("clusterkit is not compiled; use bin/test-compiled")
     # A shell starts `bin/test &` with SIGINT ignored, and child processes inherit that.
@@ -58,6 +60,12 @@ def pytest_configure(config):
     for number in (signal.SIGQUIT, signal.SIGHUP):
         if signal.getsignal(number) is signal.SIG_IGN:
             signal.signal(number, lambda *_: None)
+
+
+@pytest.hookimpl(wrapper=True, optionalhook=True)
+def pytest_xdist_auto_num_workers():
+    """Add a worker, which uses a core while others wait for processes and timers."""
+    return (yield) + 1
 
 
 @pytest.hookimpl(wrapper=True)
@@ -71,31 +79,49 @@ def pytest_collection():
 
 
 def pytest_itemcollected(item):
-    """Under `long_cases`, mark all cases as long but the first that is not so already."""
-    if item.get_closest_marker("long_cases") and not item.get_closest_marker("long"):
-        firsts = item.parent.stash.setdefault(FIRST_CASES, {})
-        if firsts.setdefault(item.originalname, item) is not item:
-            item.add_marker(pytest.mark.long)
+    """Under `long_cases` and `full_cases`, move all cases but the first to the next run."""
+    has = item.get_closest_marker
+    if has("full"):
+        item.add_marker("long")
+        return
+    if has("long_cases") and not has("long") and not _is_first(item, "default"):
+        item.add_marker("long")
+    if has("full_cases") and has("long") and not _is_first(item, "long"):
+        item.add_marker("full")
 
 
-def pytest_collection_modifyitems(items):
-    """Skip the tests that are marked as long, unless they are asked for."""
-    if not LONG:
-        for item in items:
-            if item.get_closest_marker("long"):
-                item.add_marker(pytest.mark.skip(reason="set CLUSTERKIT_TEST_LONG=1"))
+def _is_first(item, run):
+    firsts = item.parent.stash.setdefault(FIRST_CASES, {})
+    return firsts.setdefault((item.originalname, run), item) is item
+
+
+def pytest_collection_modifyitems(config, items):
+    """Skip the tests that are marked as long or full, unless they are asked for.
+
+    Workers begin with the files that have long tests, so that all end at the same time.
+    """
+    long = [item for item in items if item.get_closest_marker("long")]
+    if hasattr(config, "workerinput"):
+        slow_files = {item.path for item in long}
+        items.sort(key=lambda item: item.path not in slow_files)
+    for item in long:
+        if item.get_closest_marker("full") and not FULL:
+            item.add_marker(pytest.mark.skip(reason="set CLUSTERKIT_TEST_FULL=1"))
+        elif not LONG:
+            item.add_marker(pytest.mark.skip(reason="set CLUSTERKIT_TEST_LONG=1"))
 
 
 def pytest_collection_finish():
-    """Keep the garbage collector from walking over ten thousand tests again and again."""
+    """Let the garbage collector run seldom, and not walk over ten thousand tests."""
     gc.collect()
     gc.freeze()
+    gc.set_threshold(10_000)
 
 
 def pytest_generate_tests(metafunc):
-    """Run a test once for each `sim_seed`, and the actors' tests both ways."""
-    if _runs_both_ways(metafunc.definition):
-        general = pytest.param("general", marks=pytest.mark.long)
+    """Run a test once for each `sim_seed`, and in the full run the actors' both ways."""
+    if FULL and _runs_both_ways(metafunc.definition):
+        general = pytest.param("general", marks=pytest.mark.long)  # so it has no twin
         metafunc.parametrize("_way", ["shortcuts", general], indirect=True)
     if "sim_seed" in metafunc.fixturenames:
         first = metafunc.config.getoption("first_seed")

@@ -1,7 +1,10 @@
-"""Which tests, cases and seeds belong to the long run only.
+"""Which tests, cases and seeds belong only to the long run, or only to the full one.
+
+CI has the long run. The full run adds what repeats it in other ways.
 
 `@pytest.mark.long_cases` keeps the first case of a parametrized test in the default
-run, and makes the others long. `SIMULATED_SEEDS=0-99` gives the tests under `few_seeds`
+run, and makes the others long. `@pytest.mark.full_cases` likewise keeps the first long
+case in the long run. `SIMULATED_SEEDS=0-99` gives the tests under `few_seeds`
 more seeds.
 """
 
@@ -19,9 +22,10 @@ for _name, _text in list(os.environ.items()):
     if _earlier := EARLIER_TEST_VARIABLES.fullmatch(_name):
         os.environ.setdefault(TEST_PREFIX + _earlier[1], _text)
 
-LONG = os.environ.get("CLUSTERKIT_TEST_LONG") == "1"
+FULL = os.environ.get("CLUSTERKIT_TEST_FULL") == "1"
+LONG = FULL or os.environ.get("CLUSTERKIT_TEST_LONG") == "1"
 
-few_seeds = simulated(seeds=range(3 if LONG else 1))
+few_seeds = simulated(seeds=range(3 if FULL else 1))
 """For a test with fixed steps, in which a seed only changes delays and the order of tasks."""
 
 
@@ -30,5 +34,14 @@ def some_long(cases, *long):
     assert set(long) < set(cases), "name existing cases, and leave one unmarked"
     return [
         pytest.param(case, marks=pytest.mark.long) if case in long else case
+        for case in cases
+    ]
+
+
+def some_full(cases, *full):
+    """Return the cases, those among `full` only for the full run."""
+    assert set(full) < set(cases), "name existing cases, and leave one unmarked"
+    return [
+        pytest.param(case, marks=pytest.mark.full) if case in full else case
         for case in cases
     ]

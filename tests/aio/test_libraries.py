@@ -58,6 +58,7 @@ def check_end(shop):
         assert node.call("cart/open", "note", 0) == 42
 
 
+@pytest.mark.full_cases
 @pytest.mark.parametrize(
     ("loop", "number"), [("asyncio", signal.SIGTERM), ("uvloop", signal.SIGINT)]
 )

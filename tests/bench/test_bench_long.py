@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 
-@pytest.mark.long
+@pytest.mark.full
 def test_benchmark_measures_overload_and_heartbeat(tmp_path: Path) -> None:
     samples = measured("overload,heartbeat", "0.003", tmp_path / "numbers.json")
     assert samples["ov_lost"] == [0]
@@ -28,7 +28,7 @@ def test_benchmark_measures_overload_and_heartbeat(tmp_path: Path) -> None:
     )
 
 
-@pytest.mark.long
+@pytest.mark.full
 def test_summary_has_a_figure_of_clusterkit_in_each_row(tmp_path: Path) -> None:
     run = subprocess.run(
         [sys.executable, RUN.with_name("summary.py"), "--scale=0.002", "--rounds=1"],

@@ -16,7 +16,7 @@ PEERS = "clusterkit,-seal,-resume,-lanes,-poll,+tls"
 WORKLOADS = "W1,W2,W3,W4,W5,W6"
 
 
-@pytest.mark.long
+@pytest.mark.full
 def test_benchmark_prints_every_workload_of_clusterkit(tmp_path: Path) -> None:
     samples = measured(WORKLOADS, "0.01", tmp_path / "numbers.json", PEERS)
     assert {key[:2] for key in samples} == {
@@ -24,6 +24,7 @@ def test_benchmark_prints_every_workload_of_clusterkit(tmp_path: Path) -> None:
     }
 
 
+@pytest.mark.long
 def test_fronts_are_measured_beside_trio() -> None:
     run = subprocess.run(
         [sys.executable, FRONTS, "--rounds=1", "--calls=64"],
@@ -44,7 +45,7 @@ def test_fronts_are_measured_beside_trio() -> None:
     assert ({*callers.values()}, {*handlers.values()}) == ({4}, {6})
 
 
-@pytest.mark.long
+@pytest.mark.full
 def test_benchmark_of_entities_prints_its_rows():
     command = [
         sys.executable,

@@ -15,7 +15,7 @@ import pytest
 HERE = Path(__file__).parent
 
 
-@pytest.mark.long
+@pytest.mark.full
 def test_two_and_ten_nodes_find_each_other_as_they_must(tmp_path):
     numbers = tmp_path / "discovery.json"
     done = subprocess.run(

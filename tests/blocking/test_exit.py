@@ -52,6 +52,7 @@ async def expect_farewell(hub, losses):
     assert type(await anext(losses)) is ServiceUp
 
 
+@pytest.mark.full_cases
 @pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("way", "statuses"),
@@ -72,6 +73,7 @@ async def test_the_members_learn_that_the_node_has_left(way, statuses):
                 await expect_farewell(hub, losses)
 
 
+@pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize("way", ["terminated", "lifespan"])
 async def test_serve_forever_ends_the_node_at_sigterm(way):

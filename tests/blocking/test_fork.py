@@ -17,6 +17,7 @@ PROGRAM = str(Path(__file__).with_name("preloaded.py"))
 CASES = ["client", "node", "everything", "unasked"]
 
 
+@pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize("case", some_long(CASES, "node", "everything", "unasked"))
 async def test_a_worker_repeats_what_was_set_up_before_the_fork(case, tmp_path):

@@ -114,6 +114,7 @@ def at_the_prompt(folder):
     return demo
 
 
+@pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize(
     "number", some_long([signal.SIGKILL, signal.SIGHUP], signal.SIGHUP)

@@ -101,6 +101,7 @@ def test_questions_and_the_editor_at_the_prompt(port, home, monkeypatch):
     assert not list(home.glob("clusterkit-edit-*.json"))
 
 
+@pytest.mark.full
 def test_the_shells_complete_kinds_and_keys(port, home, monkeypatch):
     piped(port, *(f"call {json.dumps(f'order/{key}')} add" for key in KEYS))
     path = [str(Path(sys.executable).parent), os.environ["PATH"]]

@@ -102,6 +102,7 @@ def run(home, monkeypatch):
         yield start
 
 
+@pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize("workers", [[], ["--workers", "2"]], ids=["one", "two"])
 async def test_entities_keep_their_state_through_a_change(run, home, cli, workers):

@@ -57,6 +57,7 @@ def terminal(lasting_foo):
         terminal.close()
 
 
+@pytest.mark.full_cases
 @pytest.mark.long_cases
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
 @pytest.mark.parametrize("term", ["xterm-256color", "dumb"])

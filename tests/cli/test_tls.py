@@ -92,7 +92,7 @@ def test_a_node_with_incomplete_tls_does_not_start(process):
     assert "tls_key is not set: give --tls-key to cluster-cli run" in ran.err
 
 
-@pytest.mark.long
+@pytest.mark.full
 def test_the_demo_ignores_tls_variables(process, monkeypatch):
     monkeypatch.setenv("CLUSTERKIT_TLS_CERT", "nothing")
     with process("demo") as demo:

@@ -136,6 +136,7 @@ async def test_all_three_run_at_the_prompt(foo, bar, at_foo):
         assert await tty.status() == 128 + signal.SIGTERM
 
 
+@pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize("name", ["INT", "TERM", "HUP", "QUIT", "USR1"])
 async def test_a_signal_restores_the_terminal(foo, name):
@@ -145,6 +146,7 @@ async def test_a_signal_restores_the_terminal(foo, name):
         assert await tty.status() == 128 + number
 
 
+@pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("line", "shown"),

@@ -85,6 +85,7 @@ def test_the_first_screen_of_the_readme_works(
         newcomer.follow(screen)
 
 
+@pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize("page", FOLLOWED)
 def test_newcomer_can_follow(page: str, first_run: FirstRun, tmp_path: Path) -> None:

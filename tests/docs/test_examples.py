@@ -153,6 +153,7 @@ SLOW = [
 SLOW += [EXAMPLES / f"{n}.py" for n in ("bank_crashes", "checkout", "checkout_outage")]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "example", some_long(sorted(EXAMPLES.glob("*.py")), *SLOW), ids=lambda p: p.name
 )
@@ -160,6 +161,7 @@ def test_example_prints_what_it_should(example) -> None:
     check_printed(example)
 
 
+@pytest.mark.full_cases
 @pytest.mark.long_cases
 @pytest.mark.parametrize("name", some_long(["limiter.py", *STORED], *STORED))
 def test_example_runs_on_each_store(name, store_url) -> None:

@@ -177,6 +177,7 @@ async def test_a_node_goes_on_after_the_failover(postgres, tmp_path):
                     server.wait_for(f"select where {setting} = '*'")
 
 
+@pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize("poolers", ["one for each server", "only one"])
 async def test_a_failover_behind_poolers(postgres, pgbouncer_program, poolers):

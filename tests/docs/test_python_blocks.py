@@ -68,6 +68,7 @@ def test_fragment_compiles(block: Block) -> None:
     compile(block.text, str(block), "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
 
 
+@pytest.mark.long
 @pytest.mark.timeout(360)
 def test_newcomers_code_type_checks(tmp_path: Path) -> None:
     module = tmp_path / "fragments.py"

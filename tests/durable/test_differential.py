@@ -65,6 +65,7 @@ FAULTS = {
 """Each has a patch that puts the fault back, and what the test says then."""
 
 
+@pytest.mark.full_cases
 @pytest.mark.parametrize(("part", "length"), [(0, 30), *LONG])
 def test_all_places_agree(sim_seed, part, length, sqlite_url, postgres):
     seed = 10 * sim_seed + part
@@ -74,6 +75,7 @@ def test_all_places_agree(sim_seed, part, length, sqlite_url, postgres):
     compare(steps, simulated, on_postgres(steps, postgres))
 
 
+@pytest.mark.full_cases
 @pytest.mark.long_cases
 @pytest.mark.parametrize("fault", FAULTS)
 def test_the_programs_reveal_a_fault(fault, monkeypatch):

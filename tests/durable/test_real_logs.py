@@ -155,6 +155,7 @@ class Chats:
                 await trio.sleep(0.1)
 
 
+@pytest.mark.full_cases
 async def test_its_deletions_hold_in_an_upgrade_and_after_a_rollback(
     tmp_path, store, release_without_logs
 ):

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.marks import some_long
+from tests.marks import some_full, some_long
 
 from .saga_rules import RULES
 from .saga_world import Schedule, play
@@ -24,9 +24,15 @@ def test_sagas_keep_their_promises_through_random_faults(sim_seed, number):
     assert counts["steps"], story
 
 
-@pytest.mark.parametrize("name", some_long(NAMES, *NAMES[1:]))
+@pytest.mark.parametrize("name", some_full(NAMES, *NAMES[1:]))
 def test_a_promise_breaks_without_the_rule(name):
     assert any(RULES[name].is_missed(seed) for seed in range(SEEDS))
+
+
+def test_each_rule_can_be_switched_off():
+    for rule in RULES.values():
+        with pytest.MonkeyPatch.context() as patch:
+            rule.switch_off(patch)
 
 
 @pytest.mark.skipif(

@@ -148,6 +148,7 @@ async def split(sim):
     await trio.sleep(10)
 
 
+@pytest.mark.full_cases
 @pytest.mark.parametrize("seconds", some_long([25, 600], 600))
 @pytest.mark.parametrize("way", WAYS)
 @once
@@ -159,6 +160,7 @@ async def test_slow_work_runs_once(sim, way, seconds):
     assert (len(World.begun), await a.call("job/k", "done")) == (1, [name])
 
 
+@pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize("hosts", ["a", "abc"])
 @pytest.mark.parametrize("way", WAYS)
@@ -225,6 +227,7 @@ async def test_a_slow_post_gets_through_on_the_only_side_that_writes(sim):
     assert await a.call("job/k", "done") == ["slow 25"]
 
 
+@pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize("way", WAYS)
 @once

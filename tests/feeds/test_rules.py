@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from tests.marks import some_long
+from tests.marks import some_full
 
 from .room_world import play
 from .rules import RULES
@@ -15,9 +15,15 @@ SEEDS = 32
 NAMES = list(RULES)
 
 
-@pytest.mark.parametrize("name", some_long(NAMES, *NAMES[1:]))
+@pytest.mark.parametrize("name", some_full(NAMES, *NAMES[1:]))
 def test_a_promise_breaks_without_the_rule(name):
     assert any(RULES[name].is_missed(seed) for seed in range(SEEDS))
+
+
+def test_each_rule_can_be_switched_off():
+    for rule in RULES.values():
+        with pytest.MonkeyPatch.context() as patch:
+            rule.switch_off(patch)
 
 
 @pytest.mark.skipif(

@@ -10,6 +10,7 @@ EACH = 20
 """Schedules for each seed: five of each class of entities, one of them graceful."""
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "number", some_long(range(EACH), *set(range(EACH)) - {2, 4, 7})
 )

@@ -185,6 +185,7 @@ async def test_beacons_use_the_configured_interface(lan, way):
             await each.says("ring a b")
 
 
+@pytest.mark.full_cases
 @pytest.mark.long
 @WAYS
 @pytest.mark.parametrize("named", some_long([True, False], True), ids=["named", "any"])

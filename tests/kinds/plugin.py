@@ -79,7 +79,7 @@ FILES = {
     for pattern in IN_EVERY_RUN + (IN_THE_LONG_RUN if LONG else [])
     for file in TESTS.glob(pattern)
 }
-RUN_ONCE = {"trio_only", "shortcuts", "long"}
+RUN_ONCE = {"trio_only", "shortcuts", "long", "full"}
 """The marks of tests that have no twin."""
 
 

@@ -120,6 +120,7 @@ CASES = [
 ]
 
 
+@pytest.mark.full_cases
 @pytest.mark.parametrize(
     "numbers", [[0], pytest.param([1, 2, 3], marks=pytest.mark.long)]
 )

@@ -95,6 +95,7 @@ class World:
         )
 
 
+@pytest.mark.full_cases
 @pytest.mark.parametrize("part", some_long(range(4), 0, 1, 2))
 def test_a_node_that_has_ended_is_never_alive_again(part):
     for seed in range(part, SCHEDULES, 4):

@@ -43,6 +43,7 @@ def assert_faultless(seed, make, ops=None):
         pytest.fail(f"seed {seed}\n{story}", pytrace=False)
 
 
+@pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize("kind", some_long(KINDS, "model"))
 def test_views_agree_and_no_write_is_lost_under_faults(kind):
@@ -75,6 +76,7 @@ def test_a_farewell_is_confirmed_only_when_it_is_saved():
     assert not b.registers()[a.name][0].present
 
 
+@pytest.mark.full_cases
 @pytest.mark.long_cases
 @pytest.mark.parametrize("ops", MILD)
 @pytest.mark.parametrize("kind", KINDS)

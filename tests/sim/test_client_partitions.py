@@ -88,6 +88,7 @@ def earlier_release(monkeypatch):
     monkeypatch.delitem(ClientServer._clusterkit_handlers, "lacks_store")
 
 
+@pytest.mark.full_cases
 @pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("names", "given", "side", "fault", "contacts"),

@@ -14,6 +14,7 @@ EACH = 6
 """Schedules for each seed."""
 
 
+@pytest.mark.full_cases
 @pytest.mark.parametrize("number", some_long(range(EACH), *range(1, EACH)))
 def test_clients_reach_every_host_again_after_random_faults(sim_seed, number):
     schedule = ClientSchedule.draw(sim_seed * EACH + number)

@@ -63,7 +63,7 @@ def dials(monkeypatch):
     return made
 
 
-@pytest.mark.long
+@pytest.mark.full
 @pytest.mark.parametrize("end", ["shut_down", "leave"])
 def test_workers_that_leave_together_are_not_dialled_any_more(sim_seed, dials, end):
     async def main(sim):

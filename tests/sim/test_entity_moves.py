@@ -29,6 +29,7 @@ async def assert_kept(node, keys=KEYS):
     assert found == {key: [key] for key in keys}
 
 
+@pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize("n", [1_200, pytest.param(10_000, marks=pytest.mark.long)])
 @once

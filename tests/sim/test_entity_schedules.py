@@ -28,6 +28,7 @@ def played(seed, faults, seconds=15, **options):
     return worlds[0]
 
 
+@pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize("store", [None, STORE])
 def test_joins_drains_and_weights_lose_nothing_and_double_nothing(sim_seed, store):
@@ -44,6 +45,7 @@ def test_a_store_keeps_what_was_acknowledged_through_all_faults(sim_seed):
     assert max(world.sizes.values()) == 1  # no version is acknowledged twice
 
 
+@pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize("saves", [False, True])
 def test_hosts_that_lose_the_store_lose_nothing_and_double_nothing(sim_seed, saves):

@@ -26,7 +26,7 @@ async def insert(node, name):
         await node.gossip.insert(at(name))
 
 
-@pytest.mark.long
+@pytest.mark.full
 def test_the_effects_held_back_do_not_grow_without_changes():
     # Fewer Pings than with the defaults, but as many attempts to save.
     config = Config(gossip_interval=5.0, ping_after=60.0, dead_after=180.0)

@@ -107,6 +107,7 @@ def test_no_links_are_left_when_all_members_leave_at_once(sim_seed, disk):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize("silent", some_long([False, True], False))
 def test_actors_terminate_though_all_other_members_are_down(sim_seed, silent):

@@ -139,6 +139,7 @@ def test_a_node_sends_no_requests_after_its_shutdown(sim_seed):
     run_world(scenario, sim_seed)
 
 
+@pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize("monitors", some_long([0, 1], 1))
 def test_a_partitioned_cluster_heals(sim_seed, monitors):
@@ -189,7 +190,7 @@ def test_a_node_that_ended_beyond_a_partition_is_not_alive_after_the_heal(
     run_world(scenario, sim_seed)
 
 
-@pytest.mark.long
+@pytest.mark.full
 def test_lost_requests_make_no_node_dead(sim_seed):
     async def scenario(world):
         nodes = await formed(world, 6)
@@ -201,7 +202,7 @@ def test_lost_requests_make_no_node_dead(sim_seed):
     run_world(scenario, sim_seed)
 
 
-@pytest.mark.long
+@pytest.mark.full
 def test_a_node_that_is_dead_for_a_day_is_forgotten_for_good():
     async def scenario(world):
         nodes = await formed(world, 4, interval=60.0, within=3600.0)

@@ -189,7 +189,7 @@ def test_some_unreachable_member_always_has_a_live_neighbour(sim_seed):
             unreachable -= seen
 
 
-@pytest.mark.long
+@pytest.mark.full
 def test_both_sides_of_a_partition_learn_that_the_other_is_dead(sim_seed):
     async def main(sim):
         nodes = await form(sim, ascii_lowercase, config=CONFIG)

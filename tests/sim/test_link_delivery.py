@@ -147,7 +147,7 @@ def test_it_is_enough_if_one_side_can_dial(sim_seed, dialler):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
+@pytest.mark.full
 def test_a_link_is_up_again_half_a_second_after_an_outage():
     """The 99th percentile for outages of up to ten seconds, in virtual time."""
 

@@ -101,6 +101,7 @@ def trace_in_new_process(seed, hash_seed):
     return done.stdout.splitlines()
 
 
+@pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize("seed", [1, 2])
 def test_nodes_give_the_same_trace_in_every_process(seed):
@@ -132,7 +133,7 @@ def test_meeting_a_node_of_the_same_name_depends_on_the_seed_only():
     assert traces[0] == traces[1] == traces[2]
 
 
-@pytest.mark.long
+@pytest.mark.full
 def test_nodes_give_another_trace_for_another_seed():
     assert len({simulate(everything, seed=seed).hash for seed in range(4)}) == 4
 

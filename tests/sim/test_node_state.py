@@ -229,6 +229,7 @@ def test_changes_spread_through_a_large_ring(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize(
     "small", some_long([True, False], True), ids=["overlay", "mesh"]

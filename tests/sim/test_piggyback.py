@@ -50,6 +50,7 @@ def sent(nodes):
     return sum(link.sent_messages for node in nodes for link in node.kernel.links())
 
 
+@pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize("config", [Config(), LARGE], ids=["mesh", "large"])
 def test_an_idle_ring_sends_no_messages_and_keeps_its_links(config, sim_seed):
@@ -114,6 +115,7 @@ async def refute(node):
     return lambda other: other.members._liveness.claim(node.name) == liveness.own
 
 
+@pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize("change", [set_key, set_weight, refute])
 def test_every_node_of_a_mesh_repairs_a_lost_rumour_within_two_rounds(
@@ -128,6 +130,7 @@ def test_every_node_of_a_mesh_repairs_a_lost_rumour_within_two_rounds(
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize("full_mesh", [32, 5])
 def test_nodes_that_send_no_fields_are_polled(full_mesh, sim_seed, monkeypatch, rounds):

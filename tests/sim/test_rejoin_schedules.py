@@ -13,6 +13,7 @@ EACH = 2
 """Schedules for each seed and source."""
 
 
+@pytest.mark.full_cases
 @pytest.mark.long_cases
 @pytest.mark.parametrize("source", some_long(SOURCES, "seeds", "files"))
 def test_nodes_find_each_other_again_after_random_faults(sim_seed, source):

@@ -35,6 +35,7 @@ def test_a_node_removed_while_it_was_down_comes_back(sim_seed, directory, disk):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.full_cases
 @pytest.mark.long_cases
 @BY
 def test_a_removed_node_stays_alone_until_it_is_restarted(sim_seed, directory, disk):
@@ -50,6 +51,7 @@ def test_a_removed_node_stays_alone_until_it_is_restarted(sim_seed, directory, d
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.full_cases
 @pytest.mark.long_cases
 @BY
 def test_a_node_removed_while_it_was_cut_off_stays_alone_until_it_is_restarted(
@@ -70,6 +72,7 @@ def test_a_node_removed_while_it_was_cut_off_stays_alone_until_it_is_restarted(
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.full_cases
 @pytest.mark.long_cases
 @pytest.mark.parametrize("command", ["leave", "remove"])
 def test_a_call_that_keeps_a_link_open_does_not_bring_a_node_back(

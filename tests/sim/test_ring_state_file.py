@@ -358,7 +358,7 @@ def test_a_full_disk_does_not_delay_a_shutdown():
     simulate(main)
 
 
-@pytest.mark.long
+@pytest.mark.full
 def test_restarts_do_not_grow_the_vector_clock():
     async def main(sim):
         a, b, _ = await form(sim, "abc", disk=True)

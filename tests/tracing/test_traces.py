@@ -243,6 +243,7 @@ print(*sent)
 """
 
 
+@pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("names", "keys"),

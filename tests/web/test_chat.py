@@ -390,7 +390,7 @@ def scroll_to_top(page, text):
     )
 
 
-@pytest.mark.long
+@pytest.mark.full
 @pytest.mark.timeout(300)
 def test_older_lines_load_as_one_scrolls_up(tmp_path, tab):
     with Processes(tmp_path) as run:

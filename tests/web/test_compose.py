@@ -83,7 +83,7 @@ def snapshot(http):
         return next(line for line in response.iter_lines() if line.startswith("data:"))
 
 
-@pytest.mark.long
+@pytest.mark.full
 def test_the_chat_outlasts_two_of_its_hosts(tmp_path, postgres_url):
     with Containers(tmp_path, postgres_url) as containers:
         containers.up(*SERVICES["web"]["depends_on"])

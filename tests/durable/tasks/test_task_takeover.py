@@ -86,6 +86,7 @@ async def test_one_side_makes_progress(sim, hosts, init_writes):
     assert len(world.running) == 1
 
 
+@pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize("hosts", ["ab", "abc"])
 @once

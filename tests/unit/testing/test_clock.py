@@ -217,6 +217,7 @@ async def test_what_entity_refuses(sim):
 # skip
 
 
+@pytest.mark.full_cases
 @pytest.mark.long_cases
 @pytest.mark.parametrize("cls", [Plain, Durable, OnAsyncio])
 @simulated

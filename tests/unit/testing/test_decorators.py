@@ -116,6 +116,7 @@ def run_pytest(folder, *words, **env):
     )
 
 
+@pytest.mark.full_cases
 @pytest.mark.parametrize(
     "mode", some_long(MODES, "no mode", "asyncio", "trio", "anyio")
 )

@@ -198,7 +198,7 @@ def test_an_update_keeps_focus_text_details_and_scroll(page, replay):
         assert (page.evaluate("scrollY"), page.locator("*").count()) == (top, size)
 
 
-@pytest.mark.long
+@pytest.mark.full
 @pytest.mark.timeout(600)
 def test_more_nodes_than_the_page_lists(page):
     count = 200 if os.environ.get("CLUSTERKIT_TEST_CROWD") else 60
@@ -262,6 +262,7 @@ def test_an_operator_acts_on_another_node_after_a_confirmation(page):
         expect(page.locator("[data-action]")).to_have_count(0)
 
 
+@pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize("way", ["basic", "sets", "strips"])
 def test_an_operator_acts_behind_a_login_proxy(page, way):
@@ -303,7 +304,7 @@ def advance_all(tabs, call, replay):
         expect(tab.locator("#summary")).to_have_attribute("data-number", number)
 
 
-@pytest.mark.long
+@pytest.mark.full
 @pytest.mark.timeout(300)
 def test_eight_tabs_share_one_stream_and_outlive_the_tab_that_has_it(page, replay):
     with in_thread(serving(replay.app)) as (url, call):
@@ -367,7 +368,7 @@ def test_a_stale_picture_is_marked_until_the_page_has_reconnected(
         expect(page.locator("#notice")).to_contain_text("too many open pages")
 
 
-@pytest.mark.long
+@pytest.mark.full
 @pytest.mark.timeout(300)
 def test_in_the_demo_a_node_dies_and_comes_back(page):
     with demo() as (url, secret):
