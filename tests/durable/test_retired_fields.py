@@ -13,6 +13,7 @@ from clusterkit.cli.entity.next_release import NextRelease
 from clusterkit.entities.durable.field_history import FieldHistory, read_history
 from clusterkit.entities.durable.posts.post import Content
 from clusterkit.entities.durable.versions import INTERVAL
+from clusterkit.entities.retry_pause import LONGEST_PAUSE
 from clusterkit.errors import DecodeError, RemoteFault, StoreDown
 from tests.aio.running import HERE, on_asyncio
 from tests.durable.diaries import STORE, once
@@ -172,7 +173,8 @@ async def test_a_waiting_post_and_a_task_run_after_a_removal_and_an_addition(sim
         if n == 0:
             await node.entity(cls, "ann").call(cls.begin)
             await node.entity(cls, "ann").post(cls.pay, refund(500))
-        await sim.skip(30)
+        # By the last release, the post has failed often and pauses for long.
+        await sim.skip(LONGEST_PAUSE if "streak" in fields else 30)
         await trio.sleep(5)
         await sim.stop("host")
     assert got == [500, 500]

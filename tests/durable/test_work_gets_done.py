@@ -24,16 +24,19 @@ class World:
     begun: list  # the work, its host and the time
     killed: list
     fails_once: set
+    has_begun: trio.Event
 
 
 @pytest.fixture(autouse=True)
 def _world():
     World.begun, World.killed, World.fails_once = [], [], set()
+    World.has_begun = trio.Event()
 
 
 async def work(entity, name):
     """A name is a label and the seconds that the work takes."""
     World.begun.append((name, entity.node.name, trio.current_time()))
+    World.has_begun.set()
     if name in World.fails_once:
         World.fails_once.remove(name)
         raise QuoteIsStale(name)
@@ -234,15 +237,25 @@ async def test_a_slow_post_gets_through_on_the_only_side_that_writes(sim):
 async def test_lost_races_slow_down_and_do_not_count(sim, way):
     a, b = await start(sim, way, "ab")
     await split(sim)
-    await give(a, way, "slow 3")
-    seen, end = 0, trio.current_time() + 400
-    while trio.current_time() < end:
-        await trio.sleep(0.5)
-        if World.begun[seen:]:
-            seen = len(World.begun)
-            await (b if World.begun[-1][1] == "a" else a).call("job/k", "touch")
-        assert counts(sim, way) in ([0], [1], [2])
-    assert 10 < seen < 24
+    World.begun.clear()
+
+    async def spoil_each_try():
+        """Commit on the other side at once, before that side begins a try, too."""
+        for seen in count():
+            while len(World.begun) == seen:
+                World.has_begun = trio.Event()
+                await World.has_begun.wait()
+            other = b if World.begun[seen][1] == "a" else a
+            nursery.start_soon(other.call, "job/k", "touch")
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(spoil_each_try)
+        await give(a, way, "slow 3")
+        for _ in range(800):
+            await trio.sleep(0.5)
+            assert counts(sim, way) in ([0], [1], [2])
+        nursery.cancel_scope.cancel()
+    assert 10 < len(World.begun) < 24
     sim.heal()
     await soon(lambda: not counts(sim, way), 30)
     assert await b.call("job/k", "done") == ["slow 3"]
