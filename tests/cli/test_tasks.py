@@ -182,7 +182,7 @@ async def test_it_lists_filters_and_pages(foo, at_foo):
         ("--failed",): failing,
         ("--failed", "--of", "order/bad2"): {"bad2": "retrying"},
         ("--failed", "--of", "order/a"): {},
-        ("--of", "other"): {},
+        ("--of", "order/other"): {},
     }.items():
         found, after = [], ()
         while True:

@@ -12,7 +12,7 @@ from tests.waiting import until
 
 class Child(GenServer):
     @call
-    async def add(self, n: int):
+    async def add(self, n):
         return n + 1
 
     @cast

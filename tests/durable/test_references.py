@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import enum
-import uuid
 
 import pytest
 import trio
@@ -50,9 +49,9 @@ async def test_wrong_uses_raise_before_anything_is_sent(sim):
         ("x" * 1_000_000, "512 bytes, not 1,000,000"),
         ("鍵" * 171, "512 bytes, not 513"),
         ("", "empty"),
-        (uuid.UUID(int=1), r"text, not UUID; write str\(key\)"),
-        (None, "text, not NoneType"),
-        (b"x", "text, not bytes"),
+        (1.5, "a str, an int or a UUID, not float"),
+        (None, "a str, an int or a UUID, not NoneType"),
+        (b"x", "a str, an int or a UUID, not bytes"),
         ("\ud800", "Unicode"),
         ("a\0", "NUL"),
     ]:

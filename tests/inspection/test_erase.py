@@ -108,7 +108,7 @@ async def test_a_host_that_takes_it_only_from_tools_asks_for_an_upgrade(
 @once
 async def test_bad_arguments_are_refused_at_the_caller(sim):
     node = await sim.start("a")
-    for kind, key in ((int, "ann"), (Till, 1), (Till, ""), ("a/b", "c")):
+    for kind, key in ((int, "ann"), (Till, 1.5), (Till, ""), ("a/b", "c")):
         with pytest.raises(ConfigError):
             await node.erase(kind, key)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import array
 import datetime as dt
+import gc
 import enum
 import subprocess
 import sys
@@ -220,6 +221,7 @@ def test_the_own_types_of_ormsgpack_are_refused(ways):
             items = [getattr(native_validation.ormsgpack, name)(*args)]
             assert ways.encode([m.REPLY, 1, {"a": items}]) is None
             items.clear()
+    gc.collect()  # the traceback of a refusal refers to the class
     assert native_validation.check_and_pack([1], 2) == (b"\x91\x01", 2)
 
 

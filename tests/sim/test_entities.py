@@ -62,7 +62,7 @@ async def test_wrong_keys_and_references_are_refused_with_the_reason(sim):
         ("a\n", r"character '\\n'"),
         ("a\0", "character"),
         ("\ud800", "character"),
-        (42, r"str\(key\)"),
+        (4.2, "a str, an int or a UUID"),
     ]:
         with pytest.raises(ConfigError, match=reason) as raised:
             cart(a, key)

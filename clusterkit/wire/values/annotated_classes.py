@@ -23,6 +23,7 @@ from typing import (
     get_args,
     get_origin,
 )
+from weakref import WeakKeyDictionary
 
 from clusterkit.wire.messages import LEAVES
 from clusterkit.wire.values.class_codecs import conversion_of
@@ -107,9 +108,18 @@ class AnnotatedClasses:
         return list(self._classes.get(name, ()))
 
 
-@lru_cache(maxsize=1024)
+# Weak, since a reference to a class of ormsgpack turns off `native_validation`.
+_TRAVELS: Final[WeakKeyDictionary[type, bool]] = WeakKeyDictionary()
+
+
 def travels_if_annotated(cls: type) -> bool:
     """Return whether an annotation is enough to let the instances of a class travel."""
+    if (travels := _TRAVELS.get(cls)) is None:
+        travels = _TRAVELS[cls] = _travels(cls)
+    return travels
+
+
+def _travels(cls: type) -> bool:
     # Imported late: its `decimal` and `uuid` would slow down `import clusterkit`.
     from clusterkit.wire.values.extensions import ENCODERS  # noqa: PLC0415
 

@@ -46,7 +46,7 @@ class Nanoseconds(Int64):
 
 
 @dataclass
-class Order:
+class Unlisted:
     item: str
 
 
@@ -69,7 +69,7 @@ WITH_FUNCTIONS = "register() it on both nodes, with encode= and decode="
         (OrderedDict(a=1), "send dict(value)"),
         (type("Nan", (float,), {})("nan"), "send float(value)"),
         (Int64(5), "send value.item()"),
-        (Order("tea"), "register() it on both nodes"),
+        (Unlisted("tea"), "register() it on both nodes"),
         (Colour.RED, "register() it on both nodes"),
         (Shouted("tea"), WITH_FUNCTIONS),
         (Nanoseconds(5), WITH_FUNCTIONS),
