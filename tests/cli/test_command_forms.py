@@ -73,10 +73,8 @@ async def test_the_page_of_an_action_has_only_its_options(cli):
     assert [o.word for o in offers("help posts d", NOTHING_KNOWN)] == ["drop"]
 
 
-def test_the_old_spelling_works_and_is_not_offered():
+def test_the_old_spelling_works():
     assert parse(["posts", "--to", "a"]).values == parse(["posts", "--of", "a"]).values
-    assert "--to" not in page(COMMANDS["posts"])
-    assert "--to" not in [o.word for o in offers("posts --", NOTHING_KNOWN)]
 
 
 async def test_each_list_has_the_action_list(at_foo):
@@ -93,7 +91,6 @@ async def test_a_misspelt_kind_is_an_error(at_foo, foo):
         "tasks --of {}",
         "tasks retry --of {}",
         "reminders --of {}",
-        "reminders drop --of {}",
         "entity list {} --prefix x",
         "entity delete {}/2 --yes",
     ):
@@ -101,6 +98,10 @@ async def test_a_misspelt_kind_is_an_error(at_foo, foo):
         assert ran.status == 1, line
         assert "there are hosts for parcel" in ran.err
         assert (await at_foo(*line.format("gone").split())).status == 0, line
+
+
+async def test_a_drop_of_reminders_can_be_repeated(at_foo):
+    assert (await at_foo("reminders", "drop", "--of", "gone")).data["dropped"] == 0
 
 
 async def test_a_change_of_posts_takes_all_pages(at_foo, set_aside, monkeypatch):

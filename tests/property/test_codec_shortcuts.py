@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import array
 import datetime as dt
-import gc
 import enum
+import gc
 import subprocess
 import sys
 from collections import Counter, OrderedDict, namedtuple

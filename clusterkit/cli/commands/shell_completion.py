@@ -197,7 +197,7 @@ def _option_slots(
 ) -> Iterator[tuple[str, Kind | None, dict[str, str]]]:
     options = (*own, *OUTPUT_OPTIONS, _HELP)
     yield f"{command},-", None, {flag: o.help for o in options for flag in o.flags}
-    for flag, option in {flag: o for o in options for flag in o.spellings}.items():
+    for flag, option in {flag: o for o in options for flag in o.flags}.items():
         yield f"{command},{flag}", option.kind, dict.fromkeys(option.words, "")
 
 

@@ -212,7 +212,7 @@ def _find_command(words: Sequence[str]) -> int | None:
 def _unknown_option(flag: str, known: Iterable[str]) -> UsageError:
     near = did_you_mean(flag, known)
     options = [option for c in COMMANDS.values() for option in c.options]
-    if not near and any(flag in option.spellings for option in options):
+    if not near and any(flag in option.flags for option in options):
         return UsageError(f"option {flag} comes after its command", _SEE_HELP)
     return UsageError(f"unknown option {flag}{near}", _SEE_HELP)
 
@@ -425,7 +425,7 @@ class _Parser(argparse.ArgumentParser):
         self._flags += option.flags
         action = "append" if option.repeats else "store"
         self.add_argument(
-            *option.spellings,
+            *option.flags,
             # Apart from arguments: `insert` has a port beside `--port`.
             dest=f"option {option.name}",
             action="store_true" if option.kind is None else action,

@@ -146,7 +146,7 @@ def candidates(
                 yield flag, option.help
         return
     for option in command.options:
-        if option.kind is not None and words[-1] in option.spellings:
+        if option.kind is not None and words[-1] in option.flags:
             yield from ((word, "") for word in option.words)
             yield from _entities(option.kind, typed, known)
             return
@@ -193,7 +193,7 @@ def _positionals(command: Command, words: Sequence[str]) -> list[str]:
         flag
         for option in (*command.options, *TIME_OPTIONS)
         if option.kind is not None
-        for flag in option.spellings
+        for flag in option.flags
     }
     found, skip = [], False
     for word in words:

@@ -260,7 +260,7 @@ POSTS: Final = Command(
             _OF,
             name="to",
             help="Only posts to this kind, or to this entity.",
-            old_flags=("--to",),
+            flags=("--to", "--of"),
         ),
         Option(flags=("--id",), name="id", help="Only this post.", kind=Kind.COUNT),
         Option(flags=("--failed",), name="failed", help="Only posts that have failed."),

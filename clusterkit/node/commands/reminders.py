@@ -70,7 +70,7 @@ class RemindersCommand:
 
         Raises:
             ConfigError: An option is not allowed, or the kind to drop may have a host.
-            NoSuchActor: The kind has neither a host nor stored rows.
+            NoSuchActor: The kind to list has neither a host nor stored rows.
             Rejected: Middleware refuses the kind or the entity in `--of`.
             StoreError: The store has failed.
         """
@@ -80,9 +80,8 @@ class RemindersCommand:
         if kind is not None:
             await self._admission.require(kind, [key] if key else [])
         result = await (self._list() if self._action == "list" else self._drop())
-        if not (
-            result.get("reminders") or self._dropped or self._values.get("is_continued")
-        ):
+        # A drop is meant for a kind that is gone, and may be repeated.
+        if self._action == "list" and not result["reminders"]:
             first = partial(
                 repairs.select, ReminderFilter(kind, None), FullName("", "", ""), 1
             )

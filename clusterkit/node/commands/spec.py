@@ -172,7 +172,6 @@ class Option:
         repeats: Whether it may be given several times.
         for_view: Whether it only changes what a terminal shows. It is not sent then.
         words: The values that are allowed; empty for all.
-        old_flags: Spellings of earlier releases. They work, but help leaves them out.
     """
 
     flags: tuple[str, ...]
@@ -183,12 +182,6 @@ class Option:
     repeats: bool = False
     for_view: bool = False
     words: tuple[str, ...] = ()
-    old_flags: tuple[str, ...] = ()
-
-    @property
-    def spellings(self) -> tuple[str, ...]:
-        """All flags that work."""
-        return (*self.flags, *self.old_flags)
 
     @property
     def usage(self) -> str:
