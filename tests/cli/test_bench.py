@@ -43,6 +43,7 @@ async def test_json_on_a_terminal_has_the_same_shape(at_foo, bar):
     assert ran.data["to"] == "bar"
 
 
+@pytest.mark.long
 async def test_on_a_terminal_bench_shows_progress_and_then_a_table(
     at_foo, bar, monkeypatch
 ):
@@ -98,6 +99,7 @@ async def on_a_terminal(port):
         child.close(force=True)
 
 
+@pytest.mark.long
 async def test_ctrl_c_also_stops_the_bench_on_the_node(foo, bar):
     async with on_a_terminal(foo.port) as child:
         wait_for = lambda what: trio.to_thread.run_sync(child.expect, what)  # noqa: E731

@@ -31,6 +31,7 @@ async def test_a_node_that_is_late_is_named(tmp_path, monkeypatch):
             await Demo({"foo": foo}, "monster", print).play()
 
 
+@pytest.mark.long
 def test_the_demo_shows_all_steps_and_exits(tmp_path):
     done = subprocess.run(
         [sys.executable, "-m", "clusterkit", "demo"],

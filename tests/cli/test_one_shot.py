@@ -28,12 +28,14 @@ async def test_a_result_is_one_line_and_nothing_else(program, foo):
     assert (ran.status, ran.err) == (0, "")
 
 
+@pytest.mark.long
 async def test_a_change_returns_null_and_takes_effect(program, foo):
     ran = await program("insert", "bar", "127.0.0.1", "1", "-w", "2", "-p", foo.port)
     assert (ran.status, ran.out) == (0, '{"ok": true, "data": null}\n')
     assert foo.ring.weight("bar") == 2
 
 
+@pytest.mark.long
 async def test_a_refused_command_is_one_line_and_status_1(program, foo):
     ran = await program("-p", foo.port, "get", "bar")
     assert ran.out == (
@@ -50,6 +52,7 @@ async def test_a_usage_error_is_one_line_and_status_2(program):
     assert "Traceback" not in ran.err
 
 
+@pytest.mark.long
 async def test_an_unreachable_node_has_status_3(program, free_port):
     ran = await program("-p", free_port, "ping")
     assert (ran.status, ran.code) == (3, "nodedown")
@@ -57,6 +60,7 @@ async def test_an_unreachable_node_has_status_3(program, free_port):
     assert "Traceback" not in ran.err
 
 
+@pytest.mark.long
 async def test_a_wrong_cookie_has_status_4(program, foo):
     ran = await program("-p", foo.port, "-a", "ghost", "ping")
     assert (ran.status, ran.code) == (4, "cookie")
@@ -69,6 +73,7 @@ async def test_version_shows_the_protocol_version(program):
     assert (ran.status, ran.out, ran.err) == (0, line, "")
 
 
+@pytest.mark.long
 async def test_a_line_of_json_is_printed_for_each_event(foo):
     command = [sys.executable, "-m", "clusterkit", "-p", str(foo.port), "watch"]
     options = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
@@ -94,6 +99,7 @@ async def change_for_ever(node):
         await trio.sleep(0.02)
 
 
+@pytest.mark.long
 async def test_a_broken_pipe_ends_the_program_silently(foo):
     reader, writer = os.pipe()
     os.close(reader)
@@ -141,6 +147,7 @@ NOT_FOR_ONE_COMMAND = {
 }
 
 
+@pytest.mark.long
 async def test_a_command_loads_neither_a_node_nor_a_prompt(foo):
     done = await trio.run_process(
         [sys.executable, "-c", LOADED, "-p", str(foo.port), "nodes"],
@@ -202,6 +209,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.long
 async def test_a_spawned_process_does_not_count_as_cluster_cli(tmp_path):
     program = tmp_path / "cluster-cli"
     program.write_text(SPAWNING)

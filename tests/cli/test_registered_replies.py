@@ -47,6 +47,7 @@ async def foo(start_node, own_names):
         yield node
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("form", "terminal"), [([], True), ([], False), (["--json"], True)]
 )

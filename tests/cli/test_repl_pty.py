@@ -106,6 +106,7 @@ def test_the_banner_and_the_prompt(screen):
     ]
 
 
+@pytest.mark.long
 def test_results_are_tables(screen, node):
     screen.type("nodes")
     heading, row = screen.lines[-3:-1]
@@ -124,6 +125,7 @@ def test_tab_completes_commands_and_ids(screen):
         screen.read(deadline)
 
 
+@pytest.mark.long
 def test_a_typing_error_gets_a_hint(screen):
     screen.type("inser x")
     assert "unknown command 'inser'; did you mean insert?" in screen.lines
@@ -153,11 +155,13 @@ def test_ctrl_c_cancels_the_running_command(screen):
     assert screen.lines[-2] == "pong"
 
 
+@pytest.mark.long
 def test_ctrl_d_leaves_the_prompt(screen):
     screen.child.send("\x04")
     assert screen.end() == 0
 
 
+@pytest.mark.long
 def test_exit_leaves_the_prompt(screen):
     screen.child.send("exit\r")
     assert screen.end() == 0

@@ -55,6 +55,7 @@ def run(process, home, monkeypatch):
     return lambda *words: process("run", *words, "--port", "0")
 
 
+@pytest.mark.long
 def test_run_prints_ready_and_stopped(run):
     with run("foo") as foo:
         assert re.fullmatch(r"ready foo@127\.0\.0\.1:\d+ ring=ring", foo.read_line())
@@ -70,6 +71,7 @@ def test_ctrl_c_shuts_the_node_down_in_good_order(run):
         assert foo.wait().status == 0
 
 
+@pytest.mark.long
 def test_a_second_signal_ends_the_node_at_once(run):
     with run("foo", "--actor", "c=actors_of_this_test:Clinging") as foo:
         foo.read_line()
@@ -82,6 +84,7 @@ def test_a_second_signal_ends_the_node_at_once(run):
     assert "Traceback" not in ran.err
 
 
+@pytest.mark.long
 async def test_actors_of_the_node_can_be_called(run, cli):
     with run("foo", "--actor", "counter=actors_of_this_test:Counter") as foo:
         foo.read_line()
@@ -128,6 +131,7 @@ def test_the_log_is_on_stderr_with_one_event_a_line(run):
     assert " INFO clusterkit.net link_up peer=foo address=" in line
 
 
+@pytest.mark.long
 async def test_a_wrong_cookie_is_logged_with_its_reason(run, cli):
     with run("foo") as foo:
         foo.read_line()
@@ -138,6 +142,7 @@ async def test_a_wrong_cookie_is_logged_with_its_reason(run, cli):
     assert "ghost" not in line
 
 
+@pytest.mark.long
 async def test_a_node_lives_on_while_nobody_reads_its_log(run, cli):
     with run("foo", "--actor", "talker=actors_of_this_test:Talker") as foo:
         foo.read_line()

@@ -111,6 +111,7 @@ def test_a_reserved_actor_name_has_status_2(refused):
     )
 
 
+@pytest.mark.long
 def test_an_error_in_a_constructor_shows_the_actor_and_its_lines(refused):
     status, message, lines = refused("a=good:Good", "c=good:Boom")
     assert message == "actor c (good:Boom): ValueError: no database at db:5432"
@@ -120,6 +121,7 @@ def test_an_error_in_a_constructor_shows_the_actor_and_its_lines(refused):
     assert lines[1].strip() == 'raise ValueError("no database at db:5432")'
 
 
+@pytest.mark.long
 def test_an_error_in_init_shows_its_cause(refused):
     status, message, lines = refused("c=good:Late", "d=good:Good")
     expected = (
@@ -135,6 +137,7 @@ def test_a_syntax_error_shows_where_it_is(refused):
     assert any("class A(:" in line for line in lines)
 
 
+@pytest.mark.long
 def test_an_instance_can_be_an_actor(process, home, monkeypatch):
     monkeypatch.chdir(home)
     (home / "good.py").write_text(GOOD)
@@ -142,6 +145,7 @@ def test_an_instance_can_be_an_actor(process, home, monkeypatch):
         assert foo.read_line().startswith("ready ")
 
 
+@pytest.mark.long
 def test_the_error_for_a_port_in_use_names_the_option(process):
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
@@ -156,6 +160,7 @@ def test_the_error_for_a_port_in_use_names_the_option(process):
     )
 
 
+@pytest.mark.long
 def test_the_error_for_a_foreign_address_names_the_option(process):
     with process("run", "foo", "-p", "0", "--host", "192.0.2.1") as foo:
         ran = foo.wait()

@@ -24,6 +24,7 @@ def ready(node):
     return node.read_line().rpartition(" http=")[2]
 
 
+@pytest.mark.long
 def test_run_serves_health_checks_and_operators(process, secret_file):
     words = ["--http", "127.0.0.1:0", "--operator-secret-file", str(secret_file)]
     with process("run", "foo", "--port", "0", *words) as foo:

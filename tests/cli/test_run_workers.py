@@ -99,6 +99,7 @@ def terminated(home):
     return sorted(path.stem for path in home.glob("*.terminated"))
 
 
+@pytest.mark.long
 def test_workers_form_a_cluster_and_take_a_signal_to_their_group_once(run, home):
     (home / "hold").touch()
     command = run(2, "--log-format", "json", "-a", "monster")

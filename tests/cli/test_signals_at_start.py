@@ -72,6 +72,7 @@ def run_node(start, actor, **options):
     return start("run", "foo", "--port", "0", "--actor", f"slow={actor}", **options)
 
 
+@pytest.mark.long
 def test_sigterm_ends_a_node_whose_actor_starts(start):
     node = run_node(start, "actors_at_start:Waits")
     assert node.stdout.readline() == "init\n"
@@ -80,6 +81,7 @@ def test_sigterm_ends_a_node_whose_actor_starts(start):
     assert node.wait(TIMEOUT) == 0
 
 
+@pytest.mark.long
 def test_a_second_signal_ends_a_node_that_starts_at_once(start):
     node = run_node(start, "actors_at_start:Clings")
     assert node.stdout.readline() == "init\n"

@@ -49,6 +49,7 @@ def test_the_demo_ends_if_stdout_is_full(shell):
     assert shell("demo", ">/dev/full") == (1, "", FULL)
 
 
+@pytest.mark.long
 def test_run_ends_if_stdout_is_full(shell):
     status, _, err = shell("run foo -p 0", ">/dev/full")
     assert (status, err.splitlines()[-1] + "\n") == (1, FULL)
@@ -59,6 +60,7 @@ def test_a_closed_stdout_is_reported_before_connecting(shell):
     assert shell("-p 1 nodes", ">&-") == (1, "", CLOSED)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("redirection", ["2>&-", "2>/dev/full"])
 def test_the_exit_status_is_the_same_without_stderr(shell, redirection):
     status, out, _ = shell("-p 1 nodes", redirection)
@@ -66,6 +68,7 @@ def test_the_exit_status_is_the_same_without_stderr(shell, redirection):
     assert "nodedown" in out
 
 
+@pytest.mark.long
 def test_a_closed_stdin_is_like_an_empty_one(shell):
     assert shell("-p 1", "<&-")[0] == 3
 

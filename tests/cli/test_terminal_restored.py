@@ -80,6 +80,7 @@ def test_a_signal_restores_the_terminal(terminal, term, number, raw):
     )
 
 
+@pytest.mark.long
 def test_the_prompt_ends_with_its_terminal(lasting_foo):
     screen = pexpect.spawn(
         sys.executable, ["-m", "clusterkit", "-p", str(lasting_foo.port)], timeout=30

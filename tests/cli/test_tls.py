@@ -53,6 +53,7 @@ async def test_a_certificate_of_another_ca_is_refused(cli, locked):
     assert "its certificate is refused" in ran.err
 
 
+@pytest.mark.long
 async def test_incomplete_tls_options_have_status_2(cli, locked):
     ran = await cli("-p", locked.port, *words()[:4], "ping")
     assert (ran.status, ran.code) == (2, "config")

@@ -99,6 +99,7 @@ async def bar(foo, start_node):
         yield node
 
 
+@pytest.mark.long
 async def test_top_follows_keys_and_the_size_of_the_terminal(
     foo, bar, at_foo, monkeypatch
 ):
@@ -179,6 +180,7 @@ async def test_an_entity_is_traced_as_json(foo, bar, at_foo):
     await until(lambda: not bar._runtime.middleware.is_active)
 
 
+@pytest.mark.long
 async def test_trace_says_that_a_star_is_no_pattern(foo, bar):
     await until(lambda: foo._runtime.router.owner("cart/*"))
     with terminal(foo, "trace", "cart/*") as tty:

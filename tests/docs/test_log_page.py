@@ -49,6 +49,7 @@ async def test_pages_and_trim(sim, statement):
     assert await numbers(ann, cls.movements) == [5, 6, 7]
 
 
+@pytest.mark.long
 @simulated
 async def test_an_old_entry_migrates_and_an_old_caller_refuses_a_new_one(
     sim,

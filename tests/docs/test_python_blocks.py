@@ -53,6 +53,7 @@ def test_quoted_block_is_in_its_file(block: Block) -> None:
     assert block.text in (ROOT / block.file).read_text()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("block", some_long(RUN, *SLOW), ids=str)
 def test_whole_program_runs(block: Block, tmp_path: Path) -> None:
     file = tmp_path / "test_program.py"

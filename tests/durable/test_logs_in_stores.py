@@ -65,6 +65,7 @@ async def test_a_page_is_bounded_in_bytes(store_url):
         assert [[row[0] for row in page] for page in pages] == [[5, 6, 7], []]
 
 
+@pytest.mark.long
 @on_asyncio
 async def test_an_entity_on_asyncio_has_a_log(store_url):
     options = {"entities": [AioJournal], "store": store_url}

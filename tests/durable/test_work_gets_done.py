@@ -194,6 +194,7 @@ async def test_the_claimer_counts_the_death_of_the_owner(sim, way):
     assert counts(sim, way) == [2]  # the second is counted before it runs
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("way", some_long(WAYS, "reminder", "plain"))
 @once
 async def test_one_side_of_a_partition_finishes_slow_work(sim, way):
@@ -261,6 +262,7 @@ async def test_lost_races_slow_down_and_do_not_count(sim, way):
     assert await b.call("job/k", "done") == ["slow 3"]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("fault", ["shutdown", "outage"])
 @pytest.mark.parametrize("way", WAYS)
 @once

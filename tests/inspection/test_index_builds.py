@@ -102,6 +102,7 @@ def psql(postgres, text, *arguments, **options):
     run(postgres, "psql", *stop, *arguments, input=text, **options)
 
 
+@pytest.mark.long
 @simulated
 async def test_a_simulated_host_builds_through_an_outage_and_again_after_a_drop(sim):
     store = sim.store("app.db")

@@ -77,6 +77,7 @@ class Doubled(Account, kind="payments", version=2):
         return self.state.cents, self.double
 
 
+@pytest.mark.long
 @simulated(seeds=range(3))
 async def test_no_call_sees_what_init_has_derived_from_the_state_before_an_edit(sim):
     web, _ = await hosts(sim, entities=[Doubled])

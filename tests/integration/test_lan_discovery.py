@@ -145,6 +145,7 @@ async def node(space, name, **options):
         await process.stdout.aclose()
 
 
+@pytest.mark.long
 async def test_two_hosts_find_each_other_without_configuration(lan):
     lan.join("lan", "10.77.0")
     lan.lead_out("10.77.0")
@@ -218,6 +219,7 @@ async def test_without_a_network_the_error_asks_for_a_host(lan):
     )
 
 
+@pytest.mark.long
 async def test_with_several_networks_the_error_lists_their_addresses(lan):
     lan.plug("lan", "10.77.0")
     lan.plug("other", "10.78.0")

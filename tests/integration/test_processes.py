@@ -67,6 +67,7 @@ async def test_a_frozen_process_ends_if_another_has_taken_its_name():
             assert await a.call("worker@b", "pid") == new.process.pid
 
 
+@pytest.mark.long
 async def test_a_restarted_process_gets_unsent_casts():
     async with running("a", config=FAST) as a, a.events(Undelivered) as events:
         async with process("b") as b:
@@ -86,6 +87,7 @@ async def test_a_restarted_process_gets_unsent_casts():
             assert await anext(events) == Undelivered("b", "worker", 5)
 
 
+@pytest.mark.long
 async def test_a_terminated_process_stops_its_actors_and_says_bye():
     async with process("b") as b, running("a", config=FAST) as a:
         await a.kernel.connect(b.address)
@@ -103,6 +105,7 @@ async def test_a_terminated_process_stops_its_actors_and_says_bye():
         assert b.process.returncode == 0
 
 
+@pytest.mark.long
 async def test_a_second_signal_ends_a_hanging_shutdown():
     async with process("b") as b, running("a", config=FAST) as a:
         await a.kernel.connect(b.address)

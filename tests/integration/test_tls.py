@@ -451,6 +451,7 @@ async def test_a_dial_ends_if_the_listener_stops_the_handshake():
         await listener.aclose()
 
 
+@pytest.mark.long
 async def test_an_honest_node_gets_in_despite_a_thousand_silent_connections():
     async with running("b", tls=files("b")) as b:
         async with crowded(b):

@@ -106,6 +106,7 @@ async def test_a_burst_to_a_paused_actor_is_neither_refused_nor_lost():
         assert a.statistics().refused == {}
 
 
+@pytest.mark.long
 async def test_a_burst_to_a_slow_actor_is_neither_refused_nor_lost():
     class Slow(Sink):
         @call

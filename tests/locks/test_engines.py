@@ -134,6 +134,7 @@ async def test_a_frozen_server_cancels_the_block(postgres, postgres_url):
         assert await take(node.lock("x")) > holder.grant.token
 
 
+@pytest.mark.long
 @long_only
 async def test_a_lock_outlives_a_crash_of_the_server(postgres, postgres_url):
     async with node_with(postgres_url) as node:

@@ -107,6 +107,7 @@ def firing(alerts):
     return [f'ALERTS{{alertname="{alert}", alertstate="firing"}}' for alert in alerts]
 
 
+@pytest.mark.long
 def test_a_single_event_fires_its_alert_for_ten_minutes(tmp_path):
     alerts = firing(["ClusterkitActorGivenUp", "ClusterkitEntityLost"])
     names = ["actors_given_up", "entity_values_lost"]

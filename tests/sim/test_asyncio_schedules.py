@@ -191,6 +191,7 @@ async def bank(sim):
             assert len(booked) == len(set(booked))
 
 
+@pytest.mark.long
 def test_confirmed_entries_survive_faults_and_a_deploy(sim_seed):
     simulate(bank, seed=sim_seed)
 

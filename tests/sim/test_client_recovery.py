@@ -95,6 +95,7 @@ def test_a_member_stands_in_for_the_only_given_node(sim_seed, how):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("back", "target"), [("ab", "counter"), ("ab", "counter@b"), ("b", "counter@b")]
 )

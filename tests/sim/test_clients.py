@@ -276,6 +276,7 @@ def test_a_call_that_was_sent_fails_with_the_outcome_unknown(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_each_call_runs_once_or_says_whether_it_may_have(sim_seed):
     """While connections break and the nodes that connect the client come and go."""
 

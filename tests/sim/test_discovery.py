@@ -40,6 +40,7 @@ def test_two_nodes_find_each_other_within_the_goal(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_two_nodes_find_each_other_if_datagrams_are_lost(sim_seed):
     took = []
 
@@ -306,6 +307,7 @@ def test_a_host_name_that_is_known_only_later_is_not_reported(sim_seed, monkeypa
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_lost_datagrams_remove_no_member(sim_seed):
     async def main(sim):
         sim.network.everywhere(delay=0.0002, spread=0.0003, loss=0.1)

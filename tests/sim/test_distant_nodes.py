@@ -30,6 +30,7 @@ def test_nodes_meet_over_any_distance(sim_seed, delay):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 def test_distant_nodes_find_each_other_in_any_way(sim_seed, directory):
     async def main(sim):
         sim.network.everywhere(delay=0.35, spread=0.03)

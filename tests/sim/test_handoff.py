@@ -40,6 +40,7 @@ async def leave(node):
     return trio.current_time() - began, received[-1].told
 
 
+@pytest.mark.long
 def test_a_leaving_node_does_not_wait_for_members_known_to_be_down(sim_seed):
     async def main(sim):
         a, *_ = await form(sim, "abcdefghij")
@@ -53,6 +54,7 @@ def test_a_leaving_node_does_not_wait_for_members_known_to_be_down(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_leaving_node_finds_the_only_live_member(sim_seed):
     async def main(sim):
         a, b, *_ = await form(sim, "abcdefghij")
@@ -143,6 +145,7 @@ def test_actors_terminate_though_a_hook_never_returns(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_an_actor_that_hangs_leaves_time_to_say_bye(sim_seed):
     async def main(sim):
         a, b = await form(sim, "ab", actors={"s": Stuck}, disk=True)

@@ -61,6 +61,7 @@ def test_ten_nodes_learn_of_each_other_and_of_all_keys(sim_seed):
     run_world(scenario, sim_seed)
 
 
+@pytest.mark.long
 def test_all_nodes_notice_a_crash_and_a_restart(sim_seed):
     async def scenario(world):
         nodes = await formed(world, 10, interval=1.0)
@@ -433,6 +434,7 @@ def test_a_node_can_be_shut_down_twice():
     run_world(scenario)
 
 
+@pytest.mark.long
 def test_a_new_process_takes_over_when_the_old_one_ends(sim_seed):
     async def scenario(world):
         nodes = await formed(world, 5)

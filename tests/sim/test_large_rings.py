@@ -46,6 +46,7 @@ def test_links_and_traffic_of_an_idle_ring_do_not_grow_with_it(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_change_reaches_every_member_in_a_few_rounds(sim_seed):
     async def main(sim):
         nodes = await large(sim)
@@ -168,6 +169,7 @@ def test_neighbours_are_spread_evenly_and_change_little():
     assert component("node-0", chosen) == set(names)
 
 
+@pytest.mark.long
 def test_some_unreachable_member_always_has_a_live_neighbour(sim_seed):
     """After a partition, when most members of the other side are known to be dead.
 

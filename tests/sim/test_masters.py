@@ -196,6 +196,7 @@ def test_the_only_candidate_is_chosen_again_after_a_demotion(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_after_a_partition_the_extra_master_is_demoted(sim_seed):
     async def main(sim):
         nodes = await form_candidates(sim, "abcde", [5, 4, 3, 2, 1])

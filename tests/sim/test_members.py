@@ -319,6 +319,7 @@ def test_a_slow_link_opens_at_most_one_other_link_at_each_end(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_further_accusers_shorten_the_time_of_a_suspect(sim_seed):
     async def main(sim):
         nodes = await formed(sim, "abcdefgh")

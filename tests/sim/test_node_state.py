@@ -273,6 +273,7 @@ def test_all_views_agree_in_the_end_despite_faults(sim_seed, small):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_an_idle_cluster_sends_little(sim_seed):
     async def main(sim):
         nodes = await form(sim, "abcdef")

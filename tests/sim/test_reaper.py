@@ -79,6 +79,7 @@ def test_nodes_reconnect_after_a_partition_longer_than_forget_after(sim_seed, gr
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_dead_members_are_removed_if_configured_but_not_by_a_minority(sim_seed):
     async def main(sim):
         c = (await form(sim, "abcde", config=REMOVES))[2]
@@ -96,6 +97,7 @@ def test_dead_members_are_removed_if_configured_but_not_by_a_minority(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_a_minority_that_was_cut_off_removes_no_member_and_rejoins(sim_seed):
     async def main(sim):
         nodes = a, b, *rest = await form(sim, "abcde", config=REMOVES)

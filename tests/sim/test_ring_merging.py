@@ -27,6 +27,7 @@ def test_concurrent_inserts_both_succeed(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_inserts_on_both_sides_of_a_partition_all_succeed(sim_seed):
     async def main(sim):
         nodes = await form(sim, "abcd")

@@ -259,6 +259,7 @@ def test_a_file_older_than_tombstone_ttl_is_refused():
     simulate(main)
 
 
+@pytest.mark.long
 def test_the_file_of_an_idle_ring_does_not_become_too_old(sim_seed):
     async def main(sim):
         config = Config(tombstone_ttl=60.0)

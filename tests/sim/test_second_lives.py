@@ -31,6 +31,7 @@ async def test_so_does_a_node_on_a_platform(sim):
             assert await node.store.table("prices").get("tea") == price
 
 
+@pytest.mark.long
 @simulated
 async def test_a_new_life_does_not_get_the_lock_of_a_crashed_one(sim):
     tokens = []

@@ -45,6 +45,7 @@ async def nobody_is_dialled(sim, seconds=10.0):
     assert dials(sim) == before
 
 
+@pytest.mark.long
 def test_nodes_that_leave_together_leave_no_links(sim_seed):
     async def work(sim, name, seed, lasts):
         node = await sim.start(name)

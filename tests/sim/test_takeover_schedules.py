@@ -30,6 +30,7 @@ def test_messages_arrive_or_are_reported_under_random_faults(sim_seed):
         simulate(main, seed=f"{sim_seed}/{part}")
 
 
+@pytest.mark.long
 def test_nodes_that_dial_each_other_at_once_agree_on_a_link(sim_seed):
     """Neither node knows the other, both dial, and the first messages must arrive."""
 

@@ -56,6 +56,7 @@ async def contender(url, seconds):
         await process.stdin.aclose()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seconds", [3600, pytest.param(-20, marks=pytest.mark.long)])
 async def test_a_process_in_a_time_namespace_takes_no_held_lock(sqlite_url, seconds):
     url = f"sqlite:///{sqlite_url}?prefix=shop_"

@@ -50,6 +50,7 @@ async def test_killed_processes_lose_no_acknowledged_save(sqlite_url):
         assert await node.store.database().read("pragma integrity_check") == [("ok",)]
 
 
+@pytest.mark.long
 def test_a_full_disk_loses_nothing_and_a_read_only_one_is_refused(tmp_path):
     trial = [*OWN_MOUNTS, "mount", "-t", "tmpfs", "tmpfs", tmp_path]
     if not shutil.which("unshare") or subprocess.call(trial):

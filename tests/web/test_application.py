@@ -151,6 +151,7 @@ async def test_without_a_configured_secret_every_request_is_refused():
         assert a.is_ready
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "body",
     [

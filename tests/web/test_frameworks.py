@@ -54,6 +54,7 @@ async def add_in_both_workers(client):
         workers.add(answer["worker"])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "options", some_long(["", "--preload", "--threads 4"], "", "--preload")
 )

@@ -153,6 +153,7 @@ async def test_the_heartbeats_end_with_the_partition(sim):
     assert world.running == [sim.nodes["a"].owner("k", kind="walk").id]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("gap", "steps"), [(1, 0), (5, 11)])
 @once
 async def test_writes_on_both_sides_slow_a_task_down_unless_it_progresses(

@@ -151,6 +151,7 @@ async def test_now_is_simulated_on_asyncio_and_in_its_threads(sim):
 # entity
 
 
+@pytest.mark.long
 @simulated
 async def test_an_entity_gets_one_host_and_outlives_it(sim):
     plan = await sim.entity(Durable)
@@ -167,6 +168,7 @@ async def test_an_entity_gets_one_host_and_outlives_it(sim):
     assert seen - due >= 2 * DAY
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cls", [Durable, OnAsyncio])
 @pytest.mark.parametrize("is_awake", [False, True])
 @simulated
@@ -331,6 +333,7 @@ async def test_a_skip_ends_beside_a_job_that_hangs(sim):
     assert any("the skip waits for <JobRunner of" in line for line in sim.lines)
 
 
+@pytest.mark.long
 @simulated
 async def test_a_skip_runs_each_job_once_at_its_time(sim):
     runs = []
@@ -347,6 +350,7 @@ async def test_a_skip_runs_each_job_once_at_its_time(sim):
     assert sim.now < 20
 
 
+@pytest.mark.long
 @simulated
 async def test_a_skip_repeats_a_post_after_each_pause(sim):
     tries = []

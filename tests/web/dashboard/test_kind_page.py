@@ -58,6 +58,7 @@ async def shop(sim, **options):
     return Page(front), host
 
 
+@pytest.mark.long
 @once
 async def test_an_operator_sees_all_of_an_entity(sim):
     page, host = await shop(sim)
