@@ -27,7 +27,7 @@ class Twice(GenServer):
         elif os.path.exists("parent"):
             for _ in range(2):
                 os.kill(os.getppid(), signal.SIGTERM)
-                time.sleep(0.02)
+                time.sleep(0.02)  # or the system may merge the two signals
         else:
             os.kill(os.getpid(), signal.SIGTERM)
 
