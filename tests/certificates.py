@@ -67,10 +67,15 @@ def contexts(node, ca="ours"):
 
 def secured(transport, tls, trusting=None):
     """A transport with TLS around it, whose dialers trust one more CA."""
-    found = load(tls)
-    if trusting is not None:
+    if trusting is None:
+        found = _loaded(tls) if isinstance(tls, Tls) else load(tls)
+    else:
+        found = load(tls)
         found.dialer.load_verify_locations(trusting.ca)
     return TlsTransport(transport, lambda: found)
+
+
+_loaded = cache(load)  # contexts from files resume no sessions, so tests can share them
 
 
 def _written(path, *blobs):

@@ -20,6 +20,7 @@ from clusterkit.discovery.master_list import (
 )
 from clusterkit.errors import ConfigError
 from clusterkit.names import Address, NodeInfo
+from tests.certificates import files
 
 from .surroundings import ME, WALL, Node
 
@@ -85,6 +86,12 @@ def handler_of(server):
             self.end_headers()
 
     return Handler
+
+
+@pytest.fixture(autouse=True)
+def _one_trusted_ca(monkeypatch):
+    """Spare each HTTP client the loading of all CAs of the machine."""
+    monkeypatch.setenv("SSL_CERT_FILE", files("foo", "theirs").ca)
 
 
 @pytest.fixture
@@ -261,7 +268,8 @@ WRONG = {
 @pytest.mark.long_cases
 @pytest.mark.parametrize("how", WRONG)
 async def test_a_broken_answer_fails_only_this_round(how, monkeypatch):
-    monkeypatch.setattr(http, "WITHIN", 1.0)
+    ends_by_timeout = how in ("endless interim", "in drops", "in bytes")
+    monkeypatch.setattr(http, "WITHIN", 0.25 if ends_by_timeout else 1.0)
     node = Node()
     async with raw_server(WRONG[how]) as url:
         await node.run(MasterList(url), lambda: node.counted["list_failed"])

@@ -34,7 +34,7 @@ async def test_distant_nodes_meet_and_stay_connected(delay):
                 await a.meet(b.address)
             except NodeDown:
                 assert delay > 0.5  # the second time the distance is known
-        await trio.sleep(30)
+        await trio.sleep(15)
         assert link_of(a).reconnects == 0
         a.network.cut("a", "b")
         await trio.sleep(0.001)

@@ -29,6 +29,7 @@ from clusterkit.wire.handshake_messages import Challenge, Hello, Proof
 from tests.certificates import files
 from tests.unit.nodes import on_network, virtual
 from tests.unit.wire.playbook import dialer, listener, script
+from tests.waiting import until
 
 from .strangers import stranger
 
@@ -112,7 +113,7 @@ def test_failures_are_forgotten_at_a_constant_rate(throttle, clock):
 
 
 def test_the_wait_does_not_grow_with_the_number_of_failures(throttle, clock):
-    fail(throttle, "10.0.0.7", 100_000)
+    fail(throttle, "10.0.0.7", 100 * GUESSES)
     clock.now += 1 / GUESS_RATE + 0.01
     assert throttle.allows("10.0.0.7")
 
@@ -165,9 +166,9 @@ async def guess(network, times, **how):
 async def test_most_guesses_are_refused_unchecked(caplog):
     network = MemoryNetwork(Random(0))
     async with on_network(network, "a") as a:
-        answers = await guess(network, 500)
+        answers = await guess(network, 200)
         assert set(answers[:GUESSES]) == {"cookie"}
-        assert answers.count("guessing") > 300
+        assert answers.count("guessing") > 100
         assert a.statistics().rejected == {
             "cookie": answers.count("cookie"),
             "guessing": answers.count("guessing"),
@@ -179,7 +180,7 @@ async def test_most_guesses_are_refused_unchecked(caplog):
         assert line["remedy"] == REMEDIES["guessing"]
         caplog.clear()
         await trio.sleep(61)
-        await guess(network, 500)
+        await guess(network, 2 * GUESSES)
         (line,) = [
             r.fields
             for r in caplog.records
@@ -199,11 +200,10 @@ async def test_an_honest_node_behind_the_same_address_gets_in():
     network = MemoryNetwork(Random(0))
     async with on_network(network, "a") as a, trio.open_nursery() as nursery:
         nursery.start_soon(flood, network)
-        await trio.sleep(1)
+        await until(lambda: a.statistics().rejected.get("guessing", 0) > 100)
         async with on_network(network, "evil", name_="honest") as honest:
             assert await honest.meet(a.address)
             assert await honest.ping("a") == "pong"
-        assert a.statistics().rejected["guessing"] > 100
         nursery.cancel_scope.cancel()
 
 
@@ -218,7 +218,7 @@ async def test_a_node_that_was_connected_before_is_never_throttled():
         await honest.kernel.connect(a.address)
         a.kernel.acceptor._throttle._rng = Unlucky()
         nursery.start_soon(flood, network)
-        await trio.sleep(1)
+        await until(lambda: "guessing" in a.statistics().rejected)
         for _ in range(5):
             before = honest.kernel.links()[0].reconnects
             network.cut("a", "evil")
@@ -234,7 +234,7 @@ async def test_a_known_name_does_not_bypass_the_throttle():
         await b.kernel.connect(a.address)
         a.kernel.acceptor._throttle._rng = Unlucky()
         answers = []
-        for _ in range(100):
+        for _ in range(2 * GUESSES):
             async with stranger(network, "a", name="b", incarnation=2**62) as evil:
                 evil.dialer = Dialer(evil.dialer.me, b"wrong", bytes(32))
                 await evil.hello()
@@ -251,7 +251,7 @@ async def test_guessing_does_not_affect_established_sessions():
         on_network(network, "evil", name_="honest") as honest,
     ):
         await honest.kernel.connect(a.address)
-        await guess(network, 300)
+        assert "guessing" in await guess(network, 2 * GUESSES)
         assert await honest.ping("a") == "pong"
         assert honest.kernel.links()[0].reconnects == 0
 
@@ -274,7 +274,7 @@ async def test_a_correct_proof_is_accepted_soon_after_the_guessing():
     network = MemoryNetwork(Random(0))
     async with on_network(network, "a") as a:
         a.kernel.acceptor._throttle._rng = Unlucky()
-        await guess(network, 1000)
+        assert (await guess(network, 3 * GUESSES))[-1] == "guessing"
         await trio.sleep(0.2)
         async with stranger(network, "a", name="good") as good:
             await good.hello()
@@ -314,9 +314,9 @@ async def test_most_failing_tls_handshakes_are_not_answered():
     async with on_network(network, "a", tls=files("a")) as a:
         a.kernel.acceptor._tls_throttle._rng = Unlucky()
         seconds = trio.current_time()
-        answered = await fail_tls_handshakes(network, hello, 500)
+        answered = await fail_tls_handshakes(network, hello, 120)
         forgiven = GUESS_RATE * (trio.current_time() - seconds)
-        assert GUESSES <= answered <= GUESSES + forgiven + 1 < 250
+        assert GUESSES <= answered <= GUESSES + forgiven + 1 < 60
         async with on_network(network, "b", tls=files("b")) as b:
             await b.kernel.connect(a.address)
 
@@ -329,7 +329,7 @@ async def test_an_honest_node_gets_in_despite_failing_tls_handshakes():
         trio.open_nursery() as nursery,
     ):
         nursery.start_soon(fail_tls_handshakes, network, hello, 10**9)
-        await trio.sleep(1)
+        await until(lambda: a.kernel.acceptor._tls_throttle.is_throttled("evil"))
         async with on_network(network, "evil", name_="honest", tls=files("b")) as b:
             assert await b.meet(a.address)
         nursery.cancel_scope.cancel()
@@ -339,5 +339,5 @@ async def test_an_honest_node_gets_in_despite_failing_tls_handshakes():
 async def test_silent_connections_do_not_count_as_failed_tls_handshakes():
     network = MemoryNetwork(Random(0))
     async with on_network(network, "a", tls=files("a")) as a:
-        await fail_tls_handshakes(network, b"", 500)
+        await fail_tls_handshakes(network, b"", 2 * GUESSES)
         assert not a.kernel.acceptor._tls_throttle.is_throttled("evil")

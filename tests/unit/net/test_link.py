@@ -57,7 +57,7 @@ async def test_concurrent_connects_share_one_session():
 @virtual
 async def test_an_idle_link_stays_up():
     async with pair() as (a, b):
-        await trio.sleep(550)
+        await trio.sleep(150)  # an unneeded link is closed after a minute
         assert link_of(a).reconnects == link_of(b).reconnects == 0
         assert link_of(a).state == "up"
 

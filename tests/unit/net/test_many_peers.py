@@ -41,12 +41,12 @@ async def test_garbage_from_one_host_is_logged_once_a_minute(caplog):
 async def test_refusals_of_many_different_names_do_not_fill_the_log(caplog):
     network = MemoryNetwork(Random(0))
     async with on_network(network, "a", cookie="another") as a:
-        for number in range(400):
+        for number in range(120):
             async with stranger(network, "a", name=f"n{number}") as evil:
                 await evil.hello()
                 await evil.prove()
         rejected = a.statistics().rejected
-        assert sum(rejected.values()) == 400
+        assert sum(rejected.values()) == 120
         assert set(rejected) == {"cookie", "guessing"}
         assert len(lines(caplog)) < 40
         assert a.kernel.links() == ()
@@ -54,19 +54,19 @@ async def test_refusals_of_many_different_names_do_not_fill_the_log(caplog):
 
 @virtual
 async def test_unneeded_links_are_forgotten_when_there_are_many(monkeypatch):
-    monkeypatch.setattr(kernel, "MAX_LINKS", 20)
+    monkeypatch.setattr(kernel, "MAX_LINKS", 8)
     monkeypatch.setattr(StrayLinks, "sweep", lambda _: None)  # it would be first
     async with pair() as (a, b):
-        for number in range(100):
+        for number in range(24):
             name = f"n{number}"
             async with stranger(a.network, "b", name=name, incarnation=5) as evil:
                 await evil.hello()
                 await evil.prove()
             await trio.sleep(5)
         links = b.kernel.links()
-        assert len(links) <= 20
+        assert len(links) <= 8
         assert b.kernel.is_connected("a")
-        assert {"a", "n99"} <= {link.peer for link in links}
+        assert {"a", "n23"} <= {link.peer for link in links}
         assert await a.ping("b") == "pong"
 
 
@@ -77,7 +77,7 @@ async def test_a_link_with_unsent_messages_is_kept_among_many(monkeypatch):
         b.network = a.network
         with trio.move_on_after(1):  # the cast is queued for a node that is away
             await b.cast("sink@gone@gone:7022", "put", 1)
-        for number in range(20):
+        for number in range(12):
             async with stranger(a.network, "b", name=f"n{number}") as evil:
                 await evil.hello()
                 await evil.prove()

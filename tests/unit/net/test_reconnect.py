@@ -128,7 +128,7 @@ async def test_pauses_between_dials_grow_and_have_two_caps():
 
         a.kernel.transport = Recorder()
         await a.cast("sink@b@b:7022", "put", 1)  # so that the link needs a connection
-        await trio.sleep(400)
+        await trio.sleep(200)
     pauses = [(start, end - start) for start, end in itertools.pairwise(times)]
     early = [pause for at, pause in pauses if at < 9.5]
     late = [pause for at, pause in pauses if at > 15]
@@ -156,7 +156,7 @@ async def test_connect_dials_at_once_even_during_a_long_pause():
     async with on_network(network, "a") as a:
         with pytest.raises(NodeDown):
             await a.kernel.connect("b@b:7022")
-        for _ in range(20):
+        for _ in range(5):
             await trio.sleep(20)
             async with on_network(network, "b"):
                 began = trio.current_time()

@@ -29,7 +29,8 @@ WINDOW = 1_000
 
 
 def chunk(size):
-    return Chunk(RAW, b"x" * size, size)
+    """Return a chunk that counts as `size` bytes; flow control never reads its data."""
+    return Chunk(RAW, b"x", size)
 
 
 class Direction:

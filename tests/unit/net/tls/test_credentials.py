@@ -6,6 +6,7 @@ import re
 import ssl
 import subprocess
 from dataclasses import replace
+from hashlib import sha256
 from pathlib import Path
 
 import pytest
@@ -94,23 +95,17 @@ FORMS = {
 
 
 @pytest.mark.parametrize("form", FORMS)
-def test_every_ca_in_a_file_is_trusted_however_it_was_saved(form, tmp_path):
+def test_certificate_key_and_every_ca_are_read_however_they_were_saved(form, tmp_path):
     ours, theirs = files("foo"), files("foo", "theirs")
-    both = tmp_path / "both.pem"
-    text = Path(theirs.ca).read_text() + Path(ours.ca).read_text()
-    both.write_bytes(FORMS[form](text))
+    both = Path(theirs.ca).read_text() + Path(ours.ca).read_text()
+    saved = {part: tmp_path / part for part in ("certificate", "key", "ca")}
     for tls in (ours, theirs):
-        found = load(replace(tls, ca=both), HERE)
+        certificate, key = Path(tls.certificate).read_text(), Path(tls.key).read_text()
+        for path, text in zip(saved.values(), (certificate, key, both), strict=True):
+            path.write_bytes(FORMS[form](text))
+        found = load(Tls(**saved), HERE)
         assert len(found.listener.get_ca_certs()) == 2
-
-
-@pytest.mark.parametrize("form", FORMS)
-def test_a_certificate_and_its_key_are_read_however_they_were_saved(form, tmp_path):
-    tls, saved = files("foo"), {}
-    for part in ("certificate", "key"):
-        saved[part] = tmp_path / part
-        saved[part].write_bytes(FORMS[form](Path(getattr(tls, part)).read_text()))
-    assert load(replace(tls, **saved), HERE).own == load(tls, HERE).own
+        assert found.own == sha256(ssl.PEM_cert_to_DER_cert(certificate)).digest()
     assert sorted(tmp_path.iterdir()) == sorted(saved.values())
 
 

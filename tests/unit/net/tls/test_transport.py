@@ -377,16 +377,17 @@ class Recorder:
         return len(data)
 
 
-@pytest.mark.parametrize("first", range(256))
-def test_the_first_byte_distinguishes_tls_from_frames(first):
-    data = bytes([first, 0, 0])
-    for refuse, refused in ((refuse_tls, {20, 21, 22, 23}), (refuse_clear, {0})):
+@pytest.mark.parametrize(
+    ("refuse", "refused"), [(refuse_tls, {20, 21, 22, 23}), (refuse_clear, {0})]
+)
+def test_the_first_byte_distinguishes_tls_from_frames(refuse, refused):
+    for first in range(256):
         for answer in (True, False):
-            stream = Recorder()
+            stream, data = Recorder(), bytes([first, 0, 0])
             if first in refused:
                 with pytest.raises(ProtocolError) as caught:
                     refuse(stream, data, answer=answer)
                 assert caught.value.reason == "tls"
             else:
                 refuse(stream, data, answer=answer)
-            assert bool(stream.sent) is (answer and first in refused)
+            assert bool(stream.sent) is (answer and first in refused), first
