@@ -40,10 +40,12 @@ class BothWays:
 
     def agree(self, action):
         """Return what `action(codec)` returns for both; None if both refuse alike."""
-        with patch.object(
-            compiled_instances, "PAUSE", 0
-        ):  # one odd value would hide the next ones
+        # With a pause, one odd value would hide the next ones.
+        pause, compiled_instances.PAUSE = compiled_instances.PAUSE, 0
+        try:
             short, long = _outcome(action, self.short), _outcome(action, self.long)
+        finally:
+            compiled_instances.PAUSE = pause
         assert short == long, f"\nshort way: {short!r:.2000}\nlong way: {long!r:.2000}"
         return long[0]
 

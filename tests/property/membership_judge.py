@@ -49,6 +49,7 @@ class Judge:
         self.ops, self.meets, self.faults = [], [], []
         self.wiped = dict.fromkeys(nodes, -1)
         self.rings = {}
+        self.accounted = None
         self.lone = set()
 
     def up(self):
@@ -61,17 +62,21 @@ class Judge:
 
         A write may be lost with a disk, or with a ring of one node that leaves it.
         """
+        now = {name: rings(node) for name, node in self.nodes.items()}
+        facts = now, [dict(node.left) for node in self.nodes.values()], len(self.ops)
+        if facts == self.accounted:
+            return  # most messages change nothing
         for op in self.ops:
             if not op.exempt:
-                self.account_for(op, wiped=wiped)
-        self.rings = {name: rings(node) for name, node in self.nodes.items()}
+                self.account_for(op, now, wiped=wiped)
+        self.rings, self.accounted = now, facts
         for name, node in self.nodes.items():
             if node.lists() == {name}:
                 self.lone.add((name, tuple(node.registers()[name][0])))
 
-    def account_for(self, op, *, wiped):
+    def account_for(self, op, now, *, wiped):
         before = op.holders
-        op.holders = {n.name for n in self.nodes.values() if knows(n, op)}
+        op.holders = {n.name for n in self.nodes.values() if knows(n, now[n.name], op)}
         op.alone |= {n for n in before - op.holders if self.circle(n, op) <= {n}}
         if op.holders:
             return
@@ -182,10 +187,11 @@ class Judge:
                 self.faults.append(f"{node.name} left a ring without a cause")
 
 
-def knows(node, op):
+def knows(node, its_rings, op):
     """Return whether what `op` wrote would survive if only this node were left."""
-    if any(ids & op.ids and covers(registers, op) for ids, registers in rings(node)):
-        return True
+    for ids, registers in its_rings:
+        if ids & op.ids and covers(registers, op):
+            return True
     gone = op.name == node.name and op.kind in {"remove", "leave"}
     return gone and any(node.left[i] >= op.stamp for i in op.ids & node.left.keys())
 

@@ -37,6 +37,7 @@ class RealNode:
     def __init__(self, name, incarnation, rng, send, make=Membership):
         self.name, self.send, self.rng, self.make = name, send, rng, make
         self.departures, self.conflicts, self.pending = 0, 0, {}
+        self.entries = self.pairs = None
         self.membership = make(address(name), incarnation=incarnation, rng=rng)
         self.do(self.membership.start())
 
@@ -91,7 +92,10 @@ class RealNode:
         return set(self.membership.state.entries.present)
 
     def registers(self):
-        return pairs(self.membership.state)
+        state = self.membership.state
+        if state.entries is not self.entries:  # they are immutable
+            self.entries, self.pairs = state.entries, pairs(state)
+        return self.pairs
 
     def owes(self):
         owed = self.membership._local.owed.values()

@@ -49,11 +49,12 @@ class Adversary:
         for name in FAULTS:
             weights[name] = rng.choice((0, 0.3, 1, 3))
         weights["flow"] = weights["stall"]
-        self.names, self.weights = list(weights), list(weights.values())
+        self.moves = [getattr(self, "_" + name) for name in weights]
+        self.weights = list(weights.values())
 
     def run(self, steps: int) -> None:
-        for name in self.rng.choices(self.names, self.weights, k=steps):
-            getattr(self, "_" + name)()
+        for move in self.rng.choices(self.moves, self.weights, k=steps):
+            move()
             if len(self.world.ends) > 40:
                 self.world.sweep()
 
@@ -63,9 +64,8 @@ class Adversary:
         return [self.rng.choice(found)] if found else []
 
     def _deliver(self) -> None:
-        ends = self.world.ends
-        for end in self._one(e for e in ends if e.inbox and not e.is_stalled):
-            self.world.deliver(end)
+        if ends := [e for e in self.world.ends if e.inbox and not e.is_stalled]:
+            self.world.deliver(self.rng.choice(ends))
 
     def _stall(self) -> None:
         for end in self._one(e for e in self.world.ends if not e.is_stalled):

@@ -77,14 +77,15 @@ class World:
         self.check(name)
 
     def check(self, name):
+        if len(self.nodes) == len(self.names):
+            return
         node = self.nodes[name]
-        returning = node.returning(self.now)
         for ended in node:
             if ended in self.nodes:
                 continue
             if node.is_alive(ended):
                 assert (name, ended) not in self.given_up, f"{name} revived {ended}"
-            elif ended not in returning:
+            elif ended not in node.returning(self.now):
                 self.given_up.add((name, ended))
 
     def agrees(self):

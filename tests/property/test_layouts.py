@@ -38,7 +38,7 @@ from clusterkit.wire.values.registration import register
 from clusterkit.wire.values.stream_values import decode_value, encode_value
 from tests.fuzz.mutator import TEARS
 from tests.property.both_ways import BothWays, codec_without
-from tests.property.wire_values import strictly
+from tests.property.wire_values import SCALARS, strictly
 
 
 class Size(enum.StrEnum):
@@ -144,6 +144,8 @@ NUMBERS = count()
 
 def seen(value):
     """Return all that a program can see of a value, with its types and order."""
+    if type(value) in SCALARS:
+        return strictly(value)
     if isinstance(value, BaseModel):
         state = value.model_fields_set, value.model_extra, value.__pydantic_private__
         return type(value), seen(vars(value)), strictly(state)
@@ -152,7 +154,7 @@ def seen(value):
     if is_dataclass(value):
         return type(value), [seen(getattr(value, f.name)) for f in fields(value)]
     if type(value) is dict:
-        return dict, seen([*value.items()])
+        return dict, [(seen(key), seen(item)) for key, item in value.items()]
     if type(value) in (list, tuple):
         return type(value), [seen(item) for item in value]
     return strictly(value)

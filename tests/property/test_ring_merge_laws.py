@@ -21,19 +21,19 @@ records = st.builds(
 )
 
 
+ages = st.integers(0, 9)
+
+
 @st.composite
 def entry(draw):
     member = draw(stamps)
-    age = 0 if member.present else draw(st.integers(0, 9))
+    age = 0 if member.present else draw(ages)
     return Entry(member, draw(records), 0.0 if member.present else NOW - age)
 
 
-@st.composite
-def clock(draw):
-    counts = draw(st.dictionaries(names, small))
-    return VectorClock.from_json({a: {"count": count} for a, count in counts.items()})
-
-
+clocks = st.dictionaries(names, small).map(
+    lambda counts: VectorClock.from_json({a: {"count": n} for a, n in counts.items()})
+)
 maps = st.dictionaries(names, entry(), max_size=4).map(Registers)
 ids = st.frozensets(st.integers(1, 3), min_size=1)
 
@@ -43,7 +43,7 @@ def ring_state(draw):
     entries = draw(maps)
     written = [s.lamport for e in entries.values() for s in (e.member, e.record.stamp)]
     lamport = max(written, default=0) + draw(small)
-    return RingState(draw(ids), entries, draw(clock()), lamport)
+    return RingState(draw(ids), entries, draw(clocks), lamport)
 
 
 states = ring_state()

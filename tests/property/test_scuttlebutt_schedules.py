@@ -15,7 +15,7 @@ from clusterkit.core.replica import DELETED
 from clusterkit.core.scuttlebutt import Scuttlebutt
 
 SCHEDULES = int(os.environ.get("CLUSTERKIT_TEST_SCHEDULES", "300"))
-ALL = range(BUCKETS)
+ALL = frozenset(range(BUCKETS))
 NODES = ["a", "b", "c", "d"]
 KEYS = ["k0", "k1", "k2", "k3", "k4"]
 
@@ -83,9 +83,7 @@ class World:
     def deliver(self, to, kind, content, room):
         node = self.nodes[to]
         if kind == "parts":
-            for name, key, value in node.take(content):
-                self.seen[to][name, key] = value
-            self.check(to)
+            self.take(to, content)
             return
         asker, digest = content
         self.wire.append((asker, "parts", node.delta(digest, ALL, room)))
@@ -96,6 +94,12 @@ class World:
                 {**self.nodes[asker].digest(), **wants}, buckets, room
             )
             self.wire.append((to, "parts", received))
+
+    def take(self, reader, parts):
+        for name, key, value in self.nodes[reader].take(parts):
+            self.seen[reader][name, key] = value
+        if parts:
+            self.check(reader)
 
     def check(self, reader):
         """Check that each copy has the last write of every key up to its version.
@@ -123,17 +127,23 @@ class World:
             for one in NODES:
                 for other in NODES:
                     digest = self.nodes[one].digest()
-                    parts = self.nodes[other].delta(digest, ALL, 5)
-                    for name, key, value in self.nodes[one].take(parts):
-                        self.seen[one][name, key] = value
-                    self.check(one)
+                    self.take(one, self.nodes[other].delta(digest, ALL, 5))
             if len({node.hashes.hash for node in self.nodes.values()}) == 1:
                 return
         raise AssertionError("the copies do not become equal")
 
 
-@pytest.mark.parametrize("seed", range(SCHEDULES))
-def test_all_nodes_get_the_keys_of_all(seed):
+@pytest.mark.timeout(120 + SCHEDULES // 10)
+def test_all_nodes_get_the_keys_of_all():
+    for seed in range(SCHEDULES):
+        try:
+            run_schedule(seed)
+        except Exception as error:
+            error.add_note(f"seed {seed}")
+            raise
+
+
+def run_schedule(seed):
     world = World(seed)
     for _ in range(150):
         world.step()

@@ -83,9 +83,9 @@ def sent_by(world):
 def test_a_cut_at_any_byte_of_the_handshake_loses_nothing():
     for size in range(0, 800, 3):
         world = connected()
-        for node in world.nodes.values():
-            world.queue(node)
-            world.queue(node)
+        for node, first in zip(world.nodes.values(), (1, 3), strict=True):
+            node.queue(first, 40)
+            node.queue(first + 1, 200)
             node.flush()
             node.detach()
         world.ends.clear()

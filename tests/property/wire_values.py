@@ -97,8 +97,13 @@ ANYTHING = st.recursive(VALUES | TRAPS, containers, max_leaves=5)
 """Values that an application may try to send."""
 
 
+SCALARS = {type(None), bool, int, float, str, bytes}
+
+
 def strictly(value):
     """Return something that is equal only for equal values of the same types."""
+    if type(value) in SCALARS:
+        return repr(value)  # which tells these types apart
     if isinstance(value, dict):
         return dict, [(strictly(k), strictly(v)) for k, v in value.items()]
     if isinstance(value, (set, frozenset)):
@@ -108,5 +113,5 @@ def strictly(value):
     if isinstance(value, Pair):
         return Pair, strictly(value.left), strictly(value.right)
     if isinstance(value, (bytearray, memoryview)):
-        return bytes, repr(bytes(value))
+        return repr(bytes(value))
     return type(value), repr(value)
