@@ -7,10 +7,10 @@ of all places must be equal, apart from their random defaults.
 
 import json
 import sqlite3
-from contextlib import AsyncExitStack, asynccontextmanager, closing
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, closing
 from copy import deepcopy
 from dataclasses import dataclass, field
-from functools import partial
+from functools import cache, partial
 from itertools import count
 from math import inf
 from random import Random
@@ -598,13 +598,18 @@ def mended(steps):
 
 
 def on_sqlite(steps, path):
-    def query(sql):
-        with closing(sqlite3.connect(path, timeout=30)) as connection:
-            return connection.execute(sql.format("ck_")).fetchall()
+    @cache
+    def connection():
+        """Connect at the first query, when the node has created the file."""
+        return stack.enter_context(closing(sqlite3.connect(path, timeout=30)))
 
-    return trio.run(
-        Player("SQLite", partial(node_with, path), query).play, mended(steps)
-    )
+    def query(sql):
+        return connection().execute(sql.format("ck_")).fetchall()
+
+    with ExitStack() as stack:
+        return trio.run(
+            Player("SQLite", partial(node_with, path), query).play, mended(steps)
+        )
 
 
 def on_postgres(steps, server):

@@ -10,6 +10,7 @@ import trio
 
 from clusterkit import DurableEntity, Rejected, call, create_cluster, feed, task
 from clusterkit.testing import simulated
+from tests.durable.polling import eventually
 from tests.waiting import until
 
 once = simulated(seeds=[0])
@@ -149,7 +150,7 @@ async def test_no_read_revives_a_deleted_key_and_a_change_does(sim, effect, by):
             await member.call(cls.refuse)
         await look(member, cls)
         assert rows(sim) == [0, 0, 0, 0]
-        await until(lambda: not node._runtime.registry.get("member/ann"), 60)
+        await eventually(lambda: not node._runtime.registry.get("member/ann"), 60)
     notes = await member.call(cls.note, "b")
     assert notes == (["init", "b"] if effect == "state" else ["b"])
     assert rows(sim) == [1, effect == "reminder", 0, effect == "task"]
@@ -271,7 +272,7 @@ async def test_a_second_deletion_leaves_nothing_of_init(sim):
     member = await sim.entity(Eager, store=STORE)
     for _ in range(2):
         await member.call(Eager.erase)
-        await trio.sleep(60)
+        await trio.sleep(3 * Eager.idle)
         assert rows(sim) == [0, 0, 0, 0]
 
 

@@ -16,6 +16,7 @@ from clusterkit.errors import ConfigError, DecodeError, NewerState, RemoteFault
 from clusterkit.store import log_cleaner
 
 from .diaries import SLOW, STORE, Pages, host, in_order, once, overwrite, row, stored
+from .polling import eventually
 
 
 class Steps:
@@ -162,14 +163,18 @@ async def test_a_log_begins_again_after_a_deletion(sim):
     assert (stored(sim), visible(sim)) == (None, "")
     sim.store(STORE).latency(SLOW)
     await in_order(*(ref.call(Journal.do, step) for step in ("f", "delete", "g")))
-    await trio.sleep(60)
+    await eventually(lambda: len(values(sim)) <= 1)
+    await trio.sleep(2 * log_cleaner.PAUSE)
     assert (stored(sim), visible(sim), values(sim)) == ([], "g", "g")
 
 
 @pytest.mark.parametrize("cls", [Journal, Plain])
 @pytest.mark.parametrize("way", ["delete", "erase", "store"])
 @once
-async def test_each_deletion_removes_the_entries_also_after_a_crash(sim, cls, way):
+async def test_each_deletion_removes_the_entries_also_after_a_crash(
+    sim, monkeypatch, cls, way
+):
+    monkeypatch.setattr(log_cleaner, "INTERVAL", 20)
     _, ref = await started(sim)
     await ref.call(Journal.add, *"a" * 600)
     node, ref = await deployed(sim, cls)
@@ -294,7 +299,7 @@ async def test_a_renamed_log_is_refused_and_a_removed_one_is_kept(sim, caplog):
     with pytest.raises(
         RemoteFault, match=r"entries in the log 'history'.*'lines' instead"
     ):
-        await ref.call(Renamed.count)
+        await ref.within(1).call(Renamed.count)
     _, ref = await deployed(sim, Removed)
     assert await ref.call(Removed.count) == 0
     assert "log_unknown" in caplog.text

@@ -152,7 +152,6 @@ async def test_each_write_raises_and_names_the_remedy(sim, cls):
         with pytest.raises(RemoteFault, match="remove read_only=True") as raised:
             await ref.call(cls.write, how)
         assert f"{how} is not allowed in a read-only call" in str(raised.value)
-        await trio.sleep(10)  # or the crashes would exceed the restart intensity
     with pytest.raises(RemoteFault, match=r"delete\(\) is not allowed"):
         await snapshot(ref, cls.deleted)
     assert await ref.call(cls.read) == stored(sim) == ["a"]
@@ -214,11 +213,11 @@ async def test_it_creates_no_state(sim, key):
     node = await host(sim, Greeting)
     ref = node.entity(Greeting, "k")
     assert await (ref.idempotent(key) if key else ref).call(Greeting.read) == ["hello"]
-    await trio.sleep(10)
+    await trio.sleep(3)
     assert stored(sim) is None
     assert not (await node.keys(Greeting)).items
     await ref.call(Greeting.note, "a")
-    await trio.sleep(10)
+    await trio.sleep(3)
     assert stored(sim) == ["hello", "a", "reminded"]
 
 
@@ -267,7 +266,7 @@ async def test_it_publishes_takes_posts_and_passes_middleware(sim, cls):
         await ref.call(cls.announce, "called")
         await ref.post(cls.announce, "posted")
         assert [(await anext(updates)).value for _ in "12"] == ["called", "posted"]
-    await trio.sleep(60)
+    await trio.sleep(3)
     assert seen.count("announce") == 2
     assert not sim.store(STORE).execute("select * from ck_post")
 

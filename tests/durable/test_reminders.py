@@ -207,7 +207,7 @@ async def test_a_hook_decides_what_follows_it(sim, hook, rung, left):
 async def test_a_cron_line_goes_on_to_its_next_time(sim):
     alarm = await Script().start(sim)
     await alarm.do(("a", {"every": "* * * * *"}))
-    await trio.sleep(122)
+    await sim.skip(122)
     first, second, *_ = (reminder.due for reminder, _ in alarm.runs)
     assert (second - first, first.second) == (timedelta(minutes=1), 0)
 

@@ -19,7 +19,7 @@ from clusterkit.wire.state.rename_detector import (
     RenamedField,
     refuse_renamed_keys,
 )
-from tests.waiting import until
+from tests.durable.polling import eventually
 
 pytestmark = pytest.mark.usefixtures("own_names")
 once = simulated(seeds=[0])
@@ -224,7 +224,9 @@ async def test_a_post_waits_with_those_behind_it_until_a_rollback(sim, caplog):
     account = await bank.deploy("amount")
     await account.post(bank.cls.pay, bank.refund(500))
     await account.post(bank.cls.pay, "later")
-    await until(lambda: bank.store.execute("select 1 from ck_post where tries = 1"))
+    await eventually(
+        lambda: bank.store.execute("select 1 from ck_post where tries = 1")
+    )
     await bank.deploy("cents")
     for _ in range(15):
         await sim.skip(20)
@@ -238,7 +240,7 @@ async def test_a_post_waits_with_those_behind_it_until_a_rollback(sim, caplog):
         NextRelease("account", bank.cls).bind_post(data, checks_types=False)
     await bank.deploy("amount")
     await sim.skip(20)
-    await until(lambda: len(bank.paid) == 2)
+    await eventually(lambda: len(bank.paid) == 2)
     assert bank.paid == [bank.refund(500), "later"]
 
 
@@ -248,7 +250,7 @@ async def test_a_task_waits_until_a_rollback_or_a_cancel(sim, caplog, end):
     bank = Bank(sim)
     await (await bank.deploy("amount")).call(bank.cls.begin, bank.refund(500))
     await bank.deploy("cents")
-    await until(lambda: "as after a rename" in caplog.text)
+    await eventually(lambda: "as after a rename" in caplog.text)
     [row] = bank.store.execute("select name, state, data, attempt from ck_task")
     await sim.crash("a")
     bank.node = None
@@ -262,7 +264,7 @@ async def test_a_task_waits_until_a_rollback_or_a_cancel(sim, caplog, end):
         await bank.deploy("amount")
     else:
         await account.call(bank.cls.cancel)
-    assert await until(lambda: bank.ends) == [end]
+    assert await eventually(lambda: bank.ends) == [end]
     assert bank.paid == ([bank.refund(500)] if end == "done" else [])
 
 

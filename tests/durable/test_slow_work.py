@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from clusterkit import DurableEntity, Rejected, call, create_client, task
+from clusterkit.entities.durable import late_restart
 from clusterkit.entities.durable.late_restart import LONGEST_WAIT
 from clusterkit.entities.durable.posts import post_poller
 from clusterkit.entities.saving.revalidation import INTERVAL
@@ -19,8 +20,8 @@ from clusterkit.errors import (
     RemoteFault,
 )
 from clusterkit.testing import simulated
-from tests.waiting import until
 
+from .polling import eventually
 from .tills import STORE, cluster, key_at
 
 once = simulated(seeds=[0])
@@ -255,7 +256,7 @@ async def test_a_slow_handler_does_not_keep_stale_tasks_running(sim):
         await change_row(sim, "k")
         await trio.sleep(INTERVAL + 1)
         assert (seen.runs, seen.tasks) == (["reads"], ["begun", "cut"])
-    await until(lambda: seen.tasks == ["begun", "cut", "begun"], 120)
+    await eventually(lambda: seen.tasks == ["begun", "cut", "begun"], 120)
 
 
 @once
@@ -264,9 +265,9 @@ async def test_a_host_that_was_frozen_cuts_its_stale_tasks_soon(sim):
     web, *_ = await cluster(sim, "ab", cls)
     await web.entity(cls, key_at(web, "a")).call(cls.begin, 1000)
     sim.pause("a")
-    await until(lambda: seen.tasks == ["begun", "begun"], 20)
+    await eventually(lambda: seen.tasks == ["begun", "begun"], 20)
     sim.resume("a")
-    await until(lambda: seen.tasks.count("cut") == 2, 5)  # b gives the key back
+    await eventually(lambda: seen.tasks.count("cut") == 2, 5)  # b gives the key back
 
 
 # Crashes beside tasks
@@ -288,14 +289,17 @@ async def test_a_crash_restarts_the_instance_after_its_tasks(sim):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("grace", [0, 2 * LONGEST_WAIT])
+@pytest.mark.parametrize(("wait", "grace"), [(LONGEST_WAIT, 0), (30, 60)])
 @simulated(seeds=[0], limit=2000)
-async def test_a_restart_waits_for_ten_minutes_or_the_grace(sim, grace):
+async def test_a_restart_waits_for_ten_minutes_or_the_grace(
+    sim, monkeypatch, wait, grace
+):
+    monkeypatch.setattr(late_restart, "LONGEST_WAIT", wait)
     cls = desk_with(seen := Seen(), grace)
     desk = await sim.entity(cls)
     await desk.call(cls.begin, 10_000)
     await outcome_of(desk.call, cls.work, 0, "crashes")
-    await trio.sleep(max(grace, LONGEST_WAIT) - 1)
+    await trio.sleep(max(grace, wait) - 1)
     assert seen.tasks == ["begun"]
-    await until(lambda: seen.tasks == ["begun", "cut", "begun"], 5)
+    await eventually(lambda: seen.tasks == ["begun", "cut", "begun"], 5)
     await sim.crash("till")

@@ -5,7 +5,7 @@ from itertools import count, pairwise
 import pytest
 import trio
 
-from clusterkit import DurableEntity, Entity, call
+from clusterkit import Config, DurableEntity, Entity, call
 from clusterkit.testing import simulated
 from tests.marks import some_long
 from tests.sim.rings import form
@@ -99,9 +99,9 @@ class Plain(Entity):
         self.items = [*self.items, reminder.name]
 
 
-async def start(sim, way, names="a"):
+async def start(sim, way, names="a", **options):
     cls = Plain if way == "plain" else Job
-    nodes = await form(sim, names, entities={"job": cls}, store=STORE)
+    nodes = await form(sim, names, entities={"job": cls}, store=STORE, **options)
     await trio.sleep(1.5)
     return nodes
 
@@ -156,7 +156,8 @@ async def split(sim):
 @pytest.mark.parametrize("way", WAYS)
 @once
 async def test_slow_work_runs_once(sim, way, seconds):
-    a, _ = await start(sim, way, "ab")
+    quiet = Config(gossip_interval=10, ping_after=10, dead_after=30)  # no host fails
+    a, _ = await start(sim, way, "ab", config=quiet)
     await give(a, way, name := f"slow {seconds}")
     await soon(lambda: not counts(sim, way), seconds + 5)
     await trio.sleep(5)

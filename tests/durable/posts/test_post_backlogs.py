@@ -93,8 +93,9 @@ async def test_a_post_without_a_notice_passes_blocked_ones(sim):
 @once
 async def test_more_receivers_than_a_look_finds_do_not_wait_for_the_next(sim):
     await start(sim)
-    insert(sim.store(STORE).execute, "'k' || n", 3 * scan.PAGE_SIZE)
-    await soon(lambda: len(World.runs) == 3 * scan.PAGE_SIZE, 1.5)
+    receivers = 2 * scan.PAGE_SIZE + 1  # at most two looks fall into the time
+    insert(sim.store(STORE).execute, "'k' || n", receivers)
+    await soon(lambda: len(World.runs) == receivers, 1.5)
 
 
 @once

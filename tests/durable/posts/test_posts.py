@@ -25,8 +25,8 @@ from clusterkit.errors import (
 from clusterkit.events import PostSetAside
 from clusterkit.metrics import Metrics
 from clusterkit.testing import simulated
+from tests.durable.polling import eventually
 from tests.sim.rings import form, listening
-from tests.waiting import until
 
 once = simulated(seeds=[0])
 STORE = "app.db"
@@ -215,7 +215,7 @@ async def test_arguments_are_checked_and_encoded_when_they_are_posted(sim):
 async def test_a_look_finds_a_post_for_an_idle_host(sim, monkeypatch, lost):
     a, b = await start(sim, "ab")
     to = key_at(a, "b")
-    await trio.sleep(60)
+    await trio.sleep(60 if lost == "wake-up" else 0)
     with monkeypatch.context() as patch:
         lose_wake_ups(patch)
         await send(a, key_at(a, "a"), [1], to=to)
@@ -261,7 +261,7 @@ async def test_a_post_that_succeeds_later_lets_the_others_follow(sim, error):
     [a] = await start(sim)
     World.errors["bad"] = error()
     await send(a, "from", ["bad", 1, 2])
-    await until(lambda: len(tries_of("bad")) == 3)
+    await eventually(lambda: len(tries_of("bad")) == 3)
     World.errors.clear()
     sim.store(STORE).set_clock(-86400)
     await drained(sim, 10)
@@ -298,13 +298,15 @@ async def test_a_post_that_ends_its_process_is_set_aside(sim):
     dead = []
     World.hook = dead.append
     await send(a, "from", [1, "poison", 2])
-    for _ in range(1500):
+    for minutes in range(1500):
         if dead:
             await sim.crash(dead.pop())
             await trio.sleep(2)
             a = await sim.restart("a")
         elif rows(sim, "due") == [(SET_ASIDE,)]:
             break
+        else:
+            sim.store(STORE).set_clock(60 * minutes)  # the pauses pass sooner
         await trio.sleep(1)
     assert len(tries_of("poison")) == MAX_TRIES + 1
     assert await items(a) == [1, 2]
@@ -378,7 +380,7 @@ async def test_a_backlog_starves_neither_a_failed_post_nor_calls(sim):
     [a] = await start(sim)
     World.errors["bad"] = OSError()
     await send(a, "one", ["bad"])
-    await until(lambda: tries_of("bad"))
+    await eventually(lambda: tries_of("bad"))
     World.errors.clear()
     await send(a, "two", range(600), 0.01)
     await trio.sleep(0.1)

@@ -16,6 +16,7 @@ from clusterkit import (
     create_client,
 )
 from clusterkit.testing import simulated
+from tests.durable.polling import eventually
 from tests.durable.tills import STORE, Till
 
 once = simulated(seeds=[0])
@@ -48,13 +49,17 @@ async def host(sim, name="a", **options):
     )
 
 
+def hosts_of(node):
+    return [one.node.id for one in node._runtime.router.placement.hosts]
+
+
 async def paid(node, deed, receiver=None):
     """Return the receiver's cents after an undone turn, and after a committed one."""
     Payer.deed, cents = deed, []
     for undoes in (True, False):
         with suppress(Rejected):
             await node.entity(Payer, "ann").call(Payer.pay, undoes=undoes)
-        await trio.sleep(3)
+        await trio.sleep(1.5)
         cents.append(await (receiver or node).entity(Till, "bob").call(Till.add, 0))
     return cents
 
@@ -166,9 +171,8 @@ async def test_a_post_joins_the_turn_while_the_client_sees_only_other_hosts(sim)
         bob = client.entity(Till, "bob")
         await bob.call(Till.add, 0)
         sim.partition(["a"], ["b", "app"])
-        await trio.sleep(40)
-        for one, seen in ((a, "a"), (client, "b")):
-            assert [h.node.id for h in one._runtime.router.placement.hosts] == [seen]
+        await eventually(lambda: (hosts_of(a), hosts_of(client)) == (["a"], ["b"]), 40)
         await paid(a, lambda: bob.post(Till.add, 5), b)
-        await trio.sleep(60)  # the notice is lost, and an idle host seldom looks
+        posts = "select 1 from ck_post"  # the notice is lost, so a look must find it
+        await eventually(lambda: not sim.store(STORE).execute(posts))
         assert await bob.call(Till.add, 0) == 5

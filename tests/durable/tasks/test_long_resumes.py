@@ -32,7 +32,7 @@ async def test_other_tasks_run_while_it_skips(sim, monkeypatch, loop, verb):
     async def script(order, run):
         passed.clear()
         await saga.together(watch, lambda: skip(run))
-        await run.sleep("nap", 10)
+        await run.sleep("nap", 3)
 
     saga = Saga(script, loop)
     await saga.start(sim)
@@ -58,7 +58,7 @@ async def test_a_loser_does_not_run_while_the_winner_skips(sim, monkeypatch):
         branches = map(asyncio.create_task, [run.step("slow", slow), winner(run)])
         _, [loser] = await asyncio.wait(branches, return_when="FIRST_COMPLETED")
         loser.cancel()
-        await run.sleep("nap", 10)
+        await run.sleep("nap", 4)
 
     saga = Saga(script, "asyncio")
     await saga.start(sim)

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 from clusterkit import DurableEntity, call
 
-from .sagas import STORE, Saga, on_both_loops, once
+from .sagas import IDLE, STORE, Saga, on_both_loops, once
 
 
 @dataclass
@@ -25,9 +25,9 @@ async def test_a_post_and_a_call_take_effect_once_and_keep_their_types(sim, loop
     async def script(order, run):
         purse = order.node.entity(Purse, "p")
         posted = await run.update("post", purse.post, Purse.add, 1)
-        await run.sleep("delivery", 20)
+        await run.sleep("delivery", 2 * IDLE)
         paid = await run.step("pay", purse.idempotent(order.key).call, Purse.add, 10)
-        await run.sleep("rest", 20)
+        await run.sleep("rest", 2 * IDLE)
         return posted, paid, await run.step("read", purse.call, Purse.add, 0)
 
     saga = Saga(script, loop)

@@ -8,6 +8,7 @@ import trio
 from clusterkit import DurableEntity, TaskGaveUp, call, task
 from clusterkit.errors import RemoteFault
 from clusterkit.testing import simulated
+from tests.durable.polling import eventually
 from tests.durable.tasks.test_task_records import LONG, STORE, World
 from tests.waiting import until
 
@@ -174,7 +175,7 @@ async def test_a_task_that_crashes_does_not_wait_for_the_others(sim, culprit):
     world = await World(sim, hook=["crash"] * (culprit == "hook")).start()
     steps = [("turn", "crash")] * (culprit == "turn")
     await world.do(("start as", "other", LONG), ("start", "n", *steps))
-    await until(lambda: len(world.records()) == 1, 10)
+    await eventually(lambda: len(world.records()) == 1, 10)
     assert sorted(world.begun) == [(1, "n"), (1, "other"), (2, "n"), (3, "n")]
     assert isinstance(world.hooks[-1].error, TaskGaveUp)
     assert await world.do() == ["other"]

@@ -17,6 +17,7 @@ from clusterkit.errors import (
 )
 from clusterkit.testing import simulated
 from tests.durable.diaries import in_order
+from tests.durable.polling import eventually
 from tests.waiting import until
 
 once = simulated(seeds=[0])
@@ -139,7 +140,7 @@ class World:
         return sum(kind.active for kind in self.node.statistics().entities)
 
     async def settled(self):
-        await until(lambda: not self.records())
+        await eventually(lambda: not self.records())
 
 
 @once
@@ -155,7 +156,7 @@ async def test_a_task_begins_after_the_commit_and_its_hook_removes_the_record(si
     await world.settled()
     assert world.lines() == ["x", "done n"]
     assert await world.do() == []
-    await until(lambda: not world.active())
+    await eventually(lambda: not world.active())
     assert world.begun == [(1, "n")]
 
 
@@ -278,7 +279,7 @@ async def test_the_arguments_of_a_task_are_not_the_state(sim):
     await world.do(("add", "x"), "light")
     await world.do(("add", "y"))
     assert world.records() == []
-    await until(lambda: world.hooks)
+    await eventually(lambda: world.hooks)
     assert world.seen == [["x"]]
 
 
@@ -315,7 +316,7 @@ async def test_tasks_go_on_at_another_host_without_a_caller(sim):
     await sim.converged()
     keys = [f"k{n}" for n in range(6)]
     for key in keys:
-        await world.do(("start as", key, 10), key=key)
+        await world.do(("start as", key, 3), key=key)
     lost = [key for key in keys if world.node.owner(key, kind="job").id == "a"]
     await sim.crash("a")
     await world.settled()
@@ -379,7 +380,7 @@ async def test_two_sides_of_a_partition_do_not_use_up_each_others_attempts(sim):
     await trio.sleep(40)
     assert len(world.begun) == 3
     sim.network.heal()
-    await until(lambda: not world.records(), 120)
+    await eventually(lambda: not world.records(), 120)
     assert world.lines() == ["done n"]
 
 
@@ -415,7 +416,7 @@ async def test_a_hook_that_never_outlives_its_host_loses_the_task(sim, caplog):
             await trio.sleep(1)
         await world.kill_and_restart()
     await world.settled()
-    await until(lambda: "its hook has not ended" in caplog.text)
+    await eventually(lambda: "its hook has not ended" in caplog.text)
     assert world.outcomes() == ["done"] + ["failed"] * 5
 
 
@@ -445,8 +446,8 @@ async def test_a_deletion_ends_tasks_without_their_hooks(sim, by):
         await world.do("delete")
     elif by == "store":
         assert await world.node.store.delete("job", "k")
-    await until(lambda: len(world.cut) == 2)
-    await until(lambda: not world.active())
+    await eventually(lambda: len(world.cut) == 2)
+    await eventually(lambda: not world.active())
     assert (world.records(), world.lines(), world.hooks) == ([], None, [])
 
 
@@ -469,7 +470,7 @@ async def test_a_running_entity_finds_the_record_of_another_writer(sim):
         data=b"\xc1",
     )
     world.store.execute("update ck_state set version = version + 1 where key = 'k'")
-    [run] = await until(lambda: world.hooks)
+    [run] = await eventually(lambda: world.hooks)
     assert (run.key, type(run.error)) == ("b", DecodeError)
 
 

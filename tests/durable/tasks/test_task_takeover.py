@@ -5,8 +5,8 @@ import trio
 
 from clusterkit import DurableEntity, call, task
 from clusterkit.testing import simulated
+from tests.durable.polling import eventually
 from tests.durable.tasks.test_task_records import STORE
-from tests.waiting import until
 
 once = simulated(seeds=[0])
 
@@ -92,8 +92,9 @@ async def test_one_side_makes_progress(sim, hosts, init_writes):
 @once
 async def test_a_task_that_is_silent_for_minutes_ends(sim, hosts):
     world = await Sides(sim, 400, steps=1).part(hosts)
-    await trio.sleep(1000)
-    assert world.done == [0]
+    await eventually(lambda: world.done, 1000)
+    await trio.sleep(30)  # another side would take over within this time
+    assert (world.done, world.running) == ([0], [])
     assert len(world.begun) <= 2 * len(hosts)
 
 
@@ -131,7 +132,7 @@ async def test_the_loser_takes_over_from_a_winner_that_dies(sim, has_calls):
         await world.call(loser, world.cls.show)
         await trio.sleep(4)
     await sim.crash(winner)
-    await until(lambda: world.running == [loser], 23)
+    await eventually(lambda: world.running == [loser], 23)
 
 
 @once
@@ -169,4 +170,4 @@ async def test_writes_on_both_sides_slow_a_task_down_unless_it_progresses(
     assert len(world.done) - done >= steps
     sim.heal()
     done = len(world.done)
-    await until(lambda: len(world.done) > done + 1, 20)
+    await eventually(lambda: len(world.done) > done + 1, 20)
