@@ -21,6 +21,9 @@ WAYS = ("seeds", "seed_file", "addresses", "dns", "master_list", "beacons")
 """Seeds are host names. `addresses` is a seed file without the names of the nodes, which
 DNS lacks, too. The others have the names."""
 
+KINDS = ("seeds", "seed_file", "addresses", "beacons")
+"""One way of each kind: `master_list` is like `seed_file`, and `dns` like `addresses`."""
+
 HOST = "cluster.lan"
 """The name that DNS resolves to the addresses of all nodes."""
 

@@ -67,6 +67,15 @@ async def form(sim, names, **options):
     return nodes
 
 
+async def form_at_once(sim, names, **options):
+    """Form a ring as `form` does, but by one insert; a large ring costs half as much."""
+    first, *rest = nodes = [await sim.start(name, **options) for name in names]
+    await first.gossip.minsert([node.address for node in rest])
+    await sim.converged()
+    assert {members(node) for node in nodes} == {"".join(sorted(names))}
+    return nodes
+
+
 async def until(condition, seconds=10.0):
     """Wait as `waiting.until` does, but for ten seconds only."""
     return await waiting.until(condition, seconds)

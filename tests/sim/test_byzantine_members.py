@@ -14,7 +14,7 @@ from clusterkit.errors import ClusterError, DecodeError
 from clusterkit.events import ActorGaveUp, ActorRestarted
 from clusterkit.testing.sim import simulate
 
-from .rings import form, listening, until
+from .rings import form, form_at_once, listening, until
 
 MEMBERS = "_members@a"
 STATE = "_state@a"
@@ -207,16 +207,21 @@ def test_invalid_answers_are_left_out_of_why(sim_seed):
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.parametrize("config", [Config(), OVERLAY], ids=["mesh", "overlay"])
-def test_a_false_value_with_the_right_version_is_corrected(sim_seed, config):
+@pytest.mark.parametrize(
+    ("config", "names"),
+    [(Config(), "abcd"), (OVERLAY, "abcdefgh")],
+    ids=["mesh", "overlay"],
+)
+def test_a_false_value_with_the_right_version_is_corrected(sim_seed, config, names):
     """A node that got the false value first sees no newer version to ask for."""
 
     async def main(sim):
-        nodes = await form(sim, "abcdefgh", config=config)
+        nodes = await form_at_once(sim, names, config=config)
         a, b, c = nodes[:3]
         c.state.set("k", "true")
         c.state.set("j", 1)
-        await until(lambda: keys_of(nodes, "c") == [{"k": "true", "j": 1}] * 8, 5)
+        truth = [{"k": "true", "j": 1}] * len(names)
+        await until(lambda: keys_of(nodes, "c") == truth, 5)
         own = c.state._store.known.own
         claim = [
             "c",
@@ -233,7 +238,7 @@ def test_a_false_value_with_the_right_version_is_corrected(sim_seed, config):
             if keys_of([a], "c") == [{"k": "lie"}]:
                 break
         assert keys_of([a], "c") == [{"k": "lie"}]
-        await until(lambda: keys_of(nodes, "c") == [{"k": "true", "j": 1}] * 8, 20)
+        await until(lambda: keys_of(nodes, "c") == truth, 20)
         await until(lambda: len(hashes(nodes)) == 1, 5)
 
     simulate(main, seed=sim_seed)

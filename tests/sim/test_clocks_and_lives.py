@@ -8,7 +8,7 @@ import trio
 from clusterkit.errors import NameTaken
 from clusterkit.testing.sim import simulate
 
-from .directory import united
+from .directory import WAYS, united
 from .rings import at, form, links, members, until
 
 HOUR = 3600.0
@@ -22,8 +22,16 @@ async def back_in_time(sim, host, end, seconds=HOUR):
 
 
 @pytest.mark.long_cases
-@pytest.mark.parametrize("end", ["stop", "crash"])
-@pytest.mark.parametrize("disk", [True, False], ids=["file", "no_file"])
+@pytest.mark.parametrize(
+    ("directory", "end", "disk"),
+    # Each way has both ends, one of them with a state file.
+    [
+        (way, end, (end == "stop") == (way in {"seeds", "seed_file", "dns"}))
+        for way in WAYS
+        for end in ("stop", "crash")
+    ],
+    indirect=["directory"],
+)
 def test_a_node_whose_clock_was_set_back_rejoins(sim_seed, directory, end, disk):
     async def main(sim):
         await directory.start(sim, "abc", disk=disk, on_exit="leave")

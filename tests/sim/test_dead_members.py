@@ -11,16 +11,18 @@ from clusterkit import Config
 from clusterkit.errors import MailboxFull, NodeDown, NotAllReached, OutboxFull
 from clusterkit.testing.sim import simulate
 
-from .rings import Collector, form, until
+from .rings import Collector, form, form_at_once, until
 
 FEW = Config(outbox_messages=10)
 OVERLAY = Config(outbox_messages=10, full_mesh=3, idle_close=3.0)
-BOTH = pytest.mark.parametrize("config", [FEW, OVERLAY], ids=["mesh", "overlay"])
+BOTH = pytest.mark.parametrize(
+    ("config", "names"), [(FEW, "abch"), (OVERLAY, "abcdefgh")], ids=["mesh", "overlay"]
+)
 
 
-async def with_a_dead_member(sim, config):
+async def with_a_dead_member(sim, config, names):
     """Start a ring in which `h` is dead, and return the other nodes."""
-    nodes = await form(sim, "abcdefgh", config=config, actors={"items": Collector})
+    nodes = await form_at_once(sim, names, config=config, actors={"items": Collector})
     await sim.crash("h")
     living = nodes[:-1]
     await until(lambda: {n.members.state("h") for n in living} == {"dead"}, 30)
@@ -30,13 +32,13 @@ async def with_a_dead_member(sim, config):
 
 @pytest.mark.long_cases
 @BOTH
-def test_a_multi_call_gets_node_down_at_once_for_a_dead_member(sim_seed, config):
+def test_a_multi_call_gets_node_down_at_once_for_a_dead_member(sim_seed, config, names):
     async def main(sim):
-        for node in await with_a_dead_member(sim, config):
+        for node in await with_a_dead_member(sim, config, names):
             began = trio.current_time()
             *answers, last = await node.multi_call(None, "items", Collector.all)
             assert trio.current_time() - began < 1
-            assert [answer.value for answer in answers] == [[]] * 7
+            assert [answer.value for answer in answers] == [[]] * (len(names) - 1)
             assert isinstance(last.error, NodeDown)
             assert last.error.outcome == "not sent"
 
@@ -45,9 +47,9 @@ def test_a_multi_call_gets_node_down_at_once_for_a_dead_member(sim_seed, config)
 
 @pytest.mark.long_cases
 @BOTH
-def test_an_abcast_queues_for_a_dead_member_what_fits(sim_seed, config):
+def test_an_abcast_queues_for_a_dead_member_what_fits(sim_seed, config, names):
     async def main(sim):
-        a, *others = await with_a_dead_member(sim, config)
+        a, *others = await with_a_dead_member(sim, config, names)
         refused = []
         for i in range(20):
             began = trio.current_time()

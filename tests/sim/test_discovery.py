@@ -187,6 +187,12 @@ def test_a_node_meets_an_unnamed_address_but_not_its_own(sim_seed):
 
 @pytest.mark.long
 def test_dead_hosts_are_dialled_a_few_at_a_time(sim_seed):
+    class Once(Listed):
+        async def run(self, found, node):
+            for address in self.addresses:
+                found(address)
+            await trio.sleep_forever()
+
     async def main(sim):
         most = 0
         sim.network.host("dark")
@@ -194,7 +200,7 @@ def test_dead_hosts_are_dialled_a_few_at_a_time(sim_seed):
         dead = [NodeInfo(f"n{i}", "dark", 1 + i) for i in range(10_100)]
         await sim.start("a")
         b = await sim.start(
-            "b", discover=[Listed(*dead), Listed(NodeInfo.parse(at("a")))]
+            "b", discover=[Once(*dead), Listed(NodeInfo.parse(at("a")))]
         )
         for _ in range(100):
             await trio.sleep(0.05)

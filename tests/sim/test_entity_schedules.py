@@ -67,6 +67,7 @@ def test_after_crashes_each_key_has_one_entity_and_nothing_ran_twice(sim_seed):
     assert set(world.errors) <= {"NodeDown", "CallTimeout"}
 
 
+@pytest.mark.long
 def test_a_seed_repeats_its_run():
     first, second = (played(3, ALL, 4, store=STORE, keys=10) for _ in range(2))
     assert first.sim.lines == second.sim.lines

@@ -10,7 +10,7 @@ from clusterkit.events import Left, LinkDown
 from clusterkit.testing.sim import simulate
 from tests.marks import some_long
 
-from .rings import at, form, links, listening, members, quiet, until
+from .rings import at, form, form_at_once, links, listening, members, quiet, until
 
 ENDED: list[tuple[str, str]] = []
 
@@ -43,8 +43,8 @@ async def leave(node):
 @pytest.mark.long
 def test_a_leaving_node_does_not_wait_for_members_known_to_be_down(sim_seed):
     async def main(sim):
-        a, *_ = await form(sim, "abcdefghij")
-        for name in "bcdefghij":
+        a, *_ = await form_at_once(sim, "abcde")
+        for name in "bcde":
             await sim.crash(name)
         await trio.sleep(5)
         took, confirmed_by = await leave(a)
@@ -57,7 +57,7 @@ def test_a_leaving_node_does_not_wait_for_members_known_to_be_down(sim_seed):
 @pytest.mark.long
 def test_a_leaving_node_finds_the_only_live_member(sim_seed):
     async def main(sim):
-        a, b, *_ = await form(sim, "abcdefghij")
+        a, b, *_ = await form_at_once(sim, "abcdefghij")
         for name in "cdefghij":
             await sim.crash(name, silent=True)  # the others do not know yet
         took, confirmed_by = await leave(a)
@@ -98,7 +98,7 @@ def test_a_handoff_is_repeated_until_a_member_can_be_reached(sim_seed):
 @pytest.mark.parametrize("disk", [False, True], ids=["no_file", "file"])
 def test_no_links_are_left_when_all_members_leave_at_once(sim_seed, disk):
     async def main(sim):
-        nodes = await form(sim, "abcdef", disk=disk)
+        nodes = await form_at_once(sim, "abcdef", disk=disk)
         async with trio.open_nursery() as nursery:
             for node in nodes:
                 nursery.start_soon(node.gossip.leave)
@@ -114,7 +114,7 @@ def test_no_links_are_left_when_all_members_leave_at_once(sim_seed, disk):
 @pytest.mark.parametrize("silent", some_long([False, True], False))
 def test_actors_terminate_though_all_other_members_are_down(sim_seed, silent):
     async def main(sim):
-        await form(sim, "abcdefghijklmno", actors={"x": RecordsEnd})
+        await form_at_once(sim, "abcdefghijklmno", actors={"x": RecordsEnd})
         for name in "bcdefghijklmno":
             await sim.crash(name, silent=silent)
         if not silent:

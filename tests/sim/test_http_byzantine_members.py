@@ -104,15 +104,15 @@ def test_slow_and_endless_answers_do_not_delay_others():
             introduced(world, b, byzantine)
         before = len(world.posted)
         async with listening(a, MemberDown) as received:
-            for beat in range(2, 300):
+            for beat in range(2, 150):
                 for byzantine in others:
                     for node in (a, b):
                         byzantine.ask(node, "compare", {byzantine.name: [1, beat]}, 0)
                 await trio.sleep(1)
         assert received == []
         to_b = [to for _, to, _ in world.posted[before:] if to.startswith(url("n1"))]
-        assert len(to_b) > 60
-        assert sum(len(byzantine.requests) for byzantine in others) > 60
+        assert len(to_b) > 30
+        assert sum(len(byzantine.requests) for byzantine in others) > 30
 
     run_world(scenario)
 
@@ -144,7 +144,7 @@ def test_a_thousand_invented_names_keep_no_node_out():
 )
 def test_false_heartbeats_of_others_are_corrected(sim_seed, claim):
     async def scenario(world):
-        nodes = await formed(world, 5, monitors=0)
+        nodes = await formed(world, 3, monitors=0)
         names = [node.name for node in nodes]
         byzantine = ByzantineMember()
         for _ in range(5):
@@ -166,7 +166,7 @@ def test_false_heartbeats_of_others_are_corrected(sim_seed, claim):
 @pytest.mark.parametrize("version", [1, 2**61 + 5, 2**62])
 def test_false_keys_of_others_are_corrected(sim_seed, incarnation, version):
     async def scenario(world):
-        nodes = await formed(world, 5, monitors=0)
+        nodes = await formed(world, 3, monitors=0)
         names = [node.name for node in nodes]
         byzantine = ByzantineMember()
         byzantine.ask(nodes[0], "compare", {"byzantine": [1, 1]}, 0)

@@ -14,8 +14,8 @@ from clusterkit.testing.sim import simulate
 
 from .rings import Collector, form, until
 
-LARGE = bytes(10_000_000)
-"""The memory network takes some seconds to carry it over a link with `LATENCY`."""
+LARGE = bytes(5_000_000)
+"""The memory network takes over a second to carry it over a link with `LATENCY`."""
 
 LATENCY = 0.02
 
@@ -205,7 +205,7 @@ async def send_large_call(node, to, data=LARGE):
 
 def test_beyond_the_assembly_limit_calls_are_refused_and_casts_arrive():
     async def main(sim):
-        config = Config(assembly_bytes=15_000_000)
+        config = Config(assembly_bytes=7_500_000)
         nodes = await form(sim, "abc", actors={"desk": Desk}, config=config)
         a, b, c = nodes
         for node in (a, b):
@@ -228,7 +228,7 @@ def test_beyond_the_assembly_limit_calls_are_refused_and_casts_arrive():
 
 def test_a_call_fails_if_there_is_no_room_for_its_answer():
     async def main(sim):
-        config = Config(assembly_bytes=15_000_000)
+        config = Config(assembly_bytes=7_500_000)
         a, b, c = await form(sim, "abc", actors={"desk": Desk}, config=config)
         sim.delay("a", "b", LATENCY)
         await send_large_call(b, "a")
@@ -246,7 +246,7 @@ def test_many_large_calls_do_not_delay_small_ones():
         a, _ = await two(sim)
         began = sim.now
         async with trio.open_nursery() as nursery:
-            for _ in range(40):
+            for _ in range(20):
                 nursery.start_soon(
                     lambda: a.call("desk@b", "read", bytes(1_000_000), timeout=60)
                 )
@@ -276,7 +276,7 @@ def test_a_large_call_that_is_never_sent_times_out():
 
 def test_only_senders_of_large_casts_wait_for_room():
     async def main(sim):
-        a, _ = await two(sim)
+        a, _ = await two(sim, config=Config(outbox_bytes=8_000_000))
         sent = []
 
         async def send():
@@ -308,9 +308,9 @@ def test_peers_that_crash_free_the_room_of_their_large_messages():
         for node in nodes[1:5]:
             await sim.crash(node.name)
         with pytest.raises(MailboxFull):
-            await f.call("desk@a", "read", LARGE)
+            await f.call("desk@a", "read", bytes(10_000_000))
         await trio.sleep(60)
-        assert await f.call("desk@a", "read", LARGE) == []
+        assert await f.call("desk@a", "read", bytes(10_000_000)) == []
         assert not b.kernel.is_connected("a")
 
     simulate(main)

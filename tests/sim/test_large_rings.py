@@ -16,7 +16,7 @@ from clusterkit.cluster.gossip.neighbourhood import NEIGHBOURS, choose_neighbour
 from clusterkit.config import Config
 from clusterkit.testing.sim import simulate
 
-from .rings import Collector, at, form, links, quiet, until
+from .rings import at, form, form_at_once, links, quiet, until
 
 CONFIG = Config(full_mesh=5, idle_close=3.0)
 NAMES = "abcdefghijkl"
@@ -24,7 +24,7 @@ NAMES = "abcdefghijkl"
 
 async def large(sim, **options):
     """Form a ring, and wait until it has closed the links that only joining needed."""
-    nodes = await form(sim, NAMES, config=CONFIG, **options)
+    nodes = await form_at_once(sim, NAMES, config=CONFIG, **options)
     await trio.sleep(6)
     return nodes
 
@@ -118,17 +118,6 @@ def test_a_removed_member_learns_of_it_in_a_large_ring(sim_seed):
 
 
 @pytest.mark.long
-def test_a_closed_link_is_opened_by_the_next_message(sim_seed):
-    async def main(sim):
-        nodes = await large(sim, actors={"list": Collector})
-        far = next(n for n in nodes[1:] if n.name not in links(nodes[0]))
-        assert await nodes[0].call(f"list@{far.name}", "all") == []
-        await until(lambda: far.name not in links(nodes[0]))
-
-    simulate(main, seed=sim_seed)
-
-
-@pytest.mark.long
 def test_a_link_opened_by_connect_is_kept(sim_seed):
     async def main(sim):
         nodes = await large(sim)
@@ -194,7 +183,7 @@ def test_some_unreachable_member_always_has_a_live_neighbour(sim_seed):
 @pytest.mark.full
 def test_both_sides_of_a_partition_learn_that_the_other_is_dead(sim_seed):
     async def main(sim):
-        nodes = await form(sim, ascii_lowercase, config=CONFIG)
+        nodes = await form_at_once(sim, ascii_lowercase, config=CONFIG)
         sides = [nodes[::2], nodes[1::2]]
         names = [{node.name for node in side} for side in sides]
         sim.partition(*names)

@@ -13,7 +13,7 @@ from clusterkit.testing import simulated
 from clusterkit.testing.store import MemoryStore
 
 from .carts import Cart, cart, counts, hosts, key_at
-from .rings import listening
+from .rings import form, listening
 
 once = simulated(seeds=[0])
 STORE = "app.db"
@@ -73,9 +73,10 @@ async def test_an_entity_that_ends_saves_later_and_casts_wait(sim, fail, end):
 
 @once
 async def test_the_save_follows_its_key_through_a_rolling_restart(sim, fail):
-    web, a, b = await hosts(sim, "ab", store=STORE)
-    key = key_at(web, "a")
-    await cart(web, key).call(Cart.add, 1)
+    a, b = await form(sim, "ab", entities={"cart": Cart}, store=STORE)
+    await trio.sleep(1.5)
+    key = key_at(b, "a")
+    await cart(b, key).call(Cart.add, 1)
     fail(sim.store(STORE))
     await trio.sleep(10)
     await sim.stop("a")

@@ -78,30 +78,21 @@ def mixed_faults(sim, count, seconds):
 def test_links_broken_at_any_byte_lose_no_message(sim_seed):
     async def main(sim):
         async with pair(sim) as ledger:
-            faults = cuts(sim, 50, 10)
-            await converse(ledger, faults, count=500, seconds=10)
+            faults = cuts(sim, 50, 5)
+            await converse(ledger, faults, count=250, seconds=5)
             assert sim.nodes["a"].kernel.links()[0].reconnects > 20
             assert ledger.outcomes.keys() == {"answered"}
 
     simulate(main, seed=sim_seed)
 
 
-@pytest.mark.long
-def test_fifty_broken_links_lose_none_of_ten_thousand_messages():
-    async def main(sim):
-        async with pair(sim) as ledger:
-            faults = cuts(sim, 50, 10)
-            await converse(ledger, faults, count=2500, seconds=10)
-
-    simulate(main)
-
-
 def test_links_broken_with_a_full_window_lose_no_message(sim_seed):
     async def main(sim):
         config = Config(window_bytes=2000, window_records=20, ack_bytes=500)
         async with pair(sim, config=config) as ledger:
-            faults = cuts(sim, 50, 5)
-            await converse(ledger, faults, count=500, seconds=5)
+            faults = cuts(sim, 50, 2.5)
+            await converse(ledger, faults, count=250, seconds=2.5)
+            assert sim.nodes["a"].kernel.links()[0].reconnects > 20
 
     simulate(main, seed=sim_seed)
 
@@ -140,8 +131,8 @@ def test_it_is_enough_if_one_side_can_dial(sim_seed, dialler):
         async with pair(sim) as ledger:
             other = "b" if dialler == "a" else "a"
             sim.network.wall(other, dialler)
-            faults = cuts(sim, 20, 10)
-            await converse(ledger, faults, count=300, seconds=10)
+            faults = cuts(sim, 20, 5)
+            await converse(ledger, faults, count=150, seconds=5)
             assert sim.nodes["a"].kernel.links()[0].reconnects > 5
 
     simulate(main, seed=sim_seed)

@@ -17,11 +17,16 @@ from clusterkit.events import (
 )
 from clusterkit.testing.sim import simulate
 
-from .rings import form, links, listening, until
+from .rings import form, form_at_once, links, listening, until
 
 KINDS = (MemberUp, MemberSuspect, MemberDown, MemberLeft, MemberBack)
 OVERLAY = Config(full_mesh=5, idle_close=3.0)
-BOTH = pytest.mark.parametrize("config", [Config(), OVERLAY], ids=["mesh", "overlay"])
+BOTH = pytest.mark.parametrize(
+    ("config", "names"),
+    [(Config(), "abcde"), (OVERLAY, "abcdefgh")],
+    ids=["mesh", "overlay"],
+)
+"""An overlay needs more nodes, so that some members have no link to each other."""
 
 
 def states(nodes, name):
@@ -38,37 +43,37 @@ def all_alive(nodes):
     )
 
 
-async def formed(sim, names="abcdefgh", **options):
-    nodes = await form(sim, names, **options)
+async def formed(sim, names, **options):
+    nodes = await form_at_once(sim, names, **options)
     await until(lambda: all_alive(nodes), 10)
     return nodes
 
 
 @pytest.mark.long_cases
 @BOTH
-def test_running_members_are_alive_on_all_nodes(sim_seed, config):
+def test_running_members_are_alive_on_all_nodes(sim_seed, config, names):
     async def main(sim):
         a = await sim.start("a", config=config)
         async with listening(a, *KINDS) as received:
-            for name in "bcdefg":
+            for name in names[1:]:
                 node = await sim.start(name, config=config)
                 await node.meet(a.address)
             nodes = list(sim.nodes.values())
             await sim.converged()
             await until(lambda: all_alive(nodes), 5)
             await trio.sleep(20)
-        assert sorted(received, key=str) == [MemberUp(name) for name in "bcdefg"]
-        assert views(nodes) == {tuple((name, "alive") for name in "abcdefg")}
-        assert set(a.members.alive()) == set("abcdefg")
+        assert sorted(received, key=str) == [MemberUp(name) for name in names[1:]]
+        assert views(nodes) == {tuple((name, "alive") for name in names)}
+        assert set(a.members.alive()) == set(names)
 
     simulate(main, seed=sim_seed)
 
 
 @pytest.mark.long_cases
 @BOTH
-def test_all_nodes_learn_of_a_crash_and_a_restart(sim_seed, config):
+def test_all_nodes_learn_of_a_crash_and_a_restart(sim_seed, config, names):
     async def main(sim):
-        nodes = await formed(sim, config=config, disk=True)
+        nodes = await formed(sim, names, config=config, disk=True)
         a, rest = nodes[0], [n for n in nodes if n.name != "c"]
         async with listening(a, *KINDS) as received:
             await sim.crash("c")
@@ -92,28 +97,29 @@ def test_all_nodes_learn_of_a_crash_and_a_restart(sim_seed, config):
 
 @pytest.mark.long
 @BOTH
-def test_an_unreachable_member_is_dead_until_it_refutes_it(sim_seed, config):
+def test_an_unreachable_member_is_dead_until_it_refutes_it(sim_seed, config, names):
     async def main(sim):
-        nodes = await formed(sim, config=config)
-        h, rest = nodes[-1], nodes[:-1]
-        sim.partition(set("abcdefg"), {"h"})
-        await until(lambda: states(rest, "h") == {"dead"}, 10)
-        await until(lambda: set(h.members.alive()) == {"h"}, 120)
+        nodes = await formed(sim, names, config=config)
+        last, rest = nodes[-1], nodes[:-1]
+        sim.partition(set(names[:-1]), {last.name})
+        await until(lambda: states(rest, last.name) == {"dead"}, 10)
+        await until(lambda: set(last.members.alive()) == {last.name}, 120)
         sim.heal()
         await until(lambda: all_alive(nodes), 10)
-        assert {h.members.all()[-1].incarnation} == {h.incarnation}
+        assert {last.members.all()[-1].incarnation} == {last.incarnation}
 
     simulate(main, seed=sim_seed)
 
 
 @pytest.mark.long_cases
 @BOTH
-def test_members_are_alive_again_after_a_partition(sim_seed, config):
+def test_members_are_alive_again_after_a_partition(sim_seed, config, names):
     async def main(sim):
-        nodes = await formed(sim, config=config)
-        sim.partition(set("abcd"), set("efgh"))
-        await until(lambda: states(nodes[:4], "f") == {"dead"}, 12)
-        await until(lambda: states(nodes[4:], "b") == {"dead"}, 12)
+        nodes = await formed(sim, names, config=config)
+        half = len(names) // 2
+        sim.partition(set(names[:half]), set(names[half:]))
+        await until(lambda: states(nodes[:half], names[half + 1]) == {"dead"}, 12)
+        await until(lambda: states(nodes[half:], "b") == {"dead"}, 12)
         await trio.sleep(60)
         sim.heal()
         await until(lambda: all_alive(nodes), 10)
@@ -123,9 +129,9 @@ def test_members_are_alive_again_after_a_partition(sim_seed, config):
 
 @pytest.mark.long
 @BOTH
-def test_a_lossy_network_makes_no_member_dead(sim_seed, config):
+def test_a_lossy_network_makes_no_member_dead(sim_seed, config, names):
     async def main(sim):
-        nodes = await formed(sim, config=config)
+        nodes = await formed(sim, names, config=config)
         sim.network.everywhere(delay=0.001, spread=0.005, loss=0.1)
         async with listening(nodes[0], MemberDown) as received:
             await trio.sleep(60)
@@ -186,9 +192,9 @@ def test_a_removed_member_has_left(sim_seed):
 
 @pytest.mark.long_cases
 @BOTH
-def test_a_member_that_shuts_down_has_left_and_can_return(sim_seed, config):
+def test_a_member_that_shuts_down_has_left_and_can_return(sim_seed, config, names):
     async def main(sim):
-        nodes = await formed(sim, config=config, disk=True)
+        nodes = await formed(sim, names, config=config, disk=True)
         c, rest = nodes[2], [n for n in nodes if n.name != "c"]
         async with listening(nodes[0], *KINDS) as received:
             await c.shutdown()
@@ -242,7 +248,8 @@ def test_a_false_claim_is_refuted(sim_seed):
 
 def test_differing_returns_the_positions_of_differing_hashes(sim_seed):
     async def main(sim):
-        _a, b = await formed(sim, "ab")
+        nodes = _a, b = await form(sim, "ab")
+        await until(lambda: all_alive(nodes), 10)
         ring, keys, claims = (sync.hash for sync in b.members._anti_entropy._syncs)
         for hashes, differing in [
             ([ring, keys, claims], []),

@@ -110,6 +110,7 @@ def test_nodes_give_the_same_trace_in_every_process(seed):
         assert trace_in_new_process(seed, hash_seed) == here
 
 
+@pytest.mark.long
 def test_nodes_give_the_same_trace_for_the_same_seed(sim_seed):
     first, second = (simulate(everything, seed=sim_seed) for _ in range(2))
     assert first.lines == second.lines

@@ -12,7 +12,7 @@ from clusterkit.events import StateDeleted, StateUpdated
 from clusterkit.testing.sim import simulate
 from tests.marks import some_long
 
-from .rings import form, listening, members, until
+from .rings import form, form_at_once, listening, members, until
 
 SMALL_MESH = Config(full_mesh=5, idle_close=3.0)
 """A configuration in which a ring of a few nodes counts as a large one."""
@@ -218,7 +218,7 @@ def test_large_states_are_sent_in_many_messages(sim_seed):
 @pytest.mark.long
 def test_changes_spread_through_a_large_ring(sim_seed):
     async def main(sim):
-        nodes = await form(sim, "abcdefghijkl", config=SMALL_MESH)
+        nodes = await form_at_once(sim, "abcdefghijkl", config=SMALL_MESH)
         await trio.sleep(6)
         for node in nodes:
             node.state.set("k", node.name)
@@ -239,8 +239,8 @@ def test_all_views_agree_in_the_end_despite_faults(sim_seed, small):
 
     async def main(sim):
         config = SMALL_MESH if small else Config()
-        names = "abcdefgh"
-        await form(sim, names, config=config, disk=True)
+        names = "abcdefgh" if small else "abcde"
+        await form_at_once(sim, names, config=config, disk=True)
         sim.network.everywhere(delay=0.002, spread=0.01, loss=0.1)
         for n in range(200):
             name = sim.rng.choice(names)

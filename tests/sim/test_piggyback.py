@@ -16,7 +16,7 @@ from clusterkit.events import LinkDown, MemberSuspect
 from clusterkit.testing.sim import simulate
 from clusterkit.wire.session import Session
 
-from .rings import form, listening, until
+from .rings import Collector, form_at_once, links, listening, until
 
 NAMES = "abcdefghij"
 LARGE = Config(full_mesh=5, idle_close=3.0)
@@ -40,8 +40,8 @@ def rounds(monkeypatch):
     return started
 
 
-async def idle(sim, config, names=NAMES):
-    nodes = await form(sim, names, config=config)
+async def idle(sim, config, names=NAMES, **options):
+    nodes = await form_at_once(sim, names, config=config, **options)
     await trio.sleep(12)
     return nodes
 
@@ -59,9 +59,9 @@ def test_an_idle_ring_sends_no_messages_and_keeps_its_links(config, sim_seed):
         before = sent(nodes), [node.kernel.links() for node in nodes]
         await trio.sleep(20)
         assert sent(nodes) == before[0]
-        for node, links in zip(nodes, before[1], strict=True):
+        for node, earlier in zip(nodes, before[1], strict=True):
             now = [(link.state, link.reconnects) for link in node.kernel.links()]
-            assert now == [(link.state, link.reconnects) for link in links]
+            assert now == [(link.state, link.reconnects) for link in earlier]
 
     simulate(main, seed=sim_seed)
 
@@ -82,9 +82,9 @@ def test_both_ends_of_each_chosen_link_monitor_each_other(sim_seed):
 
 
 @pytest.mark.long
-def test_a_link_that_neither_end_has_chosen_is_closed(sim_seed):
+def test_a_link_that_neither_end_has_chosen_opens_for_a_call_and_closes(sim_seed):
     async def main(sim):
-        nodes = await idle(sim, LARGE)
+        nodes = await idle(sim, LARGE, actors={"list": Collector})
         node, far = next(
             (node, name)
             for node in nodes
@@ -92,9 +92,12 @@ def test_a_link_that_neither_end_has_chosen_is_closed(sim_seed):
             if not node.kernel.is_connected(name)
         )
         async with listening(node, LinkDown) as events:
-            await node.ping(far)
+            assert await node.call(f"list@{far}", "all") == []
             await until(lambda: events)
-        assert events == [LinkDown(far, "bye")]
+            assert far not in links(node)
+            await node.ping(far)
+            await until(lambda: len(events) == 2)
+        assert events == [LinkDown(far, "bye")] * 2
 
     simulate(main, seed=sim_seed)
 

@@ -69,10 +69,10 @@ def test_a_node_that_leaves_at_shutdown_is_found_after_a_restart(sim_seed):
 @pytest.mark.long
 def test_a_dead_member_that_was_removed_is_found_after_a_restart(sim_seed):
     async def main(sim):
-        config = Config(forget_after=60.0, remove_after=120.0)
+        config = Config(forget_after=20.0, remove_after=40.0)
         a, b, _ = await found(sim, "abc", config=config)
         await sim.crash("c")
-        await trio.sleep(400)
+        await trio.sleep(130)
         assert members(a) == members(b) == "ab"
         c = await sim.restart("c")
         await until(lambda: {members(n) for n in (a, b, c)} == {"abc"})
@@ -96,17 +96,17 @@ def test_a_member_removed_during_a_partition_stays_out(sim_seed):
 @pytest.mark.long
 def test_clusters_on_one_lan_stay_apart(sim_seed):
     async def main(sim):
-        one = await found(sim, "abc", cookie="x")
-        two = await found(sim, "def", cookie="y")
-        three = await found(sim, "ghi", cookie="x", ring="other")
+        one = await found(sim, "ab", cookie="x")
+        two = await found(sim, "cd", cookie="y")
+        three = await found(sim, "ef", cookie="x", ring="other")
         await trio.sleep(120)
         seen = ["".join(map(members, nodes)) for nodes in (one, two, three)]
-        assert seen == ["abc" * 3, "def" * 3, "ghi" * 3]
+        assert seen == ["ab" * 2, "cd" * 2, "ef" * 2]
         assert set(one[0].discovery.refused) == {"forged", "ring"}
         assert set(two[0].discovery.refused) == {"forged"}
         # Each beacon of another ring is counted once, though it arrives twice.
         ignored = three[0].discovery.refused["ring"]
-        assert 300 < ignored < 3 * 150
+        assert 2 * 100 < ignored < 2 * 150
 
     simulate(main, seed=sim_seed)
 

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from itertools import product
+
 import pytest
 import trio
 
 from clusterkit import Config, GenServer, call
 from clusterkit.testing.sim import simulate
 
-from .directory import alone, united
+from .directory import KINDS, alone, united
 from .rings import form, members, until
 
 
@@ -122,7 +124,15 @@ def test_a_removed_node_without_a_source_stays_alone(sim_seed):
 
 
 @pytest.mark.long_cases
-@pytest.mark.parametrize("command", ["meet", "join", "insert"])
+@pytest.mark.parametrize(
+    ("directory", "command"),
+    [
+        *product(KINDS, ["meet", "join", "insert"]),
+        ("dns", "join"),
+        ("master_list", "insert"),
+    ],
+    indirect=["directory"],
+)
 def test_a_removed_node_comes_back_by_a_command(sim_seed, directory, command):
     async def main(sim):
         a, _, c = await directory.start(sim, "abc")
@@ -145,7 +155,7 @@ def test_a_removed_node_comes_back_by_a_command(sim_seed, directory, command):
 @pytest.mark.parametrize("restarts", [False, True], ids=["runs", "restarts"])
 def test_a_member_removed_by_remove_after_comes_back(sim_seed, restarts):
     async def main(sim):
-        config = Config(forget_after=60.0, remove_after=120.0)
+        config = Config(forget_after=20.0, remove_after=40.0)
         a, b, _ = await form(sim, "abc", config=config, disk=True)
         sim.partition("c")
         await until(lambda: members(a) == members(b) == "ab", 600)

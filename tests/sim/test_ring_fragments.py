@@ -14,9 +14,9 @@ from clusterkit.testing.sim import simulate
 
 from .rings import at, form, listening, members, quiet, until
 
-SMALL = Config(max_message=4096, full_mesh=1000)
+SMALL = Config(max_message=4096, full_mesh=1000, backoff_cap=5.0)
 """Most members in these tests do not run. With links to all members, those that run
-find each other."""
+find each other. The long backoff saves most dials to the others."""
 
 
 def many(n):
@@ -42,7 +42,7 @@ def test_an_insert_of_many_reaches_every_member(sim_seed):
 @pytest.mark.long
 def test_a_long_state_reaches_a_peer_with_a_small_limit(sim_seed):
     async def main(sim):
-        a = await sim.start("a")
+        a = await sim.start("a", config=Config(backoff_cap=SMALL.backoff_cap))
         b = await sim.start("b", config=SMALL, seeds=[a.address])
         await sim.converged()
         await a.gossip.minsert(many(120))

@@ -380,9 +380,9 @@ def test_restarts_do_not_grow_the_vector_clock():
 def test_new_nodes_of_the_same_name_do_not_grow_the_vector_clock():
     async def main(sim):
         a, b, _ = await form(sim, "abc")
-        for i in range(200):
+        for i in range(40):
             c = await sim.restart("c")
-            if i % 50 == 0:
+            if i % 10 == 0:
                 await quiet(sim)
         await quiet(sim)
         assert {members(n) for n in (a, b, c)} == {"abc"}

@@ -171,13 +171,13 @@ class OwnKey(Cart):
 @pytest.mark.parametrize("cls", [ReplacesAttributes, OwnKey])
 @once
 async def test_the_host_does_not_ask_an_entity_for_its_key(sim, cls):
-    web, _ = await hosts(sim, "a", cls, store=STORE)
-    await cart(web).call(Cart.buy, 1)
+    a = await sim.start("a", entities={"cart": cls}, store=STORE)
+    await cart(a).call(Cart.buy, 1)
     with pytest.raises(RemoteFault):
-        await cart(web).call(Cart.crash)
-    assert await cart(web).call(Cart.get) == [1]
+        await cart(a).call(Cart.crash)
+    assert await cart(a).call(Cart.get) == [1]
     await trio.sleep(31)  # the host compares versions
-    assert await cart(web).call(Cart.get) == [1]
+    assert await cart(a).call(Cart.get) == [1]
 
 
 class Brief(Cart):
@@ -187,14 +187,14 @@ class Brief(Cart):
 @pytest.mark.parametrize("fault", ["fail_requests", "lose_answers"])
 @once
 async def test_an_idle_entity_keeps_its_changes_until_the_store_is_back(sim, fault):
-    web, a = await hosts(sim, "a", Brief, store=STORE)
-    await cart(web).call(Cart.add, 1)
+    a = await sim.start("a", entities={"cart": Brief}, store=STORE)
+    await cart(a).call(Cart.add, 1)
     getattr(sim.store(STORE), fault)(1)
     await trio.sleep(40)
     getattr(sim.store(STORE), fault)(0)
     await trio.sleep(3)
     assert (counts(a).active, counts(a).lost) == (0, 0)
-    assert await cart(web).call(Cart.get) == [1]
+    assert await cart(a).call(Cart.get) == [1]
 
 
 @once
