@@ -11,13 +11,31 @@ from contextlib import asynccontextmanager
 from random import Random
 
 import trio
-from trio.testing import MockClock
 
 from clusterkit import Config, create_cluster
 from clusterkit.cluster.platform import Platform
+from clusterkit.net.timer import ScopeTimer
 from clusterkit.testing import MemoryDisk, MemoryNetwork
+from clusterkit.testing.pipe import Courier
+from clusterkit.testing.virtual_clock import VirtualClock, fast_sleeps
 
 LIMIT = 600.0
+
+
+def _clock():
+    """Return the simulator's clock, which costs less than trio's `MockClock`.
+
+    Links keep the timer that they have in production. `jump(seconds)` lets time pass as
+    if the loop were blocked.
+    """
+
+    def jump(seconds):
+        clock._now += seconds
+        clock._wake()
+
+    clock = VirtualClock(Courier())  # `fast_sleeps` would ignore a subclass
+    clock.timer, clock.jump = ScopeTimer, jump
+    return clock
 
 
 def virtual(test):
@@ -29,7 +47,8 @@ def virtual(test):
 
     @functools.wraps(test)
     def run(*args, **kwargs):
-        trio.run(limited, args, kwargs, clock=MockClock(autojump_threshold=0))
+        with fast_sleeps():
+            trio.run(limited, args, kwargs, clock=_clock())
 
     return run
 
