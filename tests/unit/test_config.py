@@ -24,17 +24,17 @@ def test_every_field_is_a_count_a_time_a_choice_or_a_switch():
 
 
 @pytest.mark.parametrize("name", COUNTS)
-@pytest.mark.parametrize("value", [0, -1, 1.5, 8192.0, inf, nan, "1", None, True])
-def test_a_count_must_be_a_whole_number_above_0(name, value):
-    with pytest.raises(ConfigError, match=name):
-        Config(**{name: value})
+def test_a_count_must_be_a_whole_number_above_0(name):
+    for value in (0, -1, 1.5, 8192.0, inf, nan, "1", None, True):
+        with pytest.raises(ConfigError, match=name):
+            Config(**{name: value})
 
 
 @pytest.mark.parametrize("name", TIMES)
-@pytest.mark.parametrize("value", [0, -1.0, nan, "1", None, True])
-def test_a_time_must_be_a_number_above_0(name, value):
-    with pytest.raises(ConfigError, match=name):
-        Config(**{name: value})
+def test_a_time_must_be_a_number_above_0(name):
+    for value in (0, -1.0, nan, "1", None, True):
+        with pytest.raises(ConfigError, match=name):
+            Config(**{name: value})
 
 
 @pytest.mark.parametrize("name", TIMES)

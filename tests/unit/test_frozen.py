@@ -20,6 +20,7 @@ from dataclasses import (
     is_dataclass,
     replace,
 )
+from functools import partial
 from typing import Any, ClassVar, Generic, TypeVar
 from unittest import mock
 
@@ -193,11 +194,11 @@ def test_the_first_construction_behaves_like_later_ones(shape, arguments):
 
 
 @every_shape
-@pytest.mark.parametrize("count", range(7))
-def test_the_first_construction_by_position_behaves_like_dataclass(shape, count):
-    ours, theirs = shape(frozen), shape(whole)
-    expected = outcome(lambda: theirs(*range(count)))
-    assert outcome(lambda: ours(*range(count))) == expected
+def test_the_first_construction_by_position_behaves_like_dataclass(shape):
+    for count in range(7):
+        ours, theirs = shape(frozen), shape(whole)
+        expected = outcome(partial(theirs, *range(count)))
+        assert outcome(partial(ours, *range(count))) == expected, count
 
 
 def test_each_instance_gets_its_own_mutable_default():

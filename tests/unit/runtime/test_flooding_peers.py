@@ -10,7 +10,7 @@ import trio
 
 from clusterkit import GenServer, call, cast, later
 from clusterkit.events import LinkGivenUp, Refused
-from clusterkit.names import MAX_NAME
+from clusterkit.names import MAX_ACTOR_NAME
 from clusterkit.net.peer import Peer
 from clusterkit.runtime.monitors import MAX_MONITORS
 from clusterkit.runtime.receive.inbound import MAX_CHOKED
@@ -105,7 +105,7 @@ async def test_refusals_of_one_frame_are_bounded_too():
 @virtual
 async def test_a_peer_that_reads_its_answers_may_call_for_ever():
     async with pair(actors={"sink": Sink}, config=FEW) as (a, b):
-        for start in range(0, 5_000, 50):
+        for start in range(0, 5 * b.kernel.peers["a"].max_waiting, 50):
             deliver(
                 b, "a", [CALLS["to an unknown actor"](start + i) for i in range(50)]
             )
@@ -130,8 +130,9 @@ async def test_a_tool_that_reads_no_answers_is_disconnected():
 @virtual
 async def test_chokes_of_a_peer_are_bounded_in_number_and_length():
     async with pair(actors={"sink": Sink}) as (a, _):
-        link = deliver(a, "b", [[m.CHOKE, f"n{i}"] for i in range(2 * MAX_CHOKED)])
-        deliver(a, "b", [[m.CHOKE, "x" * (MAX_NAME + 2)]])
+        link = deliver(a, "b", [[m.CHOKE, "x" * (MAX_ACTOR_NAME + 1)]])
+        assert not link.choked
+        deliver(a, "b", [[m.CHOKE, f"n{i}"] for i in range(MAX_CHOKED + 100)])
         assert len(link.choked) == MAX_CHOKED
         deliver(a, "b", [[m.UNCHOKE, name] for name in list(link.choked)])
         assert await a.call("sink@b", "add", 1) == 1

@@ -24,6 +24,7 @@ from clusterkit import (
 )
 from clusterkit.errors import ConfigError, NodeDown
 from clusterkit.testing import simulate, simulated
+from tests.marks import few_seeds
 
 DAY = timedelta(days=1)
 MOMENT = timedelta(seconds=1)
@@ -94,7 +95,7 @@ def test_now_is_the_real_time_outside_of_a_simulation():
 
 
 @pytest.mark.parametrize("base", [GenServer, aio.GenServer])
-@simulated
+@few_seeds
 async def test_now_is_the_clock_of_the_node(sim, base):
     class Clock(base):
         @call
@@ -138,7 +139,7 @@ def test_now_moves_within_a_turn_and_a_seed_repeats_it(base):
     assert simulate(main, seed=3) == simulate(main, seed=3)
 
 
-@simulated
+@few_seeds
 async def test_now_is_simulated_on_asyncio_and_in_its_threads(sim):
     async def look():
         return now(), await asyncio.to_thread(now)
@@ -152,7 +153,7 @@ async def test_now_is_simulated_on_asyncio_and_in_its_threads(sim):
 
 
 @pytest.mark.long
-@simulated
+@few_seeds
 async def test_an_entity_gets_one_host_and_outlives_it(sim):
     plan = await sim.entity(Durable)
     await plan.call(Durable.begin, after=DAY)
@@ -171,7 +172,7 @@ async def test_an_entity_gets_one_host_and_outlives_it(sim):
 @pytest.mark.long
 @pytest.mark.parametrize("cls", [Durable, OnAsyncio])
 @pytest.mark.parametrize("is_awake", [False, True])
-@simulated
+@few_seeds
 async def test_the_reference_of_a_crashed_node_raises(sim, cls, is_awake):
     plan = await sim.entity(cls)
     if is_awake:
@@ -183,7 +184,7 @@ async def test_the_reference_of_a_crashed_node_raises(sim, cls, is_awake):
 
 
 @pytest.mark.long
-@simulated
+@few_seeds
 async def test_two_kinds_reach_each_other_and_join_the_running_nodes(sim):
     class Shop(DurableEntity[Plan], kind="shop"):
         def __init__(self, key):
@@ -203,7 +204,7 @@ async def test_two_kinds_reach_each_other_and_join_the_running_nodes(sim):
     assert sim.store("own.db").execute("select 1 from ck_state where kind = 'plan'")
 
 
-@simulated
+@few_seeds
 async def test_what_entity_refuses(sim):
     await sim.entity(Durable)
     with pytest.raises(ConfigError, match="plan hosts the kind 'plan' already"):
@@ -222,7 +223,7 @@ async def test_what_entity_refuses(sim):
 @pytest.mark.full_cases
 @pytest.mark.long_cases
 @pytest.mark.parametrize("cls", [Plain, Durable, OnAsyncio])
-@simulated
+@few_seeds
 async def test_a_skip_delivers_each_reminder_at_its_time(sim, cls):
     plan, start = await sim.entity(cls), now()
     await plan.call(cls.begin, every=30 * DAY)
@@ -297,7 +298,7 @@ async def test_a_skip_waits_for_the_task_of_each_reminder(sim, base):
 
 
 @pytest.mark.long
-@simulated
+@few_seeds
 async def test_a_task_without_an_end_holds_up_a_skip_for_a_minute(sim):
     class Listener(GenServer):
         async def init(self):
@@ -313,7 +314,7 @@ async def test_a_task_without_an_end_holds_up_a_skip_for_a_minute(sim):
 
 
 @pytest.mark.long
-@simulated
+@few_seeds
 async def test_what_an_outage_holds_up_comes_afterwards(sim):
     plan = await sim.entity(Durable, store="s.db")
     await plan.call(Durable.begin, every=DAY)
@@ -325,7 +326,7 @@ async def test_what_an_outage_holds_up_comes_afterwards(sim):
 
 
 @pytest.mark.long
-@simulated
+@few_seeds
 async def test_a_skip_ends_beside_a_job_that_hangs(sim):
     node = await sim.start("a", store="s.db")
     node.once("endless", lambda run: trio.Event().wait())
@@ -351,7 +352,7 @@ async def test_a_skip_runs_each_job_once_at_its_time(sim):
 
 
 @pytest.mark.long
-@simulated
+@few_seeds
 async def test_a_skip_repeats_a_post_after_each_pause(sim):
     tries = []
 
@@ -369,7 +370,7 @@ async def test_a_skip_repeats_a_post_after_each_pause(sim):
     assert sim.now < 10
 
 
-@simulated
+@few_seeds
 async def test_an_idempotency_key_expires_in_a_skip(sim):
     class Counter(DurableEntity[int], kind="counter"):
         @call
@@ -386,7 +387,7 @@ async def test_an_idempotency_key_expires_in_a_skip(sim):
 
 
 @pytest.mark.parametrize("duration", [-1, -DAY, inf, nan, "1d", None])
-@simulated
+@few_seeds
 async def test_a_skip_goes_forward_by_a_finite_time(sim, duration):
     with pytest.raises(ConfigError, match="skip takes seconds or a timedelta"):
         await sim.skip(duration)

@@ -77,10 +77,11 @@ def lines(recording):
 
 
 @pytest.mark.long
-def test_command_in_the_report_repeats_the_failure_only(tmp_path):
+def test_command_in_the_report_repeats_the_failure_only(tmp_path, monkeypatch):
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")  # they load slowly
     (tmp_path / "tests").mkdir()
     (tmp_path / "tests" / "test_race.py").write_text(FAILING)
-    first = run_pytest(tmp_path, "-p", "no:randomly", f"--basetemp={tmp_path}/tmp")
+    first = run_pytest(tmp_path, f"--basetemp={tmp_path}/tmp")
     commands = re.findall(r"repeat it: (.*)", first.stdout)
     assert len(commands) == 2, first.stdout
     assert "simulated with seed=5" in first.stdout

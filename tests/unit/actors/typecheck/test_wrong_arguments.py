@@ -30,20 +30,20 @@ class Counter(GenServer):
 WRONG_EVENTS = [None, 1, [], {}, b"add", Counter.add]
 
 
-@pytest.mark.parametrize("event", WRONG_EVENTS, ids=repr)
 @pytest.mark.parametrize("at", ["", "@b"])
 @virtual
-async def test_an_event_must_be_a_name(event, at):
+async def test_an_event_must_be_a_name(at):
     async with pair(actors={"counter": Counter}) as (a, b):
         node = a if at else b
-        for use in (node.call, node.cast, node.cast_nowait):
-            with pytest.raises(TypeError, match="the name of"):
-                await use(f"counter{at}", event, 1)
-        for use in (node.multi_call, node.abcast):
-            if use == node.multi_call and event is Counter.add:
-                continue
-            with pytest.raises(TypeError, match="the name of"):
-                await use(["b"], "counter", event, 1)
+        for event in WRONG_EVENTS:
+            for use in (node.call, node.cast, node.cast_nowait):
+                with pytest.raises(TypeError, match="the name of"):
+                    await use(f"counter{at}", event, 1)
+            for use in (node.multi_call, node.abcast):
+                if use == node.multi_call and event is Counter.add:
+                    continue
+                with pytest.raises(TypeError, match="the name of"):
+                    await use(["b"], "counter", event, 1)
         assert await a.call("counter@b", "add", 2) == 2
         assert statistics_of(b, "counter").restarts == 0
 

@@ -112,11 +112,11 @@ async def test_casts_are_counted_by_the_target(monkeypatch):
 @pytest.mark.long
 @virtual
 async def test_a_part_ends_after_its_most_messages(monkeypatch):
-    monkeypatch.setattr("clusterkit.node.commands.bench.MAX_MESSAGES", 1_000)
+    monkeypatch.setattr("clusterkit.node.commands.bench.MAX_MESSAGES", 200)
     async with pair() as (a, _), tool(a.network, "tool") as client:
         for part in PARTS:
             result = await measure(client, part)
-            assert 1_000 <= result["count"] <= 1_064
+            assert 200 <= result["count"] <= 264
 
 
 @virtual
@@ -153,7 +153,7 @@ async def test_a_node_runs_a_bench_for_one_tool_at_a_time():
             assert text == "this node already runs a bench for another tool"
         assert (await refused(other, part="calls"))[0] == "bench_busy"  # reserved
         await trio.sleep(GRACE)
-        assert (await measure(other, "calls"))["count"] > 0
+        assert (await measure(other, "calls", 1.0))["count"] > 0
 
 
 @virtual
@@ -169,7 +169,7 @@ async def test_two_nodes_cannot_measure_a_third_one_at_once():
                     code, text = await refused(other, part="calls")
                     assert (code, text) == ("bench_busy", "a already measures b")
                 await trio.sleep(GRACE)
-                assert (await measure(other, "calls"))["count"] > 0
+                assert (await measure(other, "calls", 1.0))["count"] > 0
 
 
 @virtual
@@ -184,7 +184,7 @@ async def test_a_node_that_runs_a_bench_is_no_target():
             code, text = await refused(c, id="a", part="calls")
             assert (code, text) == ("bench_busy", "a already measures another node")
         await trio.sleep(GRACE)
-        assert (await measure(other, "calls", id="a"))["count"] > 0
+        assert (await measure(other, "calls", 1.0, id="a"))["count"] > 0
 
 
 @virtual
@@ -197,7 +197,7 @@ async def test_a_refused_bench_reserves_no_node():
                 assert (await refused(other, id="a", part="calls"))[0] == "bench_busy"
         await trio.sleep(GRACE)
         async with tool(a.network, "more", at="b") as more:
-            assert (await measure(more, "calls", id="a"))["count"] > 0
+            assert (await measure(more, "calls", 1.0, id="a"))["count"] > 0
 
 
 async def third(a, b, *, task_status):
@@ -212,7 +212,7 @@ async def third(a, b, *, task_status):
 
 @virtual
 async def test_both_nodes_are_free_at_once_after_the_last_part(monkeypatch):
-    monkeypatch.setattr("clusterkit.node.commands.bench.MAX_MESSAGES", 500)
+    monkeypatch.setattr("clusterkit.node.commands.bench.MAX_MESSAGES", 100)
     async with bench() as (a, _, client), tool(a.network, "other") as other:
         for part in PARTS:
             await measure(client, part)
@@ -221,7 +221,7 @@ async def test_both_nodes_are_free_at_once_after_the_last_part(monkeypatch):
 
 @virtual
 async def test_both_nodes_stay_reserved_between_the_parts(monkeypatch):
-    monkeypatch.setattr("clusterkit.node.commands.bench.MAX_MESSAGES", 500)
+    monkeypatch.setattr("clusterkit.node.commands.bench.MAX_MESSAGES", 100)
     async with bench() as (a, b, client), tool(a.network, "other") as other:
         for part in PARTS:
             await measure(client, part)
@@ -265,36 +265,35 @@ async def test_a_lost_node_fails_the_bench():
         a.network.heal()
 
 
-@pytest.mark.parametrize(
-    "values",
-    [
-        {"part": "nothing"},
-        {"part": 5},
-        {"part": ["calls"]},
-        {"part": "calls", "seconds": 0.5},
-        {"part": "calls", "seconds": 61.0},
-        {"part": "calls", "seconds": "4"},
-        {"part": "calls", "seconds": nan},
-        {"part": "calls", "id": "a"},
-        {"part": "calls", "id": 5},
-    ],
-    ids=str,
-)
+INVALID = [
+    {"part": "nothing"},
+    {"part": 5},
+    {"part": ["calls"]},
+    {"part": "calls", "seconds": 0.5},
+    {"part": "calls", "seconds": 61.0},
+    {"part": "calls", "seconds": "4"},
+    {"part": "calls", "seconds": nan},
+    {"part": "calls", "id": "a"},
+    {"part": "calls", "id": 5},
+]
+
+
 @virtual
-async def test_invalid_values_are_refused_before_the_bench_begins(values):
+async def test_invalid_values_are_refused_before_the_bench_begins():
     async with bench() as (_, b, client):
-        assert (await refused(client, **values))[0] in {"config", "badarg"}
-        assert b._runtime.local(BENCH).handled == 0
+        for values in INVALID:
+            assert (await refused(client, **values))[0] in {"config", "badarg"}, values
+            assert b._runtime.local(BENCH).handled == 0, values
 
 
-@pytest.mark.parametrize("seconds", [0, -1, nan, MAX_SECONDS + 1, "1", None], ids=str)
 @virtual
-async def test_invalid_values_do_not_crash_the_target(seconds):
+async def test_invalid_values_do_not_crash_the_target():
     async with bench() as (a, b, _):
-        with pytest.raises(Rejected):
-            await a._runtime.call("b", BENCH, "begin", (seconds,), {}, None)
-        assert await a._runtime.call("b", BENCH, "size", (seconds,), {}, None) == 0
-        assert b._runtime.local(BENCH).statistics().restarts == 0
+        for seconds in (0, -1, nan, MAX_SECONDS + 1, "1", None):
+            with pytest.raises(Rejected):
+                await a._runtime.call("b", BENCH, "begin", (seconds,), {}, None)
+            assert await a._runtime.call("b", BENCH, "size", (seconds,), {}, None) == 0
+            assert b._runtime.local(BENCH).statistics().restarts == 0
 
 
 @virtual

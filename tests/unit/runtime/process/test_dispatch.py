@@ -63,21 +63,21 @@ async def test_an_unknown_cast_is_counted_without_a_restart():
 UNREACHABLE = ["init", "terminate", "handle_info", "exit", "_process", "__init__"]
 
 
-@pytest.mark.parametrize("event", [*UNREACHABLE, "handle_call", "caller", "name"])
 @virtual
-async def test_a_peer_cannot_call_private_names_or_those_of_genserver(event):
+async def test_a_peer_cannot_call_private_names_or_those_of_genserver():
     async with pair(actors={"x": Fallback}) as (a, _):
-        with pytest.raises(NoSuchHandler):
-            await a.call("x@b", event)
+        for event in (*UNREACHABLE, "handle_call", "caller", "name"):
+            with pytest.raises(NoSuchHandler):
+                await a.call("x@b", event)
 
 
-@pytest.mark.parametrize("event", UNREACHABLE)
 @virtual
-async def test_a_peer_cannot_cast_to_private_names_or_those_of_genserver(event):
+async def test_a_peer_cannot_cast_to_private_names_or_those_of_genserver():
     async with pair(actors={"x": Fallback}) as (a, b):
-        await a.cast("x@b", event)
-        assert await a.call("x@b", "read") == []
-        assert statistics_of(b, "x").dropped == 1
+        for n, event in enumerate(UNREACHABLE, 1):
+            await a.cast("x@b", event)
+            assert await a.call("x@b", "read") == []
+            assert statistics_of(b, "x").dropped == n, event
 
 
 @virtual

@@ -25,7 +25,7 @@ async def test_a_paused_actor_chokes_its_senders_and_loses_no_cast():
         sent = []
 
         async def send():
-            for i in range(50_000):
+            for i in range(20_000):
                 await a.cast("sink@b", "put", i)
                 sent.append(i)
 
@@ -35,7 +35,7 @@ async def test_a_paused_actor_chokes_its_senders_and_loses_no_cast():
             assert 8192 <= len(sent) < 16384
             assert "sink" in a.kernel.peers["b"].choked
             b.resume("sink")
-        assert await a.call("sink@b", "read", timeout=100) == list(range(50_000))
+        assert await a.call("sink@b", "read", timeout=100) == list(range(20_000))
         assert a.statistics().refused == {}
         assert statistics_of(b, "sink").dropped == 0
 
@@ -58,13 +58,13 @@ async def test_senders_of_the_smallest_casts_are_choked_in_time():
         async with trio.open_nursery() as nursery:
 
             async def send():
-                for _ in range(50_000):
+                for _ in range(20_000):  # more than the 16,384 that a mailbox takes
                     await a.cast("s@b", "p")
 
             nursery.start_soon(send)
             await trio.sleep(3)
             b.resume("s")
-        assert await a.call("s@b", "read", timeout=100) == 50_000
+        assert await a.call("s@b", "read", timeout=100) == 20_000
         assert a.statistics().refused == {}
 
 

@@ -235,11 +235,11 @@ async def test_a_slow_reader_delays_only_its_own_sender(place):
             assert WINDOW <= ahead * (1000 + CHUNK_COST) < WINDOW + 1000 + CHUNK_COST
             began = trio.current_time()
             async with files.stream(Files.write) as fast:
-                for _ in range(100):
+                for _ in range(20):  # several windows
                     await fast.send(bytes(100_000))
                     assert await files.call(Files.ping) == "pong"
                 await fast.finish()
-            assert trio.current_time() - began < 2
+            assert trio.current_time() - began < 0.4
             assert server.sent == ahead
             for _ in range(100):
                 await anext(s)
@@ -292,7 +292,7 @@ async def test_a_slow_reader_with_many_messages_does_not_cause_a_timeout(
     place,
 ):
     async with place() as nodes:
-        idle_timeout = 4
+        idle_timeout = 0.5
         files = files_of(nodes).within(idle_timeout)
         async with files.stream(Files.write, pause=idle_timeout * SIGN_OF_LIFE) as s:
             for number in range(200):

@@ -114,17 +114,17 @@ NO_ERRORS = {
 }
 
 
-@pytest.mark.parametrize("error", NO_ERRORS.values(), ids=NO_ERRORS)
 @EVERYWHERE
 @virtual
-async def test_fail_refuses_anything_but_an_exception(place, error):
+async def test_fail_refuses_anything_but_an_exception(place):
     async with place() as nodes:
-        async with files_of(nodes).stream(Files.write) as s:
-            with pytest.raises(TypeError, match="needs an exception"):
-                s.fail(error)
-            await s.send(1)
-            assert await s.finish() == [1]
-        await until(lambda: at_rest(nodes))
+        for error in NO_ERRORS.values():
+            async with files_of(nodes).stream(Files.write) as s:
+                with pytest.raises(TypeError, match="needs an exception"):
+                    s.fail(error)
+                await s.send(1)
+                assert await s.finish() == [1]
+            await until(lambda: at_rest(nodes))
 
 
 BEFORE = {"end": Stream.end, "fail": lambda s: s.fail(ValueError("early"))}
@@ -201,16 +201,16 @@ FROM_A_THREAD = {
 }
 
 
-@pytest.mark.parametrize("use", FROM_A_THREAD.values(), ids=FROM_A_THREAD)
 @EVERYWHERE
 @virtual
-async def test_the_use_of_a_stream_from_another_thread_is_refused(place, use):
+async def test_the_use_of_a_stream_from_another_thread_is_refused(place):
     async with place() as nodes:
-        async with files_of(nodes).stream(Files.write) as s:
-            await trio.sleep(1)
-            error = in_a_thread(use, s)
-            assert isinstance(error, ClusterError)
-            assert "thread" in str(error)
-            await s.send(1)
-            assert await s.finish() == [1]
-        await until(lambda: at_rest(nodes))
+        for name, use in FROM_A_THREAD.items():
+            async with files_of(nodes).stream(Files.write) as s:
+                await trio.sleep(1)
+                error = in_a_thread(use, s)
+                assert isinstance(error, ClusterError), name
+                assert "thread" in str(error), name
+                await s.send(1)
+                assert await s.finish() == [1]
+            await until(lambda: at_rest(nodes))

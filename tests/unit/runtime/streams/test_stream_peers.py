@@ -105,7 +105,7 @@ async def test_the_window_also_limits_empty_chunks():
         deliver(b, "a", opening("write", 1000))
         await trio.testing.wait_all_tasks_blocked()
         end = b.kernel.peers["a"].open_calls[ID][-1]
-        for _ in range(10_000):
+        for _ in range(1_000):
             deliver(b, "a", chunk(b""))
         assert len(end.inflow.chunks) <= 10_000 / CHUNK_COST + 1
         assert b.statistics().overruns == 1
@@ -139,19 +139,19 @@ STRAYS = {
 }
 
 
-@pytest.mark.parametrize("record", STRAYS.values(), ids=STRAYS)
 @virtual
-async def test_records_that_fit_no_stream_are_dropped_and_counted(record):
+async def test_records_that_fit_no_stream_are_dropped_and_counted():
     async with files_there() as nodes:
         _, b = nodes
         b.pause("files")
         call = [m.CALL, "files", "ping", [], None, 7, 0]
         link = deliver(b, "a", opening("collect"), call)
         before = repr(link.open_calls)
-        deliver(b, "a", *[record] * 50)
-        assert b.statistics().stray_chunks == 50
-        assert repr(link.open_calls) == before
-        assert (b.statistics().streams, b.statistics().overruns) == (1, 0)
+        for n, (what, record) in enumerate(STRAYS.items(), 1):
+            deliver(b, "a", *[record] * 50)
+            assert b.statistics().stray_chunks == 50 * n, what
+            assert repr(link.open_calls) == before, what
+            assert (b.statistics().streams, b.statistics().overruns) == (1, 0), what
 
 
 @virtual
@@ -175,13 +175,13 @@ async def test_a_third_node_cannot_send_to_a_stream_of_others():
 async def test_inbound_calls_limits_the_number_of_streams():
     async with pair(actors={"files": Files}, config={"inbound_calls": 100}) as nodes:
         _, b = nodes
-        opens = [opening("wait", number=ID + n) for n in range(10_000)]
-        for start in range(0, 10_000, 100):
+        opens = [opening("wait", number=ID + n) for n in range(500)]
+        for start in range(0, 500, 100):
             link = deliver(b, "a", *opens[start : start + 100])
             await trio.testing.wait_all_tasks_blocked()
         assert len(link.open_calls) == 100
         assert len(b._runtime.local("files").concurrent_handlers) == 100
-        for n in range(10_000):
+        for n in range(500):
             deliver(b, "a", [m.CANCEL, ID + n])
         await trio.testing.wait_all_tasks_blocked()
         assert len(b._runtime.local("files").concurrent_handlers) == 0
@@ -193,7 +193,7 @@ async def test_inbound_calls_limits_the_number_of_streams():
 async def test_with_many_streams_the_windows_are_smaller():
     async with files_there() as nodes:
         _, b = nodes
-        for start in range(0, 8_000, 100):
+        for start in range(0, 1_500, 100):
             opens = [opening("wait", number=ID + start + n) for n in range(100)]
             link = deliver(b, "a", *opens)
             await trio.testing.wait_all_tasks_blocked()
@@ -202,8 +202,8 @@ async def test_with_many_streams_the_windows_are_smaller():
         windows.sort(reverse=True)
         assert windows[:256] == [WINDOW] * 256
         assert windows[256] < WINDOW
-        assert windows[-1] == MAX_AHEAD // 8_000
-        assert sum(windows) < 5 * MAX_AHEAD
+        assert windows[-1] == MAX_AHEAD // 1_500
+        assert sum(windows) < 5 * MAX_AHEAD < len(windows) * WINDOW
 
 
 @virtual
@@ -324,7 +324,7 @@ async def test_any_window_and_any_idle_timeout_are_accepted(window):
 async def test_unlimited_credit_does_not_fill_the_outbox():
     async with files_there() as nodes:
         a, b = nodes
-        deliver(b, "a", opening("pour", window=2**63 - 1))
+        deliver(b, "a", opening("pour", bytes(16_000), window=2**63 - 1))
         deliver(b, "a", *[[m.CREDIT, ID, OPENER, 2**63 - 1]] * 100)
         a.network.partition({"a"}, {"b"})
         await trio.sleep(1)

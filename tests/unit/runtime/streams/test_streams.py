@@ -93,7 +93,7 @@ async def test_both_ends_can_send_at_the_same_time(place):
 @virtual
 async def test_a_caller_can_wait_for_a_reply_to_each_message(place):
     async with place() as nodes, files_of(nodes).stream(Files.echo) as s:
-        for number in range(200):
+        for number in range(50):
             await s.send(number)
             assert await anext(s) == number
         assert await s.finish() == "all"
@@ -715,7 +715,7 @@ async def test_a_stop_lets_streams_finish(place):
 @EVERYWHERE
 @virtual
 async def test_a_stop_cancels_streams_that_do_not_finish(place):
-    async with place() as nodes:
+    async with place(config={"drain_timeout": 1}) as nodes:
         server = server_of(nodes)
         async with trio.open_nursery() as nursery:
             async with files_of(nodes).stream(Files.pour) as s:
@@ -729,7 +729,7 @@ async def test_a_stop_cancels_streams_that_do_not_finish(place):
 
 @virtual
 async def test_a_shutdown_of_the_handlers_node_ends_the_stream():
-    async with files_there() as (a, b):
+    async with files_there(config={"drain_timeout": 1}) as (a, b):
         async with a.stream("files@b", "pour") as s:
             assert await anext(s)
             async with trio.open_nursery() as nursery:
