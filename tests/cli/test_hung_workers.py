@@ -19,7 +19,7 @@ from clusterkit.cli.run.reloader import Reloader
 from clusterkit.cli.run.settings import run_settings
 from clusterkit.cli.run.supervisor import Supervisor
 from tests.cli.test_run_workers import Run
-from tests.unit.nodes import virtual
+from tests.unit.nodes import virtual_with_io
 
 REPORT = {"address": "foo@127.0.0.1:1", "port": 1, "url": None, "line": "ready"}
 
@@ -71,7 +71,7 @@ def events(caplog):
 
 
 @pytest.mark.parametrize(("stuck_after", "limit"), [(1, 60), (60, 60), (200, 200)])
-@virtual
+@virtual_with_io
 async def test_a_silent_worker_is_named_and_then_killed(
     attended, caplog, monkeypatch, stuck_after, limit
 ):
@@ -83,7 +83,7 @@ async def test_a_silent_worker_is_named_and_then_killed(
     assert events(caplog) == ["worker_silent", "killing_workers"]
 
 
-@virtual
+@virtual_with_io
 async def test_a_slow_worker_stays(attended):
     async with attended() as (_, process):
         process.say(**REPORT, grace=0)
@@ -92,7 +92,7 @@ async def test_a_slow_worker_stays(attended):
 
 
 @pytest.mark.parametrize("is_stopping", [False, True])
-@virtual
+@virtual_with_io
 async def test_a_pause_of_the_machine_is_no_hang(attended, caplog, is_stopping):
     async with attended() as (supervisor, process):
         process.say(**REPORT, grace=0)
@@ -105,7 +105,7 @@ async def test_a_pause_of_the_machine_is_no_hang(attended, caplog, is_stopping):
 
 
 @pytest.mark.parametrize("case", ["breakpoint", "earlier release", "turned off"])
-@virtual
+@virtual_with_io
 async def test_silence_that_is_no_hang(attended, caplog, monkeypatch, case):
     if case == "turned off":
         monkeypatch.setenv("CLUSTERKIT_CONFIG_STUCK_AFTER", str(inf))
@@ -118,7 +118,7 @@ async def test_silence_that_is_no_hang(attended, caplog, monkeypatch, case):
     assert (process.killed_at, events(caplog)) == (None, [])
 
 
-@virtual
+@virtual_with_io
 async def test_the_first_start_may_take_any_time(attended, caplog):
     async with attended() as (_, process):
         await trio.sleep(200)
@@ -127,7 +127,7 @@ async def test_the_first_start_may_take_any_time(attended, caplog):
     assert (process.killed_at, events(caplog)) == (None, [])
 
 
-@virtual
+@virtual_with_io
 async def test_a_restart_that_hangs_is_killed_and_the_next_has_longer(attended, caplog):
     async with attended(address=REPORT["address"]) as (supervisor, first):
         await first.wait()
@@ -140,7 +140,7 @@ async def test_a_restart_that_hangs_is_killed_and_the_next_has_longer(attended, 
 
 @pytest.mark.parametrize("cls", [Supervisor, Reloader])
 @pytest.mark.parametrize("grace", [None, 0, 120])
-@virtual
+@virtual_with_io
 async def test_a_shutdown_has_its_time_and_the_grace_of_tasks(attended, cls, grace):
     async with attended(cls) as (supervisor, process):
         supervisor._end()

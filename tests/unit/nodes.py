@@ -11,6 +11,7 @@ from contextlib import asynccontextmanager
 from random import Random
 
 import trio
+from trio.testing import MockClock
 
 from clusterkit import Config, create_cluster
 from clusterkit.cluster.platform import Platform
@@ -38,8 +39,8 @@ def _clock():
     return clock
 
 
-def virtual(test):
-    """Run an async test in virtual time."""
+def virtual(test, clock=_clock):
+    """Run an async test in virtual time, which does not wait for real I/O."""
 
     async def limited(args, kwargs):
         with trio.fail_after(LIMIT):
@@ -48,9 +49,14 @@ def virtual(test):
     @functools.wraps(test)
     def run(*args, **kwargs):
         with fast_sleeps():
-            trio.run(limited, args, kwargs, clock=_clock())
+            trio.run(limited, args, kwargs, clock=clock())
 
     return run
+
+
+def virtual_with_io(test):
+    """Run an async test in virtual time, which polls real sockets before it moves."""
+    return virtual(test, lambda: MockClock(autojump_threshold=0))
 
 
 async def in_place(function, *args):

@@ -114,7 +114,6 @@ async def test_a_read_in_another_thread_stores_nothing_for_the_node():
         await trio.lowlevel.checkpoint()
 
 
-@virtual
 async def test_a_refusal_says_how_to_read_from_a_thread():
     async with alone() as node:
         token = trio.lowlevel.current_trio_token()
