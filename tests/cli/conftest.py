@@ -107,20 +107,22 @@ async def client(foo, destination):
         yield client
 
 
+def run_here(*words, terminal=False):
+    """Run `cluster-cli` in this process, which saves the start of a Python."""
+    out = Terminal() if terminal else io.StringIO()
+    err = io.StringIO()
+    with redirect_stdout(out), redirect_stderr(err):
+        status = main([str(word) for word in words])
+    return Ran(status, out.getvalue(), err.getvalue())
+
+
 @pytest.fixture
 def cli():
     """Run `cluster-cli` in a thread of this process: `await cli("-p", …)`."""
 
     async def run(*words, terminal=False):
-        out = Terminal() if terminal else io.StringIO()
-        err = io.StringIO()
-
-        def call():
-            with redirect_stdout(out), redirect_stderr(err):
-                return main([str(word) for word in words])
-
-        status = await trio.to_thread.run_sync(call)
-        return Ran(status, out.getvalue(), err.getvalue())
+        call = partial(run_here, *words, terminal=terminal)
+        return await trio.to_thread.run_sync(call)
 
     return run
 

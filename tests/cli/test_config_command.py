@@ -206,7 +206,7 @@ WRONG = {
 
 @pytest.mark.long_cases
 @pytest.mark.parametrize("how", WRONG)
-async def test_check_and_run_give_the_same_verdict(cli, program, folder, how):
+async def test_check_and_run_give_the_same_verdict(cli, folder, how):
     (folder / "public").write_text("monster")
     (folder / "cookie").write_text("monster")
     (folder / "cookie").chmod(0o600)
@@ -224,7 +224,7 @@ async def test_check_and_run_give_the_same_verdict(cli, program, folder, how):
     if how == "nothing":
         assert checked.status == 0, checked
         return
-    ran = await program("run", "--config", "node.toml")
+    ran = await cli("run", "--config", "node.toml")
     assert (checked.status, checked.code) == (ran.status, ran.code)
     assert checked.status != 0
 

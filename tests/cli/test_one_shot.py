@@ -28,9 +28,8 @@ async def test_a_result_is_one_line_and_nothing_else(program, foo):
     assert (ran.status, ran.err) == (0, "")
 
 
-@pytest.mark.long
-async def test_a_change_returns_null_and_takes_effect(program, foo):
-    ran = await program("insert", "bar", "127.0.0.1", "1", "-w", "2", "-p", foo.port)
+async def test_a_change_returns_null_and_takes_effect(cli, foo):
+    ran = await cli("insert", "bar", "127.0.0.1", "1", "-w", "2", "-p", foo.port)
     assert (ran.status, ran.out) == (0, '{"ok": true, "data": null}\n')
     assert foo.ring.weight("bar") == 2
 
@@ -46,29 +45,29 @@ async def test_a_refused_command_is_one_line_and_status_1(program, foo):
     assert ran.err == "cluster-cli: 'bar' is not defined in this ring.\n"
 
 
-async def test_a_usage_error_is_one_line_and_status_2(program):
-    ran = await program("nonsense")
+async def test_a_usage_error_is_one_line_and_status_2(cli):
+    ran = await cli("nonsense")
     assert (ran.status, ran.code, ran.out.count("\n")) == (2, "usage", 1)
     assert "Traceback" not in ran.err
 
 
 @pytest.mark.long
-async def test_an_unreachable_node_has_status_3(program, free_port):
-    ran = await program("-p", free_port, "ping")
+async def test_an_unreachable_node_has_status_3(cli, free_port):
+    ran = await cli("-p", free_port, "ping")
     assert (ran.status, ran.code) == (3, "nodedown")
     assert f"127.0.0.1:{free_port}: refused the connection" in ran.err
     assert "Traceback" not in ran.err
 
 
 @pytest.mark.long
-async def test_a_wrong_cookie_has_status_4(program, foo):
-    ran = await program("-p", foo.port, "-a", "ghost", "ping")
+async def test_a_wrong_cookie_has_status_4(cli, foo):
+    ran = await cli("-p", foo.port, "-a", "ghost", "ping")
     assert (ran.status, ran.code) == (4, "cookie")
     assert "Traceback" not in ran.err
 
 
-async def test_version_shows_the_protocol_version(program):
-    ran = await program("--version")
+async def test_version_shows_the_protocol_version(cli):
+    ran = await cli("--version")
     line = f"cluster-cli {clusterkit.__version__} (protocol 1)\n"
     assert (ran.status, ran.out, ran.err) == (0, line, "")
 

@@ -23,17 +23,29 @@ def answers(ran):
 
 
 @pytest.fixture
-def pipe(program, foo):
-    """Run the program with these lines on standard input."""
+def piped(at_foo, monkeypatch):
+    """Run the program in this process, with these bytes in a pipe as its input."""
 
-    async def run(*typed):
-        return await program("-p", foo.port, stdin="\n".join(typed).encode())
+    async def run(data, *words):
+        reader, writer = os.pipe()
+        os.write(writer, data)
+        os.close(writer)
+        with os.fdopen(reader) as stdin:
+            monkeypatch.setattr(sys, "stdin", stdin)
+            monkeypatch.setattr("clusterkit.cli.prompt.pipe.STDIN", reader)
+            return await at_foo(*words)
 
     return run
 
 
-async def test_each_command_prints_one_line(pipe, foo):
-    ran = await pipe("ping", "insert x h 1", "weight x")
+@pytest.fixture
+def pipe(piped):
+    """Run the program with these lines as its input."""
+    return lambda *typed: piped("\n".join(typed).encode())
+
+
+async def test_each_command_prints_one_line(program, foo):
+    ran = await program("-p", foo.port, stdin=b"ping\ninsert x 127.0.0.1 1\nweight x")
     assert answers(ran) == [
         {"ok": True, "data": "pong"},
         {"ok": True, "data": None},
@@ -67,18 +79,18 @@ async def test_json_needs_no_quotes(pipe):
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("end", ["\r\n", "\r"], ids=["windows", "mac"])
 async def test_the_form_in_which_an_editor_saves_makes_no_difference(
-    program, foo, encoding, end
+    piped, encoding, end
 ):
     text = end.join(["ping", "# in Zürich", 'call nobody say "Größe"', ""])
-    ran = await program("-p", foo.port, stdin=text.encode(encoding))
+    ran = await piped(text.encode(encoding))
     first, second = answers(ran)
     assert first == {"ok": True, "data": "pong"}
     assert second["error"]["code"] == "noproc"
 
 
-async def test_a_line_in_another_encoding_is_refused_and_the_others_run(program, foo):
+async def test_a_line_in_another_encoding_is_refused_and_the_others_run(piped):
     text = "ping\ninsert Größe h 1\n# in Zürich\nping\n"
-    ran = await program("-p", foo.port, stdin=text.encode("latin-1"))
+    ran = await piped(text.encode("latin-1"))
     assert [answer["ok"] for answer in answers(ran)] == [True, False, True]
     assert (ran.status, answers(ran)[1]["error"]["code"]) == (2, "usage")
     assert "line 2: it is not UTF-8 text" in ran.err
@@ -103,8 +115,8 @@ async def test_standard_input_may_be_a_file(program, foo, tmp_path):
     assert [answer["ok"] for answer in answers(ran)] == [True, True]
 
 
-async def test_a_failed_connection_is_reported_once(program, foo):
-    ran = await program("-p", foo.port, "-a", "ghost", stdin=b"ping\nping\n")
+async def test_a_failed_connection_is_reported_once(piped):
+    ran = await piped(b"ping\nping\n", "-a", "ghost")
     assert (ran.status, ran.code, ran.out.count("\n")) == (4, "cookie", 1)
 
 

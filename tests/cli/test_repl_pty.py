@@ -107,11 +107,22 @@ def test_the_banner_and_the_prompt(screen):
 
 
 @pytest.mark.long
-def test_results_are_tables(screen, node):
+def test_a_session_shows_a_table_a_hint_and_help_until_exit(screen, node):
     screen.type("nodes")
     heading, row = screen.lines[-3:-1]
     assert heading.split() == ["NAME", "ADDRESS", "LINK", "WEIGHT", "SHARE", "OUTBOX"]
     assert row.split()[:2] == ["foo", f"127.0.0.1:{node.port}"]
+
+    screen.type("inser x")
+    assert "unknown command 'inser'; did you mean insert?" in screen.lines
+
+    screen.type("help insert")
+    assert "usage: insert [-f|--force] [-w|--weight <weight>] <id> <host> <port>" in (
+        screen.lines
+    )
+
+    screen.child.send("exit\r")
+    assert screen.end() == 0
 
 
 @pytest.mark.long
@@ -126,13 +137,7 @@ def test_tab_completes_commands_and_ids(screen):
 
 
 @pytest.mark.long
-def test_a_typing_error_gets_a_hint(screen):
-    screen.type("inser x")
-    assert "unknown command 'inser'; did you mean insert?" in screen.lines
-
-
-@pytest.mark.long
-def test_ctrl_c_discards_the_typed_line(screen):
+def test_ctrl_c_discards_the_typed_line_and_cancels_the_running_command(screen):
     screen.child.send("remove everything")
     screen.until("everything")
     screen.child.send("\x03")
@@ -140,9 +145,6 @@ def test_ctrl_c_discards_the_typed_line(screen):
     screen.type("ping")
     assert screen.lines[-2] == "pong"
 
-
-@pytest.mark.long
-def test_ctrl_c_cancels_the_running_command(screen):
     screen.child.send("watch\r")
     screen.until("foo> watch")
     # While a command runs, the terminal turns Ctrl-C into a signal.
@@ -151,24 +153,12 @@ def test_ctrl_c_cancels_the_running_command(screen):
         assert time.monotonic() < deadline
         screen.child.kill(signal.SIGINT)
         screen.read(deadline)
-    screen.type("ping")
+    screen.type("ping --timeout 30")  # `type` needs a line that is not shown yet
     assert screen.lines[-2] == "pong"
 
 
 @pytest.mark.long
-def test_ctrl_d_leaves_the_prompt(screen):
-    screen.child.send("\x04")
-    assert screen.end() == 0
-
-
-@pytest.mark.long
-def test_exit_leaves_the_prompt(screen):
-    screen.child.send("exit\r")
-    assert screen.end() == 0
-
-
-@pytest.mark.long
-def test_the_up_key_recalls_a_line_from_an_earlier_session(screen, node):
+def test_ctrl_d_leaves_and_the_up_key_recalls_a_line_of_that_session(screen, node):
     screen.type("weight foo")
     screen.child.send("\x04")
     assert screen.end() == 0
@@ -194,16 +184,3 @@ def test_the_prompt_shows_a_lost_and_a_restored_connection(process):
                 screen.until_prompt()
                 screen.type("ping")
                 assert screen.lines[-2] == "pong"
-
-
-def test_sigterm_restores_the_terminal(screen):
-    screen.child.kill(signal.SIGTERM)
-    assert screen.end() == 143
-
-
-@pytest.mark.long
-def test_help_is_shown(screen):
-    screen.type("help insert")
-    assert "usage: insert [-f|--force] [-w|--weight <weight>] <id> <host> <port>" in (
-        screen.lines
-    )

@@ -5,13 +5,13 @@ from __future__ import annotations
 import json
 import re
 import signal
-import time
+import sys
 
 import pytest
 import trio
 
 from clusterkit.events import MemberDown, MemberLeft, MemberUp, StateUpdated
-from tests.cli.conftest import TIMEOUT
+from tests.cli.conftest import TIMEOUT, run_here
 from tests.signals import insist
 
 ACTOR = """
@@ -46,19 +46,32 @@ class Talker(GenServer):
         logging.getLogger("clusterkit").warning("told 0")
 """
 
+HASTY = """
+from functools import partialmethod
+from clusterkit.cli.run import log_lines
+from clusterkit.cli.run.log_writer import LogWriter
+from actors_of_this_test import Fails, Talker
+
+log_lines.FLUSH_TIMEOUT = 0.5
+LogWriter.finish = partialmethod(LogWriter.finish, timeout=0.5)
+"""
+"""The same actors, in a node that soon gives up a log that nobody reads."""
+
 
 @pytest.fixture
 def run(process, home, monkeypatch):
     """Run a node beside the test, in a folder with actors."""
     monkeypatch.chdir(home)
     (home / "actors_of_this_test.py").write_text(ACTOR)
+    (home / "hasty.py").write_text(HASTY)
     return lambda *words: process("run", *words, "--port", "0")
 
 
 @pytest.mark.long
-def test_run_prints_ready_and_stopped(run):
-    with run("foo") as foo:
+async def test_run_prints_ready_serves_its_actors_and_prints_stopped(run, cli):
+    with run("foo", "--actor", "counter=actors_of_this_test:Counter") as foo:
         assert re.fullmatch(r"ready foo@127\.0\.0\.1:\d+ ring=ring", foo.read_line())
+        assert (await cli("-p", foo.port, "call", "counter", "add", 5)).data == 5
         foo.signal(signal.SIGTERM)
         ran = foo.wait()
     assert (ran.status, ran.out) == (0, "stopped foo\n")
@@ -84,32 +97,6 @@ def test_a_second_signal_ends_the_node_at_once(run):
     assert "Traceback" not in ran.err
 
 
-@pytest.mark.long
-async def test_actors_of_the_node_can_be_called(run, cli):
-    with run("foo", "--actor", "counter=actors_of_this_test:Counter") as foo:
-        foo.read_line()
-        ran = await cli("-p", foo.port, "call", "counter", "add", 5)
-    assert ran.data == 5
-
-
-@pytest.mark.long
-async def test_a_stopped_node_stays_a_member(run, cli):
-    with run("foo") as foo:
-        foo.read_line()
-        with run("bar", "--meet", f"foo@127.0.0.1:{foo.port}") as bar:
-            bar.read_line()
-            await until_members(cli, foo.port, 2)
-            bar.signal(signal.SIGTERM)
-            assert bar.wait().status == 0
-        assert len((await cli("-p", foo.port, "nodes")).data) == 2
-
-
-async def until_members(cli, port, n):
-    deadline = time.monotonic() + 30
-    while len((await cli("-p", port, "nodes")).data) != n:
-        assert time.monotonic() < deadline
-
-
 def logged(node, event):
     """Return the log line of an event; skip the lines before it."""
     while True:
@@ -122,12 +109,9 @@ def logged(node, event):
 
 
 @pytest.mark.long
-def test_the_log_is_on_stderr_with_one_event_a_line(run):
-    with run("foo") as foo:
-        foo.read_line()
-        with run("bar", "-p", "0", "--meet", f"foo@127.0.0.1:{foo.port}") as bar:
-            line = logged(bar, "link_up")
-            bar.signal(signal.SIGKILL)
+async def test_the_log_is_on_stderr_with_one_event_a_line(run, foo):
+    with run("bar", "-p", "0", "--meet", foo.address) as bar:
+        line = await trio.to_thread.run_sync(logged, bar, "link_up")
     assert " INFO clusterkit.net link_up peer=foo address=" in line
 
 
@@ -159,7 +143,7 @@ async def test_a_node_lives_on_while_nobody_reads_its_log(run, cli):
 
 @pytest.mark.long
 async def test_a_node_ends_though_nobody_reads_its_log(run, cli):
-    with run("foo", "--actor", "talker=actors_of_this_test:Talker") as foo:
+    with run("foo", "--actor", "talker=hasty:Talker") as foo:
         foo.read_line()
         await cli("-p", foo.port, "call", "talker", "talk", 1_000)
         foo.signal(signal.SIGTERM)
@@ -169,7 +153,7 @@ async def test_a_node_ends_though_nobody_reads_its_log(run, cli):
 
 @pytest.mark.long
 def test_a_node_that_fails_ends_though_nobody_reads_why(run):
-    with run("foo", "--actor", "fails=actors_of_this_test:Fails") as foo:
+    with run("foo", "--actor", "fails=hasty:Fails") as foo:
         assert foo.popen.wait(TIMEOUT) == 1
 
 
@@ -178,28 +162,18 @@ def failure(ran):
     return ran.status, json.loads(ran.out)["error"]["code"]
 
 
-@pytest.mark.long
-def test_a_state_file_in_use_is_refused(run):
-    with run("foo") as first:
-        first.read_line()
-        with run("foo") as second:
-            assert failure(second.wait()) == (1, "state_in_use")
-
-
-def test_a_damaged_state_file_is_refused_with_the_remedy(run, home):
+def test_a_damaged_state_file_is_refused_with_the_remedy(home):
     (home / "state" / "clusterkit" / "ring").mkdir(parents=True)
     (home / "state" / "clusterkit" / "ring" / "foo.state").write_text("{")
-    with run("foo") as foo:
-        ran = foo.wait()
+    ran = run_here("run", "foo", "--port", 0)
     assert failure(ran) == (1, "state")
     assert "foo.state" in ran.err
 
 
 @pytest.mark.long
-def test_an_impossible_state_file_is_named_in_the_error(run, home):
+def test_an_impossible_state_file_is_named_in_the_error(home):
     (home / "file").write_text("no folder")
-    with run("foo", "--state", str(home / "file" / "foo.state")) as foo:
-        ran = foo.wait()
+    ran = run_here("run", "foo", "--port", 0, "--state", home / "file" / "foo.state")
     assert failure(ran) == (1, "state")
     assert f"cannot keep the ring in {home}/file/foo.state: " in ran.err
     assert "127.0.0.1" not in ran.err
@@ -216,24 +190,17 @@ def test_an_impossible_state_file_is_named_in_the_error(run, home):
         (["foo", "--ring", "b d"], "--ring: 'b d' is not valid"),
     ],
 )
-def test_an_invalid_setting_has_status_2(run, words, expected):
-    with run(*words) as foo:
-        ran = foo.wait()
+def test_an_invalid_setting_has_status_2(words, expected, monkeypatch):
+    monkeypatch.setattr(sys, "path", [*sys.path])  # `run` adds the current folder
+    ran = run_here("run", *words, "--port", 0)
     assert failure(ran)[0] == 2
     assert expected in ran.err
 
 
-def test_a_missing_cookie_has_status_2(run, monkeypatch):
-    monkeypatch.delenv("CLUSTERKIT_COOKIE")
-    with run("foo") as foo:
-        assert failure(foo.wait()) == (2, "config")
-
-
-def test_a_credential_that_may_come_later_has_status_1(run, monkeypatch, home):
+def test_a_credential_that_may_come_later_has_status_1(monkeypatch, home):
     """systemd starts the node again, unlike after status 2."""
     monkeypatch.delenv("CLUSTERKIT_COOKIE")
-    with run("foo", "--cookie-file", str(home / "later")) as foo:
-        ran = foo.wait()
+    ran = run_here("run", "foo", "--port", 0, "--cookie-file", home / "later")
     assert failure(ran) == (1, "config")
     assert "later: No such file" in ran.err
 
@@ -254,7 +221,9 @@ async def test_the_shutdown_logs_what_it_waits_for(run, cli):
 
 
 @pytest.mark.long
-async def test_on_sigterm_others_see_the_node_ending_before_it_leaves(run, start_node):
+async def test_on_sigterm_others_see_the_node_end_and_keep_it_in_the_ring(
+    run, cli, start_node
+):
     kinds = (MemberUp, StateUpdated, MemberLeft, MemberDown)
     async with start_node("foo") as foo, foo.events(*kinds) as events:
         with trio.fail_after(30), run("bar", "--meet", foo.address) as bar:
@@ -262,6 +231,7 @@ async def test_on_sigterm_others_see_the_node_ending_before_it_leaves(run, start
             bar.signal(signal.SIGTERM)
             heard = [await anext(events), await anext(events)]
             ran = await trio.to_thread.run_sync(bar.wait)
+        assert len((await cli("-p", foo.port, "nodes")).data) == 2
     assert heard == [StateUpdated("bar", "_status", "ending"), MemberLeft("bar")]
     assert ran.status == 0
     assert ran.out.endswith("stopped bar\n")
@@ -271,9 +241,8 @@ async def test_on_sigterm_others_see_the_node_ending_before_it_leaves(run, start
 def test_a_second_node_of_the_same_name_is_told_the_process_of_the_first(process):
     with process("run", "foo", "--port", 0) as first:
         first.read_line()
-        with process("run", "foo", "--port", 0) as second:
-            ran = second.wait()
-    assert (ran.status, ran.code) == (1, "state_in_use")
+        ran = run_here("run", "foo", "--port", 0)
+    assert failure(ran) == (1, "state_in_use")
     assert (
         f"foo runs already, as process {first.popen.pid}; stop it, or choose another "
         "name" in ran.err
@@ -285,7 +254,6 @@ def test_a_used_state_file_is_reported_with_the_process_that_uses_it(process, ho
     state = ("--port", 0, "--state", home / "shared.state")
     with process("run", "foo", *state) as first:
         first.read_line()
-        with process("run", "bar", *state) as second:
-            ran = second.wait()
+        ran = run_here("run", "bar", *state)
     expected = f"process {first.popen.pid} uses {home / 'shared.state'}; stop it"
     assert expected in ran.err

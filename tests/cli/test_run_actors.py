@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import json
 import socket
+import sys
 
 import pytest
+
+from tests.cli.conftest import run_here
 
 GOOD = """
 from clusterkit import GenServer, call
@@ -51,6 +54,7 @@ class Sync(GenServer):
 def refused(process, home, monkeypatch):
     """Run a node whose actor is refused; return its status, message and lines."""
     monkeypatch.chdir(home)
+    monkeypatch.syspath_prepend(home)
     (home / "good.py").write_text(GOOD)
     (home / "sync.py").write_text(SYNC)
     (home / "typo.py").write_text("class A(:\n    pass\n")
@@ -58,10 +62,13 @@ def refused(process, home, monkeypatch):
     (home / "ends.py").write_text("import sys\nsys.exit(3)\n")
     (home / "lacks.py").write_text("import no_such_module_here\n")
 
-    def run(*actors):
-        options = [f"--actor={actor}" for actor in actors]
-        with process("run", "foo", "--port", "0", *options) as foo:
-            ran = foo.wait()
+    def run(*actors, own_process=False):
+        words = ["run", "foo", "--port", "0", *(f"--actor={a}" for a in actors)]
+        if own_process:
+            with process(*words) as foo:
+                ran = foo.wait()
+        else:
+            ran = run_here(*words)
         assert "clusterkit/" not in ran.err
         assert "Traceback" not in ran.err
         error = json.loads(ran.out)["error"]
@@ -69,7 +76,8 @@ def refused(process, home, monkeypatch):
         assert first == f"cluster-cli: {error['message']}"
         return ran.status, error["message"], lines
 
-    return run
+    yield run
+    sys.modules.pop("good", None)
 
 
 @pytest.mark.long_cases
@@ -113,7 +121,7 @@ def test_a_reserved_actor_name_has_status_2(refused):
 
 @pytest.mark.long
 def test_an_error_in_a_constructor_shows_the_actor_and_its_lines(refused):
-    status, message, lines = refused("a=good:Good", "c=good:Boom")
+    status, message, lines = refused("a=good:Good", "c=good:Boom", own_process=True)
     assert message == "actor c (good:Boom): ValueError: no database at db:5432"
     assert status == 1
     assert len(lines) == 2
@@ -146,13 +154,12 @@ def test_an_instance_can_be_an_actor(process, home, monkeypatch):
 
 
 @pytest.mark.long
-def test_the_error_for_a_port_in_use_names_the_option(process):
+def test_the_error_for_a_port_in_use_names_the_option():
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         taken.listen()
         port = taken.getsockname()[1]
-        with process("run", "foo", "-p", port) as foo:
-            ran = foo.wait()
+        ran = run_here("run", "foo", "-p", port)
     assert ran.status == 1
     assert ran.err == (
         f"cluster-cli: cannot listen at 127.0.0.1:{port}: Address already in use; "
@@ -172,5 +179,5 @@ def test_the_error_for_a_foreign_address_names_the_option(process):
 @pytest.mark.long
 def test_run_collects_garbage_seldom_before_it_imports_the_actors(refused, home):
     (home / "tells.py").write_text("import gc\nraise OSError(gc.get_threshold()[0])\n")
-    _, message, _ = refused("c=tells:A")
+    _, message, _ = refused("c=tells:A", own_process=True)
     assert "OSError: 20000" in message
