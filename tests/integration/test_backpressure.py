@@ -1,9 +1,11 @@
-"""Backpressure on real sockets: the policies of full mailboxes and outboxes."""
+"""Backpressure on real sockets: the policies of full mailboxes and outboxes.
+
+`test_two_nodes.py` has the bursts to a mailbox with the default policy, `wait`.
+"""
 
 from __future__ import annotations
 
 import pytest
-import trio
 
 from clusterkit.errors import MailboxFull, OutboxFull
 from clusterkit.events import Busy, Dropped, Refused
@@ -24,28 +26,6 @@ class Raising(Small):
 
 class Dropping(Small):
     mailbox_policy = "drop_oldest"
-
-
-def lost(node):
-    statistics = node.statistics()
-    return sum(statistics.dropped.values()) + sum(statistics.busy.values())
-
-
-async def test_with_wait_a_sender_waits_for_room():
-    async with linked(actors={"sink": Sink}) as (a, b):
-        b.pause("sink")
-        async with trio.open_nursery() as nursery:
-
-            async def send():
-                for i in range(30_000):
-                    await a.cast("sink@b", "put", i)
-
-            nursery.start_soon(send)
-            await until(lambda: a.kernel.peers["b"].choked)
-            b.resume("sink")
-        await until(lambda: len(got(b)) == 30_000)
-        assert got(b) == list(range(30_000))
-        assert lost(a) == lost(b) == 0
 
 
 async def test_with_raise_a_sender_gets_an_error_at_once():

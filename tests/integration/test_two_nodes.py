@@ -104,6 +104,8 @@ async def test_a_burst_to_a_paused_actor_is_neither_refused_nor_lost():
         await until(lambda: len(got(b)) == 50_000)
         assert got(b) == list(range(50_000))
         assert a.statistics().refused == {}
+        for node in (a, b):
+            assert node.statistics().dropped == node.statistics().busy == {}
 
 
 @pytest.mark.long
