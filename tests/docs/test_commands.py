@@ -21,7 +21,7 @@ from clusterkit.cli.parsing.parser import parse
 
 from .checkouts import ROOT
 from .follower import Follower, commands
-from .pages import LINK, PAGES, blocks, name_of
+from .pages import LINK, PAGES, blocks
 
 pytestmark = pytest.mark.timeout(400)  # whichever test comes first sets up a checkout
 
@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 
 FOLLOWED = [f"docs/how-to/{name}.md" for name in ("cookie", "tls", "discovery")]
 SPAN = re.compile(r"`(?:bin/)?cluster-cli ([^`<\[*…]+)`")
+IN_SENTENCES = {c for page in PAGES for c in SPAN.findall(page.read_text("utf-8"))}
 LANGUAGES = {"sh", "console", "ini"}
 LINES = [b for page in PAGES for b in blocks(page) if b.language in LANGUAGES]
 
@@ -96,7 +97,9 @@ def test_newcomer_can_follow(page: str, first_run: FirstRun, tmp_path: Path) -> 
         newcomer.close()
 
 
-@pytest.mark.parametrize("block", LINES, ids=str)
+@pytest.mark.parametrize(
+    "block", [b for b in LINES if "cluster-cli" in b.text], ids=str
+)
 def test_command_lines_are_understood(block: Block) -> None:
     text = block.text.replace("%l", "one").replace("%H", "one.example.org")
     for command in commands(text):
@@ -105,11 +108,10 @@ def test_command_lines_are_understood(block: Block) -> None:
             parse(words[1:])
 
 
-@pytest.mark.parametrize("page", PAGES, ids=name_of)
-def test_commands_within_sentences_are_understood(page: Path) -> None:
-    for command in SPAN.findall(page.read_text(encoding="utf-8")):
-        words = shlex.split(command)
-        if words[1:]:
-            parse(words)
-        else:
-            assert words[0] in COMMANDS or words[0].startswith("-")
+@pytest.mark.parametrize("command", sorted(IN_SENTENCES))
+def test_commands_within_sentences_are_understood(command: str) -> None:
+    words = shlex.split(command)
+    if words[1:]:
+        parse(words)
+    else:
+        assert words[0] in COMMANDS or words[0].startswith("-")

@@ -82,9 +82,7 @@ PRINTED = {
         {'tea': 1, 'milk': 1, 'sugar': 1}
     """,
     "statement.py": "",
-    "bank.py": "",
     "bank_crashes.py": "all seeds pass",
-    "checkout.py": "",
     "checkout_outage.py": "all seeds pass",
     "orders.py": "",
     "bank_day.py": """
@@ -144,19 +142,22 @@ PRINTED = {
 CRASH = {"counter.py", "supervisor.py", "workers.py"}
 """Examples in which actors crash, to show what happens then. The log is on stderr."""
 
+IMPORTED = {"bank.py", "checkout.py"}
+"""These only define classes. `bank_crashes.py` and `checkout_outage.py` run them."""
+
+PROGRAMS = sorted(p for p in EXAMPLES.glob("*.py") if p.name not in IMPORTED)
+
 STORED = ["bank_day.py", "cart.py"]
 
 SLOW = [
     EXAMPLES / f"{name}.py"
-    for name in ("bank", "cart", "master", "orders", "pressure", "simulate", "workers")
+    for name in ("cart", "master", "orders", "pressure", "simulate", "workers")
 ]
-SLOW += [EXAMPLES / f"{n}.py" for n in ("bank_crashes", "checkout", "checkout_outage")]
+SLOW += [EXAMPLES / f"{n}.py" for n in ("bank_crashes", "checkout_outage")]
 
 
 @pytest.mark.long_cases
-@pytest.mark.parametrize(
-    "example", some_long(sorted(EXAMPLES.glob("*.py")), *SLOW), ids=lambda p: p.name
-)
+@pytest.mark.parametrize("example", some_long(PROGRAMS, *SLOW), ids=lambda p: p.name)
 def test_example_prints_what_it_should(example) -> None:
     check_printed(example)
 

@@ -24,9 +24,10 @@ def save(folder, *saved):
 
 
 def run_test(folder):
-    words = ["-p", "no:asyncio", "-p", "no:cacheprovider", f"--rootdir={folder}"]
+    words = ["-p", "no:cacheprovider", f"--rootdir={folder}"]
     path = f"{ROOT}:{folder}"
-    return run_python("-m", "pytest", *words, folder, PYTHONPATH=path).stdout
+    env = {"PYTHONPATH": path, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    return run_python("-m", "pytest", *words, folder, **env).stdout
 
 
 def without_numbers(text):

@@ -17,12 +17,11 @@ from .checkouts import ROOT
 from .pages import PAGES, name_of
 
 BY_NAME = re.compile(r"install (?:-\S+ )*[\"'`]?clusterkit(?!\S*\.whl)(?!\S* @ )")
-CODE = sorted((ROOT / "clusterkit").rglob("*.py"))
 
 
-@pytest.mark.parametrize("file", [*PAGES, *CODE], ids=name_of)
-def test_nothing_says_to_install_clusterkit_by_its_name(file) -> None:
-    assert BY_NAME.findall(file.read_text(encoding="utf-8")) == []
+def test_nothing_says_to_install_clusterkit_by_its_name() -> None:
+    files = [*PAGES, *(ROOT / "clusterkit").rglob("*.py")]
+    assert [name_of(f) for f in files if BY_NAME.search(f.read_text("utf-8"))] == []
 
 
 @pytest.mark.parametrize(

@@ -58,9 +58,11 @@ def test_quoted_block_is_in_its_file(block: Block) -> None:
 def test_whole_program_runs(block: Block, tmp_path: Path) -> None:
     file = tmp_path / "test_program.py"
     file.write_text(block.text)
-    pytest_runs_it = ["-m", "pytest", "-p", "no:asyncio", f"--rootdir={tmp_path}"]
+    pytest_runs_it = ["-m", "pytest", f"--rootdir={tmp_path}"]
     words = pytest_runs_it if block.is_test_file else []
-    run = run_python(*words, file, PYTHONPATH=f"{ROOT}:{EXAMPLES}")
+    # A reader does not have the plugins of our own tests.
+    env = {"PYTHONPATH": f"{ROOT}:{EXAMPLES}", "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    run = run_python(*words, file, **env)
     assert (run.stderr, run.returncode) == ("", 0), run.stdout
 
 

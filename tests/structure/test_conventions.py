@@ -2,6 +2,7 @@
 
 import ast
 import inspect
+import io
 import re
 import tokenize
 from dataclasses import fields, is_dataclass
@@ -60,7 +61,7 @@ def name_of(module):
 
 
 def length(module):
-    return len(module.read_text().splitlines())
+    return len(source(module).splitlines())
 
 
 def test_no_module_is_longer_than_the_cap():
@@ -68,17 +69,21 @@ def test_no_module_is_longer_than_the_cap():
 
 
 @cache
-def parsed(module):
-    """Return the docstring of a module and its `except` blocks."""
-    text = module.read_text()
-    tree = ast.parse(text)
-    nodes = ast.walk(tree) if "except" in text else ()
-    blocks = [node for node in nodes if isinstance(node, ast.ExceptHandler)]
-    return ast.get_docstring(tree), blocks
+def source(module):
+    return module.read_text()
+
+
+def has_docstring(module):
+    """Whether its first statement is a text; the rest of the module is not read."""
+    tokens = tokenize.generate_tokens(io.StringIO(source(module)).readline)
+    first = next(t for t in tokens if t.type not in {tokenize.COMMENT, tokenize.NL})
+    return first.type == tokenize.STRING and bool(
+        ast.get_docstring(ast.parse(first.line))
+    )
 
 
 def test_every_module_has_a_docstring():
-    assert [name_of(module) for module in MODULES if not parsed(module)[0]] == []
+    assert [name_of(module) for module in MODULES if not has_docstring(module)] == []
 
 
 def caught(handler):
@@ -89,22 +94,37 @@ def caught(handler):
     return {ast.unparse(kind).rpartition(".")[2] for kind in kinds}
 
 
+def comments(lines, handler):
+    """Return the comments of an `except` block by line number."""
+    block = iter(lines[handler.lineno - 1 : handler.end_lineno])
+    return {
+        handler.lineno - 1 + token.start[0]: token.string
+        for token in tokenize.generate_tokens(lambda: next(block, ""))
+        if token.type == tokenize.COMMENT
+    }
+
+
+def statements(node):
+    """Yield all below a node that is a statement or holds some; skip expressions."""
+    for field in ("body", "handlers", "orelse", "finalbody", "cases"):
+        for child in getattr(node, field, ()):
+            yield child
+            yield from statements(child)
+
+
 @cache
-def comments(module):
-    """Return the comments of a module by line number."""
-    with module.open("rb") as file:
-        return {
-            token.start[0]: token.string
-            for token in tokenize.tokenize(file.readline)
-            if token.type == tokenize.COMMENT
-        }
-
-
 def handlers():
-    """Yield each `except` block as (place, block, comments of its module)."""
+    """Return each `except` block as (place, block, its comments)."""
+    found = []
     for module in MODULES:
-        for node in parsed(module)[1]:
-            yield f"{name_of(module)}:{node.lineno}", node, comments(module)
+        if re.search(r"\n[ \t]*except\b", text := source(module)):
+            lines = io.StringIO(text).readlines()
+            found += [
+                (f"{name_of(module)}:{node.lineno}", node, comments(lines, node))
+                for node in statements(ast.parse(text))
+                if isinstance(node, ast.ExceptHandler)
+            ]
+    return found
 
 
 def test_a_broad_except_reraises_or_has_a_comment():
@@ -319,4 +339,4 @@ def test_the_top_level_has_only_the_expected_files():
     ],
 )
 def test_what_differs_between_pythons_and_systems_is_in_one_place(pattern, modules):
-    assert {name_of(m) for m in MODULES if re.search(pattern, m.read_text())} == modules
+    assert {name_of(m) for m in MODULES if re.search(pattern, source(m))} == modules
