@@ -19,18 +19,25 @@ _SLASHES: Final = r":\\?/\\?/"  # JSON may escape them
 _USER: Final = r"[^\s:/\[]{0,256}:"
 _WEB_PORT: Final = rf"(?<!http)(?<!https)(?<!ws)(?<!wss)|(?!{_SLASHES}{_USER}\d+[/?#])"
 _ONE_WORD: Final = rf"(?:(?!{_SLASHES}[^\s/@]*:)\S){{1,1024}}"
-_BEFORE_PATH: Final = r"(?=@[\w.:,\[\]-]{0,256}+/[^\s@]{0,1024}+(?!@))"
+_HOST: Final = r"[\w.:,\[\]-]{0,256}+"
+_BEFORE_PATH: Final = rf"(?=@{_HOST}/[^\s@]{{0,1024}}+(?!@))"
 _NAMES: Final = (
     r"pass(?:word|wd|phrase)|pwd|secret|(?:api|access|account|secret|private)[_-]?key"
     r"|(?:access|auth|session|security)[_-]?token"
 )
+_NO_URL: Final = rf"(?!\\?/\\?/)(?:(?!{_SLASHES}|[?&;][\w.%-]{{1,64}}+=)\S){{1,256}}"
+"""Text that has neither a URL nor a parameter, whose password may go on behind an @."""
+
+_ESCAPED_NAME: Final = r"%(?:[46][1-9a-f]|[57][\da]|5f)[\w%]{0,60}+"
+"""The rest of a name from an escaped letter on. It may stand for any of `_NAMES`."""
+
 _QUOTED: Final = (
     r"""'(?:[^'\\\n]|\\.|'')*+'|"(?:[^"\\\n]|\\.|"")*+"|\{(?:[^}\n]|\}\}){0,1024}+\}"""
 )
 _FORMS: Final = (
     # scheme://user:password@host. The manual's own example stays.
     (
-        rf"(?:{_WEB_PORT}){_SLASHES}(?!user:password@host){_USER}",
+        rf"(?=:)(?:{_WEB_PORT}){_SLASHES}(?!user:password@host){_USER}",
         (
             rf"{_ONE_WORD}{_BEFORE_PATH}"
             rf"|(?!\d+\b)(?:(?!{_SLASHES}).){{1,256}}?{_BEFORE_PATH}|{_ONE_WORD}(?=@)"
@@ -44,12 +51,18 @@ _FORMS: Final = (
     (r"(?<![^\s'\"=])//[^\s:/\[]{0,256}:(?!\d+[/?#])", r"\S{1,256}(?=@)"),
     (r"%3A%2F%2F(?:[\w.~-]|%25){0,256}+%3A", r"[^\s&]{1,256}(?=%40)"),
     (rf"(?:{_NAMES})%3D", r"%7B[^\s&]{0,1024}%7D|(?:(?!%3B)[^\s&])+"),
-    # Oracle's JDBC, and Go's form for MySQL.
+    # Oracle's JDBC.
     (r"jdbc:oracle:\w{1,9}:[^\s/@:]{1,256}/", r"[^\n]{1,256}?(?=@[^\s@]*(?!\S))"),
-    (r"(?<![^\s'\"=])[\w.-]{1,64}:(?!\\?/\\?/)", r"\S{1,256}(?=@(?:tcp|unix)\()"),
-    # A query. A part without = belongs to the value before it.
+    # user:password@host looks like a mail address or a node's name. So it counts only in
+    # Go's form for MySQL, before a database, or as the value of `store`.
     (
-        rf"[?&][\w.-]{{0,40}}?(?:{_NAMES}|pass|token|key|sig|signature)=",
+        r"(?<![^\s'\"=])[\w.-]{1,64}+:(?!\\?/\\?/)",
+        rf"\S{{1,256}}(?=@(?:tcp|unix)\()|(?!\d+\b|\\?/){_NO_URL}(?=@{_HOST}/\w)",
+    ),
+    (r"store(?:['\"]: ?| ?= ?|(?<=--store) )['\"]?[\w.-]{1,64}+:", rf"{_NO_URL}(?=@)"),
+    # A query. A part without = belongs to the value before it. Parsers decode its names.
+    (
+        rf"[?&][\w.%-]{{0,40}}?(?:{_NAMES}|pass|token|key|sig|signature|{_ESCAPED_NAME})=",
         r"(?:[^\s&]|&(?![\w.-]{1,64}=))+",
     ),
     # Keywords: ODBC and JDBC end a value with a semicolon, libpq with a space.
