@@ -12,17 +12,19 @@ from contextvars import copy_context
 from datetime import timedelta
 from functools import partial
 from inspect import isawaitable, iscoroutine
+from os.path import realpath
 from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, TypeVar, overload
 
 import trio
 
 from clusterkit.actors.turn import current_turn
 from clusterkit.entities.durable.once_ids import check_id
+from clusterkit.entities.durable.tasks.step_try import StepTry, current_try
 from clusterkit.errors import ConfigError
 from clusterkit.names import Duration, to_seconds
 from clusterkit.store.rows import check_text
 from clusterkit.transactions.once_table import OnceTable, is_inside_once
-from clusterkit.transactions.sources import source_of
+from clusterkit.transactions.sources import AppTransaction, source_of
 from clusterkit.wire.state.result import result_codec
 from clusterkit.wire.values.registration import register_annotations
 
@@ -34,6 +36,8 @@ R = TypeVar("R")
 
 MAX_ID: Final = 500
 MAX_KEEP: Final = timedelta(days=36_500).total_seconds()
+
+_FILE: Final = "select file from pragma_database_list where name = 'main'"
 
 
 class ExactlyOnce:
@@ -58,8 +62,7 @@ class ExactlyOnce:
     Args:
         db: An engine or a sessionmaker of SQLAlchemy, a pool of asyncpg or psycopg, or
             `django.db.connection`; on PostgreSQL or SQLite. In the store's own SQLite
-            file, a function stops all entities while it runs. One that takes several
-            seconds is then rolled back whenever its entity fails to commit.
+            file, a function stops all entities while it runs.
         keep: How long an id is remembered after its last use. It must outlast the pauses
             between the tries of a step. A post that is older is refused.
 
@@ -78,6 +81,7 @@ class ExactlyOnce:
         self._table = OnceTable(self._source, seconds)
         # Slow SQL would fill the loop's own threads, which also resolve all host names.
         self._threads = ThreadPoolExecutor(thread_name_prefix="ExactlyOnce")
+        self._tasks: set[asyncio.Task[bytes]] = set()  # the loop holds them only weakly
 
     def __repr__(self) -> str:
         return f"<ExactlyOnce keep={self._keep:g}>"
@@ -131,30 +135,32 @@ class ExactlyOnce:
         Cancellation:
             It rolls back; a blocking function first runs to its end. If the function has
             already returned, the transaction may still commit, and a repeat gets its result.
+            In the store's own SQLite file, a step's transaction goes on if its entity has
+            ended because it could not commit.
         """
-        if trio.lowlevel.in_trio_task():
-            raise ConfigError(
-                "ExactlyOnce runs on asyncio; let the entity inherit from "
-                "aio.DurableEntity, or write `await aio.run(exactly_once, …)`"
-            )
-        key = check_text(key, "the id for ExactlyOnce", MAX_ID)
-        if not key:
-            raise ConfigError("the id for ExactlyOnce is empty; pass self.message_id")
-        if not callable(function):
-            raise ConfigError(
-                f"ExactlyOnce needs a function, not a {type(function).__name__}; pass the "
-                "function and its arguments, and do not call it"
-            )
+        key = _checked_key(key, function)
         register_annotations(function)
         codec = result_codec(function, is_secret=False)
 
-        is_abandoned = False
+        is_abandoned = locks_store = False
+        step = current_try()
+        store_file = None if step is None else _store_file(step)
 
-        async def work(db: Any) -> bytes:
-            result = await self._result(function(db, *args, **kwargs))
+        async def work(transaction: AppTransaction) -> bytes:
+            nonlocal locks_store
+            if store_file and transaction.engine == "sqlite":
+                locks_store = await transaction.fetch(_FILE) == store_file
+            result = await self._result(function(transaction.db, *args, **kwargs))
             if is_abandoned:  # no cancellation stops a thread, but it can roll back
                 raise asyncio.CancelledError
             return codec.encode(result)
+
+        def must_go_on() -> bool:
+            """Return whether this transaction has caused the outage that cancels its step.
+
+            A rollback would let each further attempt end in the same way.
+            """
+            return locks_store and step is not None and step.is_cut_by_outage
 
         if is_inside_once():
             raise ConfigError(
@@ -168,16 +174,37 @@ class ExactlyOnce:
         try:
             if turn is not None and turn.is_held:
                 await _wait_for_earlier(turn)
-            run = partial(self._table.run, key, work)
-            if self._source.is_blocking:
-                in_context = partial(copy_context().run, _complete, run)
-                in_thread = asyncio.get_running_loop().run_in_executor
-                return codec.decode(await in_thread(self._threads, in_context))
-            return codec.decode(await run())
+            running = self._run(partial(self._table.run, key, work))
+            if store_file:
+                running = self._shielded(running, must_go_on)
+            return codec.decode(await running)
         except BaseException:
-            is_abandoned = True
+            is_abandoned = not must_go_on()
             used.remove(key)  # the caller may try again
             raise
+
+    async def _run(self, run: Callable[[], Coroutine[Any, Any, bytes]]) -> bytes:
+        """Run a transaction; in a thread if its library is blocking."""
+        if not self._source.is_blocking:
+            return await run()
+        in_context = partial(copy_context().run, _complete, run)
+        in_thread = asyncio.get_running_loop().run_in_executor
+        return await in_thread(self._threads, in_context)
+
+    async def _shielded(
+        self, running: Coroutine[Any, Any, bytes], must_go_on: Callable[[], bool]
+    ) -> bytes:
+        """Await a transaction in a task, which outlives a cancellation if it must go on."""
+        self._tasks.add(task := asyncio.create_task(running))
+        task.add_done_callback(self._tasks.discard)
+        try:
+            await asyncio.wait([task])
+        except asyncio.CancelledError:
+            if not must_go_on():
+                task.cancel()
+                await task
+            raise
+        return task.result()
 
     async def _result(self, returned: Any) -> Any:
         """Return what a function has returned, awaited if its library is async."""
@@ -190,6 +217,30 @@ class ExactlyOnce:
             if self._source.is_blocking
             else "this ExactlyOnce has an async library; pass it an async def"
         )
+
+
+def _checked_key(key: str, function: object) -> str:
+    """Return the id of a use; raise a `ConfigError` if the use is a mistake."""
+    if trio.lowlevel.in_trio_task():
+        raise ConfigError(
+            "ExactlyOnce runs on asyncio; let the entity inherit from "
+            "aio.DurableEntity, or write `await aio.run(exactly_once, …)`"
+        )
+    key = check_text(key, "the id for ExactlyOnce", MAX_ID)
+    if not key:
+        raise ConfigError("the id for ExactlyOnce is empty; pass self.message_id")
+    if not callable(function):
+        raise ConfigError(
+            f"ExactlyOnce needs a function, not a {type(function).__name__}; pass the "
+            "function and its arguments, and do not call it"
+        )
+    return key
+
+
+def _store_file(step: StepTry) -> str | None:
+    """Return the real path of the store of a step; None if that is no SQLite file."""
+    location = step.runner.tasks.activation.host.store.database().location
+    return realpath(location.target) if location.engine == "sqlite" else None
 
 
 async def _wait_for_earlier(turn: Any) -> None:

@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 
     from clusterkit.transactions.sources import AppTransaction, Source
 
+    Work = Callable[[AppTransaction], Awaitable[bytes]]
+
 _run_ended: Final[ContextVar[Event | None]] = ContextVar("once_ended", default=None)
 """Tasks that the function starts inherit this, and may outlive its transaction."""
 
@@ -73,7 +75,7 @@ class OnceTable:
     def __repr__(self) -> str:
         return f"<OnceTable keep={self._keep / 1_000_000:g}>"
 
-    async def run(self, key: str, work: Callable[[Any], Awaitable[bytes]]) -> bytes:
+    async def run(self, key: str, work: Work) -> bytes:
         """Return the stored result of an id, or else run `work` and store its result.
 
         Raises:
@@ -92,10 +94,10 @@ class OnceTable:
             ended.set()
             _run_ended.reset(token)
 
-    async def _run(self, key: str, work: Callable[[Any], Awaitable[bytes]]) -> bytes:
+    async def _run(self, key: str, work: Work) -> bytes:
         async with self._source.begin() as transaction:
             if (result := await self._claim(transaction, key)) is None:
-                result = await work(transaction.db)
+                result = await work(transaction)
                 store = "update ck_once set result = $1 where id = $2 returning 1"
                 if not await transaction.fetch(store, result, key):
                     raise ConfigError(_ROLLED_BACK)

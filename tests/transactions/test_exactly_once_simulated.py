@@ -198,7 +198,7 @@ async def sell_through_a_kill(sim, handler, outcomes):
     with trio.fail_after(10):
         while not World.runs:
             await trio.sleep(0.001)
-    await trio.sleep(sim.seed % 6 * 0.018)
+    await trio.sleep(sim.seed % 6 * 0.034)
     node = await sim.restart("host")
     notes = await notes_of(node.entity(Order, "a"))
     outcomes.append((await sql("select n from stock"), notes, World.runs))
@@ -213,7 +213,7 @@ def outcomes_of(handler, seeds):
 
 
 def test_plain_sql_applies_twice_after_some_kill():
-    assert {stock for stock, *_ in outcomes_of(Order.plain, [0, 2])} == {8, 9}
+    assert {stock for stock, *_ in outcomes_of(Order.plain, [0, 1])} == {8, 9}
 
 
 @pytest.mark.parametrize(

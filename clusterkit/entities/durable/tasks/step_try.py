@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, Self
 
 from clusterkit.actors.tasks import current_run
 from clusterkit.entities.durable.answers.call_attempt import message_id
+from clusterkit.errors import StoreDown
 from clusterkit.runtime.faults import describe
 
 if TYPE_CHECKING:
@@ -88,6 +89,11 @@ class StepTry:
                 handler=self.runner.run.name,
                 error=describe(error),
             )
+
+    @property
+    def is_cut_by_outage(self) -> bool:
+        """Whether its entity has ended because the store did not answer in time."""
+        return isinstance(self.runner.tasks.activation.gate.failure, StoreDown)
 
     @property
     def message_id(self) -> str:
