@@ -1,4 +1,4 @@
-"""Small web applications for the tests, each for one kind of server."""
+"""Small FastAPI applications for the tests, on trio and on asyncio."""
 
 import asyncio
 import os
@@ -6,9 +6,8 @@ from contextlib import asynccontextmanager
 
 import trio
 from fastapi import FastAPI, Request
-from flask import Flask
 
-from clusterkit import GenServer, aio, blocking, call, create_cluster
+from clusterkit import GenServer, aio, call, create_cluster
 
 HUB = os.environ.get("HUB", "hub@h:1")
 OPTIONS = {"port": 0, "rfactor": 1, "seeds": [HUB]}
@@ -31,17 +30,6 @@ class Desk(GenServer):
     @call
     async def seen(self):
         return self.waiting
-
-
-async def plain(scope, receive, send):
-    """Answer as an application without a lifespan, such as Django's."""
-    assert scope["type"] == "http"
-    alive = await scope["state"]["node"].members.alive()
-    await send({"type": "http.response.start", "status": 200, "headers": []})
-    await send({"type": "http.response.body", "body": str(len(alive)).encode()})
-
-
-with_node = aio.with_node(plain, "web-{pid}", **OPTIONS)
 
 
 @asynccontextmanager
@@ -85,12 +73,3 @@ async def wait(request: Request):
 @patient.get("/in-a-thread")
 def in_a_thread():
     return patient.state.node.blocking.call("desk@hub", "seen")
-
-
-on_flask = Flask(__name__)
-node = blocking.process_node("web-{pid}", **OPTIONS)
-
-
-@on_flask.post("/add/<int:n>")
-def add(n):
-    return {"total": node.call(f"counter@{HUB}", "add", n), "worker": node.name}

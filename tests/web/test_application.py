@@ -17,6 +17,8 @@ from clusterkit.web.application import MAX_BODY
 from tests.integration.nodes import running
 from tests.waiting import until
 
+pytestmark = pytest.mark.usefixtures("few_cas")
+
 SECRET = "an operator's secret"
 
 

@@ -72,7 +72,7 @@ async def test_a_flask_view_calls_an_actor_in_both_gunicorn_workers(options):
 @pytest.mark.long
 @pytest.mark.parametrize("options", some_long(["", "--preload"], ""))
 async def test_both_gunicorn_workers_may_have_nodes(options):
-    command = f"gunicorn applications:on_flask --workers 2 --bind fd://{{fd}} {options}"
+    command = f"gunicorn flask_application:app --workers 2 --bind fd://{{fd}} {options}"
     actors = {"counter": load("flask_counter").Counter}
     async with (
         running("hub", actors=actors) as hub,
@@ -88,7 +88,7 @@ async def test_both_gunicorn_workers_may_have_nodes(options):
 @pytest.mark.parametrize(
     "command",
     [
-        "uvicorn applications:with_node --fd {fd}",
+        "uvicorn plain_application:app --fd {fd}",
         "hypercorn --worker-class trio --bind fd://{fd} applications:on_trio",
     ],
 )

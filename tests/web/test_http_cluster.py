@@ -22,6 +22,8 @@ from tests.waiting import until
 
 from .http_node import COOKIE
 
+pytestmark = pytest.mark.usefixtures("few_cas")
+
 SECRET = "an operator's secret"
 FAST = 0.05
 PATIENT = 0.5  # for separate processes, which may be suspended for a while

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from contextlib import asynccontextmanager
 
+import pytest
 import trio
 from starlette.applications import Starlette
 from starlette.responses import Response
@@ -15,6 +16,8 @@ from clusterkit.discovery import MasterList
 from tests.waiting import until
 
 from .test_http_cluster import alive, served
+
+pytestmark = pytest.mark.usefixtures("few_cas")
 
 
 class ListServer:

@@ -8,6 +8,8 @@ from clusterkit import GenServer
 from tests.integration.nodes import running
 from tests.web.test_application import SECRET, bearer, served
 
+pytestmark = pytest.mark.usefixtures("few_cas")
+
 ROUTES = ("/livez", "/startupz", "/readyz", "/health", "/list")
 
 

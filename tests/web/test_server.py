@@ -16,6 +16,8 @@ from tests.integration.nodes import running
 from tests.waiting import until
 from tests.web.test_application import served
 
+pytestmark = pytest.mark.usefixtures("few_cas")
+
 
 @asynccontextmanager
 async def outer(marks, begun, goes_on):

@@ -12,6 +12,8 @@ import trio
 from clusterkit.httpcluster import transport
 from clusterkit.httpcluster.transport import MAX_GOSSIP, NoAnswer, Response, httpx_post
 
+pytestmark = pytest.mark.usefixtures("few_cas")
+
 
 @asynccontextmanager
 async def server(*answers):
