@@ -83,8 +83,9 @@ def test_under_uvicorn(shop, loop, number):
     check_end(shop)
 
 
-def test_under_pytest_asyncio(shop):
-    plain = f"-c {os.devnull} --rootdir . --noconftest -p no:trio -p no:randomly -p no:cacheprovider"
+def test_under_pytest_asyncio(shop, monkeypatch):
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+    plain = f"-c {os.devnull} --rootdir . --noconftest -p asyncio -p no:cacheprovider"
     strict = "-W error -o asyncio_default_fixture_loop_scope=function"
     command = f"pytest {plain} {strict} tests/aio/shop_under_pytest.py"
     with running(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as tests:

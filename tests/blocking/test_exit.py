@@ -86,6 +86,7 @@ async def test_serve_forever_ends_the_node_at_sigterm(way):
                 await expect_farewell(hub, losses)
 
 
+@pytest.mark.long
 async def test_a_second_signal_ends_the_process_at_once():
     async with running("hub") as hub:
         async with program("stubborn", hub.address) as process:

@@ -9,6 +9,7 @@ import trio
 from trio.to_thread import run_sync
 
 from tests.durable.hosts import Hosts, until_hosted_by
+from tests.store.nodes import node_with
 from tests.transactions.applications import LIBRARIES
 from tests.transactions.test_using import Basket, post_and_undo
 
@@ -53,13 +54,14 @@ async def test_a_host_delivers_the_committed_posts_in_order(
     libraries = {name: it for name, it in LIBRARIES.items() if it.engine == engine}
     (tmp_path / "shop.py").write_text(APP)
     with Hosts(tmp_path, store_url) as hosts:
-        await hosts.start("ours", "shop:Basket")
-        async with hosts.client() as client:
-            await until_hosted_by(client, "basket", ["7"], ["ours"])
-            assert await items_of(client, "7", 0) == []
         if is_old:  # it polls seldom when idle, so it starts after the posts
-            await hosts.end("ours")
-            del hosts.addresses["ours"]
+            async with node_with(store_url, entities=[Basket]) as node:
+                assert await items_of(node, "7", 0) == []
+        else:
+            await hosts.start("ours", "shop:Basket")
+            async with hosts.client() as client:
+                await until_hosted_by(client, "basket", ["7"], ["ours"])
+                assert await items_of(client, "7", 0) == []
         for name, library in libraries.items():
             await run_sync(library.run, post_and_undo(library, url, name, **options))
         await run_sync(library.run, post_many(library, url, **options))
