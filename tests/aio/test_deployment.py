@@ -143,7 +143,7 @@ class Load:
         return failures
 
 
-async def owners(client, names):
+async def owners(client, names, pause=0.05):
     """Wait until a client knows these hosts and no others; return a key of each."""
     last = None
     async with asyncio.timeout(TIMEOUT):
@@ -153,7 +153,7 @@ async def owners(client, names):
             if ids == last and set(ids) == set(names):
                 return dict(zip(ids, KEYS, strict=True))
             last = ids
-            await asyncio.sleep(0.05)
+            await asyncio.sleep(0.05 if set(ids) == set(names) else pause)
 
 
 async def reach_all(*clients):
@@ -169,7 +169,7 @@ async def disturb(hosts, load, idle):
 
     async def is_missed(name):
         for client in (busy, idle):
-            await owners(client, set(NAMES) - {name})
+            await owners(client, set(NAMES) - {name}, pause=0.25)
         await load.goes_on()
 
     async def is_back():
