@@ -47,8 +47,6 @@ NOT_RUN = {
 
 async def filled(url):
     def work(transaction):
-        if transaction.dialect.engine == "sqlite":  # room for all pages, in KiB
-            transaction.execute("pragma cache_size = -400000")
         for addition in (DURABLE, TASKS, LOGS):
             prepare_addition(addition, transaction, url)
         fill(transaction)
