@@ -260,10 +260,10 @@ def register_annotations(function: Any, owner: type | None = None) -> None:
     while isinstance(function, partial):
         function = function.func
     try:
+        if is_ours(unwrap(function)):
+            return
         signature, function = signature_of(function), unwrap(function)
     except ValueError:  # it is built in
-        return
-    if is_ours(function):
         return
     names = getattr(function, "__globals__", None)
     values = [each.annotation for each in signature.parameters.values()]
