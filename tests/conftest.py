@@ -139,7 +139,7 @@ def _runs_both_ways(test):
     )
 
 
-@pytest.fixture(autouse=True)
+@pytest.fixture(autouse=FULL)
 def _way(request):
     """Turn the shortcuts off for the second run of a test."""
     with pytest.MonkeyPatch.context() as patch:

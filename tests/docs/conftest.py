@@ -45,7 +45,8 @@ class FirstRun:
 def first_run(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FirstRun]:
     path = tmp_path_factory.mktemp("newcomer") / "clusterkit"
     copy_tree(path)
-    checkout = Checkout(path, clean_environment())
+    # Python compiles the few modules that run; pip would compile all.
+    checkout = Checkout(path, clean_environment() | {"PIP_COMPILE": "0"})
     offline = checkout.cli("--version", **OFFLINE)
     two = [checkout.start("bin/cluster-cli", "--version") for _ in range(2)]
     together = [ended(process) for process in two]
