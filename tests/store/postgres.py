@@ -1,5 +1,6 @@
 """A real PostgreSQL server in a temporary folder, with a Unix socket there and no TCP."""
 
+import atexit
 import itertools
 import os
 import pwd
@@ -10,6 +11,7 @@ import tempfile
 import threading
 import time
 from contextlib import contextmanager, suppress
+from functools import cache
 from pathlib import Path
 
 PORT = 54329  # only a part of the socket's name
@@ -29,8 +31,8 @@ def find_programs():
 class Postgres:
     """A server that tests may stop, kill and freeze. All methods block."""
 
-    def __init__(self, programs, *, fsync=False, primary=None):
-        self._primary = primary
+    def __init__(self, programs, *, fsync=False, primary=None, template=None):
+        self._primary, self._template = primary, template
         self.programs = programs
         # Not pytest's folder: other users cannot enter it, and its path is too long.
         self.folder = Path(tempfile.mkdtemp(prefix="ck-pg-", dir="/tmp"))
@@ -49,20 +51,24 @@ class Postgres:
             }
 
     def __enter__(self):
-        options = ["-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C", "-N"]
-        command = [self.programs / "initdb", "-D", self.data, *options]
-        if self._primary is not None:
-            options = ["-d", self._primary.url(), "-R", "-N", "--checkpoint=fast"]
-            command = [self.programs / "pg_basebackup", "-D", self.data, *options]
         try:
-            subprocess.run(
-                command, check=True, stdout=subprocess.DEVNULL, **self._as_user
-            )
+            self._create()
             self.start()
         except BaseException:
             self.__exit__()
             raise
         return self
+
+    def _create(self):
+        options = ["-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C", "-N"]
+        command = [self.programs / "initdb", "-D", self.data, *options]
+        if self._primary is not None:
+            options = ["-d", self._primary.url(), "-R", "-N", "--checkpoint=fast"]
+            command = [self.programs / "pg_basebackup", "-D", self.data, *options]
+            command += ["--no-manifest"]
+        elif self._template is not None:
+            command = ["cp", "-Rp", self._template, self.data]
+        subprocess.run(command, check=True, stdout=subprocess.DEVNULL, **self._as_user)
 
     def __exit__(self, *_):
         self.stop(signal.SIGQUIT)
@@ -164,10 +170,25 @@ class Postgres:
             _signal(processes, signal.SIGCONT)
 
 
+@cache
+def _template(programs):
+    """Return a data folder on which no server has run. A copy is cheaper than initdb."""
+    server = Postgres(programs)
+    atexit.register(shutil.rmtree, server.folder)
+    server._create()
+    return server.data
+
+
 @contextmanager
 def replicated(programs):
-    """Yield a new primary and its synchronous standby."""
-    with Postgres(programs) as primary, Postgres(programs, primary=primary) as standby:
+    """Yield a new primary and its synchronous standby.
+
+    All such pairs of a process have the same system identifier.
+    """
+    with (
+        Postgres(programs, template=_template(programs)) as primary,
+        Postgres(programs, primary=primary) as standby,
+    ):
         primary.set("synchronous_standby_names", "*")
         primary.wait_for("select from pg_stat_replication where sync_state = 'sync'")
         yield primary, standby
