@@ -1,4 +1,4 @@
-"""The file that `entity export` writes. It replaces only an earlier export of its kind."""
+"""The file that `entity export` writes. It replaces only an earlier export."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import zlib
 from contextlib import aclosing, contextmanager, suppress
 from pathlib import Path
 from tempfile import mkstemp
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -62,19 +62,13 @@ def inherited_descriptor(path: Path) -> int | None:
     return None
 
 
-async def check_replaceable(path: Path, kind: str) -> None:
+async def check_replaceable(path: Path) -> None:
     """Raise a `ClusterError` if an export to this absolute path would destroy something else."""
-    first = await _first_line(str(path)) if _is_stored(path) else {}
-    if first is None or _is_foreign(path):
-        what = "no export"
-    elif first.get("kind", kind) != kind:
-        what = f"an export of the kind {first['kind']!r:.60}"
-    else:
-        return
-    raise ClusterError(
-        f"{path} exists and is {what}, so it is left as it is; name another file, or "
-        "remove this one first"
-    )
+    if _is_foreign(path) or (_is_stored(path) and not await _is_export(str(path))):
+        raise ClusterError(
+            f"{path} exists and is no export, so it is left as it is; name another file, "
+            "or remove this one first"
+        )
 
 
 def _is_foreign(path: Path) -> bool:
@@ -86,20 +80,17 @@ def _is_stored(path: Path) -> bool:
     return path.is_file() and inherited_descriptor(path) is None
 
 
-async def _first_line(file: str) -> dict[str, Any] | None:
-    """Return the first object of an export, or None for another file.
-
-    The export of a kind without keys is empty, and so is the result then.
-    """
+async def _is_export(file: str) -> bool:
+    """Judge a file by its first object. The export of a kind without keys is empty."""
     reader, is_empty = ObjectReader(), True
     with suppress(TooLong, ClusterError):
         async with aclosing(read_pieces(file)) as pieces:
             async for data in pieces:
                 is_empty &= not data
                 for found in reader.feed(data):
-                    return found.value if is_exported(found.value or {}) else None
-        return {} if is_empty else None
-    return None
+                    return is_exported(found.value or {})
+        return is_empty
+    return False
 
 
 @contextmanager
