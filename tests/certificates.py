@@ -33,7 +33,7 @@ def files(
 ):
     """A `Tls` of a certificate, made for a node, that ends in so many days."""
     root = Path(folder().name)
-    base = root / f"{node}-{ca}_{begins}_{days}-{'-'.join(hosts)}"
+    base = Path(tempfile.mkdtemp(dir=root)) / node  # equal arguments can be two keys
     began = datetime.now(UTC) + timedelta(days=begins)
     issued = authority(ca).issue_cert(
         *hosts,
