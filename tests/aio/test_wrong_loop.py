@@ -190,6 +190,7 @@ cases = pytest.mark.parametrize(
 )
 
 
+@pytest.mark.long_cases
 @cases
 def test_each_mistake_names_the_base_class(host, cls, mistakes, remedy, caplog):
     remedy = remedy.format("GenServer")

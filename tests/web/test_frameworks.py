@@ -84,7 +84,7 @@ async def test_both_gunicorn_workers_may_have_nodes(options):
         await expect_farewell(hub, losses)
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize(
     "command",
     [

@@ -97,6 +97,7 @@ def test_command_in_the_report_repeats_the_failure_only(tmp_path, monkeypatch):
     assert "test_number[it's], seed 5" in texts(Path(files[0]).read_text())
 
 
+@pytest.mark.long
 def test_outside_of_pytest_the_command_is_the_one_that_ran(tmp_path):
     program = tmp_path / "check.py"
     program.write_text(FAILING + "\n\ntest_number(text='x')\n")

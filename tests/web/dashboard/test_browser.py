@@ -67,6 +67,7 @@ def fits(page, width):
     return page.evaluate("document.documentElement.scrollWidth") <= width
 
 
+@pytest.mark.long
 def test_three_nodes_under_a_prefix_with_markup_as_text(page, replay):
     outer = Starlette(routes=[Mount("/a/b", replay.app)])
     with in_thread(serving(outer)) as (url, call):
