@@ -229,7 +229,9 @@ def test_search_begins_with_the_sections_for_a_task(tab, query, sections):
 
 def test_blocking_functions_return_nothing_async():
     pages = (SITE / "docs/reference/api").glob("*.html")
-    soup = BeautifulSoup("".join(page.read_text() for page in pages), "html.parser")
+    texts = (page.read_text() for page in pages)
+    defining = "".join(text for text in texts if 'id="clusterkit.blocking.' in text)
+    soup = BeautifulSoup(defining, "html.parser")
     for name in ("create_cluster", "create_client", "process_node", "process_client"):
         assert "Async" not in soup.find(id=f"clusterkit.blocking.{name}").get_text()
 
