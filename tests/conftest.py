@@ -114,7 +114,7 @@ def pytest_collection_modifyitems(config, items):
 def pytest_collection_finish():
     """Let the garbage collector run seldom, and not walk over ten thousand tests."""
     gc.freeze()
-    gc.set_threshold(50_000)
+    gc.set_threshold(10_000)
 
 
 def pytest_generate_tests(metafunc):
