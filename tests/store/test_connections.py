@@ -139,7 +139,11 @@ async def crowd(url, size, period, inspect, plain=0):
 
 
 @pytest.mark.long
-async def test_nodes_at_rest_have_one_connection_each_and_few_listen(postgres):
+async def test_nodes_at_rest_have_one_connection_each_and_few_listen(
+    postgres, monkeypatch
+):
+    # After a pause of the machine, nodes reopen connections, and keep them for so long.
+    monkeypatch.setattr("clusterkit.store.pool.STEADY", 5.0)
     user = new_user(postgres, 16)
 
     async def inspect():
