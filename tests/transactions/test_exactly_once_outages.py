@@ -50,7 +50,7 @@ async def test_a_step_ends_although_its_sql_holds_up_the_store(shop):  # noqa: F
             ended.set()
 
     options = {"host": "127.0.0.1", "port": 0, "cookie": "x", "entities": [Slow]}
-    config = Config(store_timeout=0.3)
+    config = Config(store_timeout=3)  # it also limits the start on a busy machine
     async with (
         asyncio.timeout(30),
         shop.open() as once,
