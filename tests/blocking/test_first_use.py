@@ -75,6 +75,7 @@ OF_NODES = {
 }
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "use", some_long(USES | OF_NODES, "cast", "stream", "ping", "owner", "members")
 )

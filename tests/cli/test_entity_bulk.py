@@ -333,6 +333,7 @@ async def test_rewrite_stores_only_outdated_rows(at_foo, foo):
     assert foo.statistics().entities[0].active == 0
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("action", ["export", "import", "check", "rewrite"])
 async def test_a_guard_holds(at_foo, foo, guard, file, action):
     await fill(foo, dict.fromkeys(["a", "vip"], row(1, euros=77)))

@@ -222,6 +222,7 @@ atexit.register(lambda: print(gc.isenabled(), gc.get_freeze_count() > 0))
 """
 
 
+@pytest.mark.long
 async def test_python_m_clusterkit_counts_as_cluster_cli(tmp_path):
     hook = tmp_path / "sitecustomize.py"
     hook.write_text(AT_THE_END)

@@ -167,6 +167,7 @@ async def test_a_weight_is_changed_without_the_address(at_foo, foo, bar):
     assert (ran.status, ran.code) == (2, "usage")
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     "words", ["ring", "nodes", "inspect", "weights", "members", "find key"]
 )

@@ -103,11 +103,13 @@ async def test_a_separator_in_place_of_a_line_end_hides_no_command(pipe):
     assert second["error"]["code"] == "noproc"
 
 
+@pytest.mark.long
 async def test_empty_input_succeeds(program, foo):
     ran = await program("-p", foo.port, stdin=subprocess.DEVNULL)
     assert (ran.status, ran.out, ran.err) == (0, "", "")
 
 
+@pytest.mark.long
 async def test_standard_input_may_be_a_file(program, foo, tmp_path):
     (tmp_path / "commands").write_text("ping\nnodes\n")
     with (tmp_path / "commands").open() as stdin:
@@ -120,6 +122,7 @@ async def test_a_failed_connection_is_reported_once(piped):
     assert (ran.status, ran.code, ran.out.count("\n")) == (4, "cookie", 1)
 
 
+@pytest.mark.long
 async def test_ctrl_c_ends_the_program_while_it_waits_for_input(foo):
     command = [sys.executable, "-m", "clusterkit", "-p", str(foo.port)]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}

@@ -97,12 +97,14 @@ def test_sigterm_ends_a_node_whose_modules_are_imported(start):
     assert node.wait(TIMEOUT) == 0
 
 
+@pytest.mark.long
 def test_sigterm_ends_a_node_while_clusterkit_itself_is_imported(start):
     node = run_node(start, "actors_at_start:Waits", number=signal.SIGTERM)
     out, err = node.communicate(timeout=TIMEOUT)
     assert (node.returncode, out, err) == (0, "", "")
 
 
+@pytest.mark.long
 def test_a_sigterm_that_is_blocked_while_python_starts_ends_the_node(start):
     blocked = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
     try:
@@ -113,12 +115,13 @@ def test_a_sigterm_that_is_blocked_while_python_starts_ends_the_node(start):
     assert node.wait(TIMEOUT) == 0
 
 
+@pytest.mark.long
 def test_sigterm_at_the_start_of_another_command_has_its_default_action(start):
     command = start("--version", number=signal.SIGTERM)
     assert command.wait(TIMEOUT) == -signal.SIGTERM
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("early", [True, False])
 def test_a_sighup_at_the_start_reloads_the_cookies(start, home, monkeypatch, early):
     monkeypatch.delenv("CLUSTERKIT_COOKIE")

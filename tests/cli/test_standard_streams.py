@@ -45,6 +45,7 @@ def test_a_full_stdout_is_reported_once_with_status_1(shell, words):
     assert "Traceback" not in err
 
 
+@pytest.mark.long
 def test_the_demo_ends_if_stdout_is_full(shell):
     assert shell("demo", ">/dev/full") == (1, "", FULL)
 
@@ -56,6 +57,7 @@ def test_run_ends_if_stdout_is_full(shell):
     assert "Traceback" not in err
 
 
+@pytest.mark.long
 def test_a_closed_stdout_is_reported_before_connecting(shell):
     assert shell("-p 1 nodes", ">&-") == (1, "", CLOSED)
 
@@ -73,6 +75,7 @@ def test_a_closed_stdin_is_like_an_empty_one(shell):
     assert shell("-p 1", "<&-")[0] == 3
 
 
+@pytest.mark.long
 def test_without_standard_streams_the_status_is_1(shell):
     assert shell("-p 1 nodes", "<&- >&- 2>&-") == (1, "", "")
 

@@ -86,6 +86,7 @@ def test_a_node_run_with_tls_accepts_commands(process):
         assert foo.wait().status == 0
 
 
+@pytest.mark.long
 def test_a_node_with_incomplete_tls_does_not_start(process):
     with process("run", "foo", "--port", 0, *words("foo")[:2]) as foo:
         ran = foo.wait()

@@ -187,6 +187,7 @@ async def test_trace_says_that_a_star_is_no_pattern(foo, bar):
         await tty.expect("not a pattern")
 
 
+@pytest.mark.long
 async def test_without_a_terminal_top_prints_one_snapshot(foo, at_foo):
     await foo.start("worker", Worker)
     await at_foo("call", "worker", "fail")

@@ -33,6 +33,7 @@ async def numbers(ref, log, **arguments):
     return [entry.number for entry in await ref.read(log, **arguments)]
 
 
+@pytest.mark.long
 @simulated
 async def test_pages_and_trim(sim, statement):
     cls = statement.Account

@@ -8,7 +8,7 @@ from tests.marks import few_seeds
 from .test_durable_pages import load  # noqa: F401 - a fixture
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["stop", "crash"])
 @few_seeds
 async def test_names_stay_through_a_move_and_the_absent_go(sim, load, end):  # noqa: F811

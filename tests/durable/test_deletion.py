@@ -113,6 +113,7 @@ async def look(member, cls):
 EFFECTS = ("default", "state", "reminder", "post", "task")
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("effect", EFFECTS)
 @once
 async def test_a_watcher_creates_no_row_and_a_call_does(sim, effect):

@@ -26,6 +26,7 @@ def fill(url, ranges, width, size, transaction):
     transaction.execute(RANGES, count=ranges, width=width)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("ranges", "width", "size"), [(600, 1, 10), (2, 300, 10), (2, 3, 100_000)]
 )

@@ -50,6 +50,7 @@ async def test_only_hosts_add_the_tables_and_the_format_stays(store_url):
         ]
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize(
     ("change", "text"),
     [

@@ -37,6 +37,7 @@ def test_every_folder_of_the_corpus_belongs_to_a_target():
     assert {folder.name for folder in CORPUS.iterdir()} <= TARGETS.keys()
 
 
+@pytest.mark.long
 def test_an_input_depends_only_on_target_seed_and_number():
     again = "from tests.fuzz.mutator import mutated; print(mutated('session', 3, 4))"
     done = subprocess.run(

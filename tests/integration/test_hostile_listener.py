@@ -172,6 +172,7 @@ async def test_a_wrong_proof_is_refused_without_details():
         assert b.kernel.links() == ()
 
 
+@pytest.mark.long
 async def test_an_honest_node_gets_in_despite_a_thousand_silent_connections():
     async with running("b") as b:
         async with crowded(b):

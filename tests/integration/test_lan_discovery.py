@@ -210,6 +210,7 @@ async def test_an_interface_that_comes_back_is_used_again(lan, way, named):
             await each.says("ring a b")
 
 
+@pytest.mark.long
 async def test_without_a_network_the_error_asks_for_a_host(lan):
     program = [sys.executable, str(PROGRAM), "a", "{}"]
     words = ["ip", "netns", "exec", lan.x, *program]

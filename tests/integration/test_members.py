@@ -51,6 +51,7 @@ async def test_a_killed_member_is_dead_and_comes_back_with_new_state():
             await wait_for(events, MemberLeft("b"))
 
 
+@pytest.mark.long
 async def test_a_frozen_member_refutes_the_suspicion_when_it_continues():
     async with running("a", config=FAST) as a, a.events(*KINDS) as events:
         async with process("b") as b:

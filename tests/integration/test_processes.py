@@ -39,6 +39,7 @@ async def test_a_call_to_a_killed_node_fails_before_its_timeout():
         assert errors == ["unknown"] * 3
 
 
+@pytest.mark.long
 async def test_a_frozen_process_is_dead_and_continues_its_session():
     async with process("b") as b, running("a", config=FAST) as a:
         await a.kernel.connect(b.address)

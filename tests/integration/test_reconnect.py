@@ -72,6 +72,7 @@ async def test_calls_survive_cuts_at_any_byte_and_run_once(seed):
             assert mine == list(range(100))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 async def test_large_messages_survive_cuts_in_the_middle_of_a_frame(seed):
     rng = Random(seed)

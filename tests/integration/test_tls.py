@@ -119,7 +119,7 @@ async def wired(made=files):
                 wire.fuse, wire.frozen = None, False
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 async def test_casts_survive_cuts_at_any_byte(seed):
     count, rng = 3_000, Random(seed)

@@ -86,6 +86,7 @@ async def test_large_messages_both_ways_at_once_do_not_block_each_other():
                 nursery.start_soon(ask, b, "sink@a")
 
 
+@pytest.mark.long
 async def test_a_burst_to_a_paused_actor_is_neither_refused_nor_lost():
     async with linked() as (a, b):
         b.pause("sink")

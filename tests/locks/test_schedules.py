@@ -82,6 +82,7 @@ def test_leases_never_exceed_the_size(sim_seed, kind):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("attempts", [1, 3])
 def test_each_due_time_is_run_or_told_as_missed(sim_seed, attempts):
     async def main(sim):

@@ -186,6 +186,7 @@ def record(name, content):
     return msgpack.ExtType(ext.RECORD, msgpack.packb([name, content]))
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("is_model", [False, True])
 def test_each_type_takes_its_codec_and_other_values_fare_alike(
     ways, monkeypatch, is_model

@@ -94,6 +94,7 @@ def test_schedule_depends_only_on_its_seed(kind):
     assert once == again
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("seed", range(60))
 def test_members_with_equal_states_exchange_only_digests(seed):
     world = World(seed, RealNode, Weather.foul(seed)).run()
@@ -115,6 +116,7 @@ def greet_all(world):
     return kinds
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("seed", range(20))
 def test_sequential_changes_are_not_a_conflict(seed):
     rng = Random(seed)

@@ -108,6 +108,7 @@ def test_a_misspelt_name_is_an_error(monkeypatch):
         shortcuts.is_on("loop")
 
 
+@pytest.mark.long
 def test_the_switch_reaches_a_child_process_and_the_shortcuts_through_trio(monkeypatch):
     monkeypatch.setenv(shortcuts.VARIABLE, "all")
     code = "import clusterkit.trio_internals as t; print(*t.FAILED, t.park.__name__)"

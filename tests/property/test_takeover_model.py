@@ -41,6 +41,7 @@ def test_two_processes_lose_and_duplicate_nothing():
         assert_faultless(seed, "ab")
 
 
+@pytest.mark.long
 def test_three_processes_lose_and_duplicate_nothing():
     for seed in range(SCHEDULES // 10):
         assert_faultless(seed, "abc")

@@ -246,6 +246,7 @@ async def test_a_clock_that_is_behind_for_a_while_makes_no_reminder_early(sim):
     assert world.rung == []
 
 
+@pytest.mark.long
 async def test_reminders_from_a_time_that_has_not_come_on_a_real_store(
     store_url, monkeypatch
 ):

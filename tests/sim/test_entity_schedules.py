@@ -39,6 +39,7 @@ def test_joins_drains_and_weights_lose_nothing_and_double_nothing(sim_seed, stor
     assert world.errors == {}
 
 
+@pytest.mark.long
 def test_a_store_keeps_what_was_acknowledged_through_all_faults(sim_seed):
     world = played(sim_seed, ALL, store=STORE)
     assert world.lost == {}

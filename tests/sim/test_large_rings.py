@@ -145,6 +145,7 @@ def test_a_growing_ring_closes_links(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 def test_neighbours_are_spread_evenly_and_change_little():
     names = [f"node-{i}" for i in range(300)]
     chosen = {name: choose_neighbours(name, set(names) - {name}) for name in names}

@@ -287,6 +287,7 @@ def test_invalid_messages_are_rejected_and_counted(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("form", ["normal", "exponential"])
 def test_phi_can_decide_which_members_are_silent(sim_seed, form):
     async def main(sim):

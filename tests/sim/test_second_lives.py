@@ -9,7 +9,7 @@ from clusterkit.errors import LockLost
 from clusterkit.testing import simulated
 
 
-@pytest.mark.long_cases
+@pytest.mark.long
 @pytest.mark.parametrize("end", ["stop", "crash"])
 @simulated
 async def test_each_life_of_a_name_stores_its_writes(sim, end):

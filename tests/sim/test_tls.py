@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from clusterkit.errors import TlsRefused
 from clusterkit.testing import simulate
 from tests.certificates import files
@@ -10,6 +12,7 @@ from .rings import at
 from .test_link_delivery import converse, mixed_faults, pair
 
 
+@pytest.mark.long
 def test_mixed_faults_lose_no_message(sim_seed):
     async def main(sim):
         async with pair(sim, tls=files("node")) as ledger:

@@ -41,6 +41,7 @@ def logged(caplog, event):
     return [r.fields for r in caplog.records if getattr(r, "event", None) == event]
 
 
+@pytest.mark.long_cases
 async def test_values_and_tables_load_equal(store_url, caplog):
     async with node_with(store_url) as node:
         await node.store.save("k", "a", 0, values())

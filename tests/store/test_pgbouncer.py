@@ -51,6 +51,7 @@ async def test_nodes_leave_nothing_in_a_shared_session(pgbouncer_program, postgr
         assert "when not linked" not in pooler.log()
 
 
+@pytest.mark.long
 async def test_notices_for_the_session_of_another_client_are_not_kept(
     pgbouncer_program, postgres
 ):
@@ -68,6 +69,7 @@ async def test_notices_for_the_session_of_another_client_are_not_kept(
             assert kept() <= before
 
 
+@pytest.mark.long
 async def test_an_idle_node_leaves_a_full_pooler_to_others(
     pgbouncer_program, postgres, monkeypatch
 ):

@@ -112,6 +112,7 @@ async def post_one(library, url, *, autocommit=False, **options):
         await app.post(Basket, "k", Basket.add, 1, **options)
 
 
+@pytest.mark.long_cases
 @each_library
 def test_posts_commit_and_roll_back_in_order_and_never_alone(library, request):
     database = Database(library.engine, request)

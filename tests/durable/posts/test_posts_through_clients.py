@@ -64,6 +64,7 @@ async def paid(node, deed, receiver=None):
     return cents
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("maker", ["client", "member", "host", "travelled"])
 @once
 async def test_a_post_joins_the_turn_whoever_has_made_the_reference(sim, maker):

@@ -135,6 +135,7 @@ def has_own_mounts():
     return False
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not has_own_mounts(), reason="needs user namespaces")
 async def test_a_ca_that_the_machine_trusts_is_trusted(tmp_path):
     tls = files("foo")
