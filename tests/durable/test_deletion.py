@@ -10,8 +10,7 @@ import trio
 
 from clusterkit import DurableEntity, Rejected, call, create_cluster, feed, task
 from clusterkit.testing import simulated
-from tests.durable.polling import eventually
-from tests.waiting import until
+from tests.waiting import eventually, until
 
 once = simulated(seeds=[0])
 STORE = "app.db"

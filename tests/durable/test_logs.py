@@ -14,9 +14,9 @@ from clusterkit.actors.log import codec_of, entry_codec
 from clusterkit.entities.durable import logs
 from clusterkit.errors import ConfigError, DecodeError, NewerState, RemoteFault
 from clusterkit.store import log_cleaner
+from tests.waiting import eventually
 
 from .diaries import SLOW, STORE, Pages, host, in_order, once, overwrite, row, stored
-from .polling import eventually
 
 
 class Steps:

@@ -19,7 +19,7 @@ from clusterkit.wire.state.rename_detector import (
     RenamedField,
     refuse_renamed_keys,
 )
-from tests.durable.polling import eventually
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.usefixtures("own_names")
 once = simulated(seeds=[0])

@@ -20,8 +20,8 @@ from clusterkit.errors import (
     RemoteFault,
 )
 from clusterkit.testing import simulated
+from tests.waiting import eventually
 
-from .polling import eventually
 from .tills import STORE, cluster, key_at
 
 once = simulated(seeds=[0])

@@ -25,8 +25,8 @@ from clusterkit.errors import (
 from clusterkit.events import PostSetAside
 from clusterkit.metrics import Metrics
 from clusterkit.testing import simulated
-from tests.durable.polling import eventually
 from tests.sim.rings import form, listening
+from tests.waiting import eventually
 
 once = simulated(seeds=[0])
 STORE = "app.db"
@@ -215,7 +215,7 @@ async def test_arguments_are_checked_and_encoded_when_they_are_posted(sim):
 async def test_a_look_finds_a_post_for_an_idle_host(sim, monkeypatch, lost):
     a, b = await start(sim, "ab")
     to = key_at(a, "b")
-    await trio.sleep(60 if lost == "wake-up" else 0)
+    await trio.sleep(60)
     with monkeypatch.context() as patch:
         lose_wake_ups(patch)
         await send(a, key_at(a, "a"), [1], to=to)

@@ -16,8 +16,8 @@ from clusterkit import (
     create_client,
 )
 from clusterkit.testing import simulated
-from tests.durable.polling import eventually
 from tests.durable.tills import STORE, Till
+from tests.waiting import eventually
 
 once = simulated(seeds=[0])
 

@@ -8,9 +8,8 @@ import trio
 from clusterkit import DurableEntity, TaskGaveUp, call, task
 from clusterkit.errors import RemoteFault
 from clusterkit.testing import simulated
-from tests.durable.polling import eventually
 from tests.durable.tasks.test_task_records import LONG, STORE, World
-from tests.waiting import until
+from tests.waiting import eventually, until
 
 once = simulated(seeds=[0])
 

@@ -17,8 +17,7 @@ from clusterkit.errors import (
 )
 from clusterkit.testing import simulated
 from tests.durable.diaries import in_order
-from tests.durable.polling import eventually
-from tests.waiting import until
+from tests.waiting import eventually, until
 
 once = simulated(seeds=[0])
 STORE = "app.db"

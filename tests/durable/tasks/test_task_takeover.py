@@ -5,8 +5,8 @@ import trio
 
 from clusterkit import DurableEntity, call, task
 from clusterkit.testing import simulated
-from tests.durable.polling import eventually
 from tests.durable.tasks.test_task_records import STORE
+from tests.waiting import eventually
 
 once = simulated(seeds=[0])
 
