@@ -31,6 +31,8 @@ from clusterkit.wire.values.registration import register_annotations
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine
 
+    from clusterkit.transactions.once_table import Work
+
 P = ParamSpec("P")
 R = TypeVar("R")
 
@@ -136,31 +138,21 @@ class ExactlyOnce:
             It rolls back; a blocking function first runs to its end. If the function has
             already returned, the transaction may still commit, and a repeat gets its result.
             In the store's own SQLite file, a step's transaction goes on if its entity has
-            ended because it could not commit.
+            ended because it could not commit. The next attempt gets its result or error.
+            Only a timeout inside the function can then end it.
         """
         key = _checked_key(key, function)
         register_annotations(function)
         codec = result_codec(function, is_secret=False)
 
-        is_abandoned = locks_store = False
-        step = current_try()
-        store_file = None if step is None else _store_file(step)
+        use = _Use(key, current_try())
 
         async def work(transaction: AppTransaction) -> bytes:
-            nonlocal locks_store
-            if store_file and transaction.engine == "sqlite":
-                locks_store = await transaction.fetch(_FILE) == store_file
+            await use.begin(transaction)
             result = await self._result(function(transaction.db, *args, **kwargs))
-            if is_abandoned:  # no cancellation stops a thread, but it can roll back
-                raise asyncio.CancelledError
+            if use.is_abandoned and not use.must_go_on():
+                raise asyncio.CancelledError  # nothing stops a thread, but it can roll back
             return codec.encode(result)
-
-        def must_go_on() -> bool:
-            """Return whether this transaction has caused the outage that cancels its step.
-
-            A rollback would let each further attempt end in the same way.
-            """
-            return locks_store and step is not None and step.is_cut_by_outage
 
         if is_inside_once():
             raise ConfigError(
@@ -174,12 +166,12 @@ class ExactlyOnce:
         try:
             if turn is not None and turn.is_held:
                 await _wait_for_earlier(turn)
-            running = self._run(partial(self._table.run, key, work))
-            if store_file:
-                running = self._shielded(running, must_go_on)
+            running = self._run(partial(use.run, self._table, work))
+            if use.store_file:
+                running = self._shielded(running, use.must_go_on)
             return codec.decode(await running)
         except BaseException:
-            is_abandoned = not must_go_on()
+            use.abandon()
             used.remove(key)  # the caller may try again
             raise
 
@@ -196,15 +188,19 @@ class ExactlyOnce:
     ) -> bytes:
         """Await a transaction in a task, which outlives a cancellation if it must go on."""
         self._tasks.add(task := asyncio.create_task(running))
-        task.add_done_callback(self._tasks.discard)
+        task.add_done_callback(self._forget)
         try:
             await asyncio.wait([task])
         except asyncio.CancelledError:
-            if not must_go_on():
-                task.cancel()
+            if not must_go_on() and task.cancel():
                 await task
             raise
         return task.result()
+
+    def _forget(self, task: asyncio.Task[bytes]) -> None:
+        self._tasks.discard(task)
+        if not task.cancelled():
+            task.exception()  # or asyncio would log what the next attempt raises
 
     async def _result(self, returned: Any) -> Any:
         """Return what a function has returned, awaited if its library is async."""
@@ -217,6 +213,58 @@ class ExactlyOnce:
             if self._source.is_blocking
             else "this ExactlyOnce has an async library; pass it an async def"
         )
+
+
+class _Use:
+    """One call of `ExactlyOnce`. It decides whether its transaction outlives its caller.
+
+    Attributes:
+        store_file: See `_store_file`; also None outside of a step.
+        is_abandoned: Whether the caller has stopped waiting.
+    """
+
+    def __init__(self, key: str, step: StepTry | None) -> None:
+        self._key, self._step = key, step
+        self.store_file = None if step is None else _store_file(step)
+        self.is_abandoned = self._locks_store = self._must_roll_back = False
+
+    async def run(self, table: OnceTable, work: Work) -> bytes:
+        """Run the transaction. If it outlives its entity, keep its error for the step."""
+        try:
+            return await table.run(self._key, work)
+        except Exception as error:
+            if self._step is not None and self.must_go_on():
+                self._step.keep_late_error(self._key, error)
+            raise
+
+    async def begin(self, transaction: AppTransaction) -> None:
+        """Note whether it locks the store; raise the error that an earlier attempt has kept."""
+        if (
+            self._step is not None
+            and self.store_file
+            and transaction.engine == "sqlite"
+        ):
+            self._locks_store = await transaction.fetch(_FILE) == self.store_file
+            self._step.raise_late_error(self._key)
+
+    def must_go_on(self) -> bool:
+        """Return whether this transaction has caused the outage that cancels its step.
+
+        A rollback would let each further attempt end in the same way.
+        """
+        may_go_on = self._locks_store and not self._must_roll_back
+        return may_go_on and self._step is not None and self._step.is_cut_by_outage
+
+    def abandon(self) -> None:
+        """Note that the caller has stopped waiting.
+
+        After a timeout, a thread that locks the store may yet cause an outage, which
+        loses that timeout. In other cases, the store may have the end of the step or task.
+        """
+        is_cancelled = self._step is None or self._step.runner.run.is_cancelled
+        if is_cancelled or not self._locks_store:
+            self._must_roll_back = not self.must_go_on()
+        self.is_abandoned = True
 
 
 def _checked_key(key: str, function: object) -> str:
@@ -239,7 +287,8 @@ def _checked_key(key: str, function: object) -> str:
 
 def _store_file(step: StepTry) -> str | None:
     """Return the real path of the store of a step; None if that is no SQLite file."""
-    location = step.runner.tasks.activation.host.store.database().location
+    # Not `store.database()`, which refuses the thread of `aio.run`.
+    location = step.runner.tasks.activation.durables.tables.database.location
     return realpath(location.target) if location.engine == "sqlite" else None
 
 

@@ -95,6 +95,19 @@ class StepTry:
         """Whether its entity has ended because the store did not answer in time."""
         return isinstance(self.runner.tasks.activation.gate.failure, StoreDown)
 
+    def keep_late_error(self, key: str, error: Exception) -> None:
+        """Leave an error to the next attempt, since the entity can no longer count it."""
+        tasks = self.runner.tasks
+        errors = tasks.recovery.late_errors.setdefault(tasks.activation.name, {})
+        errors[self.message_id, key] = error
+
+    def raise_late_error(self, key: str) -> None:
+        """Raise what an earlier attempt on this host has left for an id, but only once."""
+        tasks = self.runner.tasks
+        errors = tasks.recovery.late_errors.get(tasks.activation.name)
+        if errors and (self.message_id, key) in errors:
+            raise errors.pop((self.message_id, key))
+
     @property
     def message_id(self) -> str:
         """The id of the step. It is the same in each try, and on each host."""

@@ -118,6 +118,8 @@ class TaskRecovery:
         step_counts: What `step_log` has counted, by metric, task and further labels.
         unrecorded: By entity, the ids of the records whose attempts have ended on this
             host, although it could not commit that.
+        late_errors: By entity, the errors of transactions of `ExactlyOnce` that have
+            outlived it. Their keys are the ids of the step and of the transaction.
     """
 
     def __init__(self, durables: DurableHost, kind: Kind) -> None:
@@ -130,6 +132,7 @@ class TaskRecovery:
         self._rows = PAGE  # expected in the next page
         self._wanted: dict[str, None] = {}
         self.unrecorded: dict[str, set[int]] = {}
+        self.late_errors: dict[str, dict[tuple[str, str], Exception]] = {}
         self.step_counts: Counter[tuple[str, ...]] = Counter()
         self.alarms = AlarmScheduler(durables.host, kind.name)
         self.timers = RetryTimers(durables.host)
@@ -163,6 +166,7 @@ class TaskRecovery:
     def resumed(self, name: str) -> None:
         """Forget an entity, since it has no task records or belongs to another host."""
         self.unrecorded.pop(name, None)
+        self.late_errors.pop(name, None)
         self.started(name)
 
     def report_unknown(self, name: str, task: str) -> None:
