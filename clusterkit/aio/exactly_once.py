@@ -12,7 +12,6 @@ from contextvars import copy_context
 from datetime import timedelta
 from functools import partial
 from inspect import isawaitable, iscoroutine
-from os.path import realpath
 from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, TypeVar, overload
 
 import trio
@@ -219,13 +218,15 @@ class _Use:
     """One call of `ExactlyOnce`. It decides whether its transaction outlives its caller.
 
     Attributes:
-        store_file: See `_store_file`; also None outside of a step.
+        store_file: See `TaskRecovery`; also None outside of a step.
         is_abandoned: Whether the caller has stopped waiting.
     """
 
     def __init__(self, key: str, step: StepTry | None) -> None:
         self._key, self._step = key, step
-        self.store_file = None if step is None else _store_file(step)
+        self.store_file = (
+            None if step is None else step.runner.tasks.recovery.store_file
+        )
         self.is_abandoned = self._locks_store = self._must_roll_back = False
 
     async def run(self, table: OnceTable, work: Work) -> bytes:
@@ -283,13 +284,6 @@ def _checked_key(key: str, function: object) -> str:
             "function and its arguments, and do not call it"
         )
     return key
-
-
-def _store_file(step: StepTry) -> str | None:
-    """Return the real path of the store of a step; None if that is no SQLite file."""
-    # Not `store.database()`, which refuses the thread of `aio.run`.
-    location = step.runner.tasks.activation.durables.tables.database.location
-    return realpath(location.target) if location.engine == "sqlite" else None
 
 
 async def _wait_for_earlier(turn: Any) -> None:

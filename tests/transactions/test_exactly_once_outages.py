@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio  # noqa: TID251 - the libraries run on it
 import gc
+import os
 import threading
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, chdir
 from functools import partial
+from pathlib import Path
 
 import pytest
 import trio
@@ -187,6 +189,30 @@ async def test_a_step_whose_timeout_is_stored_has_no_effect(shop):  # noqa: F811
             await asyncio.to_thread(began.wait, 30)
             await add()
     assert (shop.stock, shop.runs) == (10, 1)
+
+
+@pytest.mark.long
+@with_each(["engine-pysqlite"])
+async def test_a_relative_store_is_recognised_in_another_directory(shop):  # noqa: F811
+    file, began, may_end = Path(shop.url), threading.Event(), threading.Event()
+
+    def hold(_):
+        began.set()
+        assert may_end.wait(30)
+
+    async def step(id_):
+        os.chdir("..")
+        return await once(id_, shop.selling(hold))
+
+    with chdir(file.parent):
+        async with (
+            shop.open() as once,
+            one_try(file.name, step, may_end.set) as (add, end),
+        ):
+            await asyncio.to_thread(began.wait, 30)
+            await add()
+            assert await end == Receipt("sold")
+    assert (shop.stock, shop.runs) == (9, 1)
 
 
 @with_each(["async-maker-aiosqlite"])
