@@ -38,7 +38,7 @@ R = TypeVar("R")
 MAX_ID: Final = 500
 MAX_KEEP: Final = timedelta(days=36_500).total_seconds()
 
-_FILE: Final = "select file from pragma_database_list where name = 'main'"
+_SELECT_FILE: Final = "select file from pragma_database_list where name = 'main'"
 
 
 class ExactlyOnce:
@@ -136,11 +136,12 @@ class ExactlyOnce:
         Cancellation:
             It rolls back; a blocking function first runs to its end. If the function has
             already returned, the transaction may still commit, and a repeat gets its result.
-            In the store's own SQLite file, a step's transaction goes on if its entity has
-            ended because it could not commit. The next attempt gets its result or error.
-            Only a timeout inside the function can then end it.
+            A step's transaction in the store's own SQLite file can block its entity's commit.
+            If that ends the entity, the transaction goes on, and the next attempt gets its
+            result or error. Only a timeout inside the function can then end it.
         """
-        key = _checked_key(key, function)
+        _check_call(function)
+        key = _checked_key(key)
         register_annotations(function)
         codec = result_codec(function, is_secret=False)
 
@@ -245,7 +246,7 @@ class _Use:
             and self.store_file
             and transaction.engine == "sqlite"
         ):
-            self._locks_store = await transaction.fetch(_FILE) == self.store_file
+            self._locks_store = await transaction.fetch(_SELECT_FILE) == self.store_file
             self._step.raise_late_error(self._key)
 
     def must_go_on(self) -> bool:
@@ -268,22 +269,24 @@ class _Use:
         self.is_abandoned = True
 
 
-def _checked_key(key: str, function: object) -> str:
-    """Return the id of a use; raise a `ConfigError` if the use is a mistake."""
+def _checked_key(key: str) -> str:
+    key = check_text(key, "the id for ExactlyOnce", MAX_ID)
+    if not key:
+        raise ConfigError("the id for ExactlyOnce is empty; pass self.message_id")
+    return key
+
+
+def _check_call(function: object) -> None:
     if trio.lowlevel.in_trio_task():
         raise ConfigError(
             "ExactlyOnce runs on asyncio; let the entity inherit from "
             "aio.DurableEntity, or write `await aio.run(exactly_once, …)`"
         )
-    key = check_text(key, "the id for ExactlyOnce", MAX_ID)
-    if not key:
-        raise ConfigError("the id for ExactlyOnce is empty; pass self.message_id")
     if not callable(function):
         raise ConfigError(
             f"ExactlyOnce needs a function, not a {type(function).__name__}; pass the "
             "function and its arguments, and do not call it"
         )
-    return key
 
 
 async def _wait_for_earlier(turn: Any) -> None:

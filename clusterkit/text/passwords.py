@@ -55,9 +55,10 @@ _FORMS: Final = (
     (r"jdbc:oracle:\w{1,9}:[^\s/@:]{1,256}/", r"[^\n]{1,256}?(?=@[^\s@]*(?!\S))"),
     # user:password@host looks like a mail address or a node's name. So it counts only in
     # Go's form for MySQL, before a database, or as the value of `store`.
+    # Before a database, a short number is a port.
     (
         r"(?<![^\s'\"=])[\w.-]{1,64}+:(?!\\?/\\?/)",
-        rf"\S{{1,256}}(?=@(?:tcp|unix)\()|(?!\d+\b|\\?/){_NO_URL}(?=@{_HOST}/\w)",
+        rf"\S{{1,256}}(?=@(?:tcp|unix)\()|(?!\d{{1,5}}[@/]|\\?/){_NO_URL}(?=@{_HOST}/\w)",
     ),
     (r"store(?:['\"]: ?| ?= ?|(?<=--store) )['\"]?[\w.-]{1,64}+:", rf"{_NO_URL}(?=@)"),
     # A query. A part without = belongs to the value before it. Parsers decode its names.

@@ -10,6 +10,8 @@ from clusterkit.text.passwords import HIDDEN, has_mask, without_passwords
     [
         ("expected sql or check, not 'me:", "se/s@me", "@db:5432/shop'"),
         ("unknown option --stroe=me:", "1sesame", "@[::1]/shop"),
+        ("me:", "2024-Sesame", "@db/shop"),
+        ("me:", "123456", "@db/shop"),
         ("cluster-cli run --store me:", "sesame", "@db --port 1"),
         ("CLUSTERKIT_STORE=me:", "1234", "@db"),
         ('create_cluster("a", store="me:', "sesame", '@db")'),
@@ -33,6 +35,7 @@ def test_only_the_password_is_hidden(before, secret, after):
         "node:7022@10.0.0.1:7022/order has lost the store: node:7022@db",
         "mailto:ann@example.test sip:ann@example.test:5060 app:1@sha256:ab",
         "jdbc:postgresql://me@db/shop --store postgresql://me@db/shop",
+        "localhost:8080/users/ann@example.test/orders",
         "file:/app/node_modules/@types/node",
         "http://localhost:80/users/ann@example.test?ids%5B%5D=1&a%20b=2",
     ],
