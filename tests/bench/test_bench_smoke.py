@@ -24,7 +24,7 @@ def test_benchmark_prints_every_workload_of_clusterkit(tmp_path: Path) -> None:
     }
 
 
-@pytest.mark.long
+@pytest.mark.full
 def test_fronts_are_measured_beside_trio() -> None:
     run = subprocess.run(
         [sys.executable, FRONTS, "--rounds=1", "--calls=64"],

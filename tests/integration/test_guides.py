@@ -37,7 +37,7 @@ async def follow(guide, folder, *arguments):
     return done.stdout.decode().splitlines()
 
 
-@pytest.mark.long
+@pytest.mark.full
 async def test_all_pods_may_restart_at_new_addresses(tmp_path):
     lines = await follow("kubernetes", tmp_path, "0", "move")
     assert [line.partition(":")[0] for line in lines] == [

@@ -40,6 +40,7 @@ async def ask(node, target, answers, callers, count):
         answers.append(await node.call(target, "add", (callers, i), timeout=60))
 
 
+@pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize("seed", some_long(range(3), 1, 2))
 async def test_casts_both_ways_survive_cuts_at_any_byte(seed):

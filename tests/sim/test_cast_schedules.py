@@ -143,6 +143,7 @@ def total(numbers):
 SCHEDULES = some_long(range(6), 0, 1, 2, 3, 5)
 
 
+@pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize("number", SCHEDULES)
 def test_no_accepted_cast_is_lost_while_all_processes_live(number, sim_seed):
@@ -156,6 +157,7 @@ def test_no_accepted_cast_is_lost_while_all_processes_live(number, sim_seed):
     simulate(main, seed=100 * sim_seed + number)
 
 
+@pytest.mark.full_cases
 @pytest.mark.parametrize("number", SCHEDULES)
 def test_each_cast_is_handled_dropped_or_undelivered(number, sim_seed):
     async def main(sim):
