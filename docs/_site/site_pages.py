@@ -71,6 +71,16 @@ def complete(app: Sphinx, docname: str, source: list[str]) -> None:
         source[0] += toctree("", list(dict.fromkeys(parts)))
 
 
+def prune_other_contents(app: Sphinx, _doctree: object, docname: str) -> None:
+    """Cut the contents of the API's pages to their titles, except for the page being written.
+
+    The navigation shows only titles, but Sphinx first copies all contents for each page.
+    """
+    for name in app.env.found_docs:
+        if name.startswith("docs/reference/api/"):
+            app.env.metadata[name]["tocdepth"] = 0 if name == docname else 1
+
+
 def forward_to_index(app: Sphinx, error: Exception | None) -> None:
     """Write the page that a server shows for `/`."""
     if error is None:
@@ -84,5 +94,6 @@ def setup(app: Sphinx) -> dict[str, Any]:
         app.add_source_suffix(suffix, "markdown")
     app.add_lexer("log", TextLexer)
     app.connect("source-read", complete)
+    app.connect("doctree-resolved", prune_other_contents)
     app.connect("build-finished", forward_to_index)
     return {"parallel_read_safe": True}
