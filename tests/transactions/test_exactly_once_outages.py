@@ -65,7 +65,7 @@ async def one_try(url, step, on_cut=lambda: None):
 @pytest.mark.long
 @with_each(SHORT)
 async def test_a_step_ends_although_its_sql_holds_up_the_store(shop):  # noqa: F811
-    began, may_end, ended = threading.Event(), threading.Event(), asyncio.Event()
+    began, may_end = threading.Event(), threading.Event()
 
     def hold(_):
         began.set()
@@ -75,40 +75,13 @@ async def test_a_step_ends_although_its_sql_holds_up_the_store(shop):  # noqa: F
     selling = shop.selling(
         (lambda db: asyncio.to_thread(hold, db)) if is_async else hold
     )
-
-    class Slow(aio.DurableEntity[int], kind="slow"):
-        @call
-        async def begin(self) -> None:
-            await self.work.start()
-
-        @call
-        def add(self) -> None:
-            self.state += 1
-
-        async def take(self) -> None:
-            try:
-                await once(self.message_id, selling)
-            finally:  # the failed commit of `add` has cancelled the step
-                may_end.set()
-
-        @task(durable=True)
-        async def work(self, run: TaskRun) -> None:
-            await run.step("take", self.take)
-            ended.set()
-
-    options = {"entities": [Slow], **OPTIONS}
-    config = Config(store_timeout=3)  # it also limits the start on a busy machine
     async with (
-        asyncio.timeout(30),
         shop.open() as once,
-        aio.create_cluster("a", store=shop.url, config=config, **options) as node,
+        one_try(shop.url, lambda id_: once(id_, selling), may_end.set) as (add, end),
     ):
-        slow = node.entity(Slow, "a")
-        await slow.call(Slow.begin)
         await asyncio.to_thread(began.wait, 30)
-        adding = asyncio.create_task(slow.call(Slow.add))
-        await ended.wait()
-        await adding
+        await add()  # its commit fails, which cancels the step
+        assert await end == Receipt("sold")
     assert (shop.stock, shop.runs) == (9, 1)
 
 
