@@ -58,6 +58,7 @@ class Database:
 
     Attributes:
         location: Where the store is.
+        path: The real path of its SQLite file; None on other engines.
         timeout: The default time limit in seconds.
         rng: The node's random numbers.
         wall_clock: Returns the seconds since 1970 on the node's clock, not the store's.
@@ -89,6 +90,7 @@ class Database:
         self.answered_at = -inf
         self.is_closed = False
         self._engine = engine
+        self.path: str | None = getattr(engine, "path", None)
         self._nursery: trio.Nursery | None = None
         self._early: list[Callable[[], Awaitable[object]]] = []
         self._requests: dict[trio.CancelScope, None] = {}

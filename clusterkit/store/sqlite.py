@@ -70,6 +70,11 @@ class SqliteEngine(Pool):
         self._file = file
         self._polls = trio.CapacityLimiter(1)  # a disk that hangs costs one thread
 
+    @property
+    def path(self) -> str:
+        """The real path of the file, as it was resolved at the start."""
+        return str(self._file.path)
+
     async def run_alone(self, work: Callable[[Transaction], object]) -> None:
         """Make one attempt at work that keeps all writers waiting for long."""
 

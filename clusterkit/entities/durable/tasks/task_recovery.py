@@ -15,7 +15,6 @@ from collections import Counter
 from contextlib import contextmanager
 from functools import partial
 from math import inf
-from os.path import realpath
 from typing import TYPE_CHECKING, Final, cast as typed
 
 import trio
@@ -121,8 +120,7 @@ class TaskRecovery:
             host, although it could not commit that.
         late_errors: By entity, the errors of transactions of `ExactlyOnce` that have
             outlived it. Their keys are the ids of the step and of the transaction.
-        store_file: The real path of the store, or None if that is no SQLite file. It is
-            resolved at the start, since the working directory may change.
+        store_file: `Database.path`, for steps that run in other threads.
     """
 
     def __init__(self, durables: DurableHost, kind: Kind) -> None:
@@ -136,8 +134,7 @@ class TaskRecovery:
         self._wanted: dict[str, None] = {}
         self.unrecorded: dict[str, set[int]] = {}
         self.late_errors: dict[str, dict[tuple[str, str], Exception]] = {}
-        store = durables.host.store.database().location
-        self.store_file = realpath(store.target) if store.engine == "sqlite" else None
+        self.store_file = durables.host.store.database().path
         self.step_counts: Counter[tuple[str, ...]] = Counter()
         self.alarms = AlarmScheduler(durables.host, kind.name)
         self.timers = RetryTimers(durables.host)
