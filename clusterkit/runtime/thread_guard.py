@@ -10,9 +10,10 @@ from __future__ import annotations
 
 import os
 import threading
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakSet
 
+from trio import Cancelled, from_thread
 from trio.lowlevel import Task, current_task, in_trio_task
 
 from clusterkit.errors import ClusterError
@@ -20,6 +21,15 @@ from clusterkit.trio_internals import Run
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
+
+_FOR_TRIO: Final = (
+    "trio.from_thread.run(node.call, …) or trio.from_thread.run_sync(…); a thread that "
+    "trio did not start also passes trio_token=, from trio.lowlevel.current_trio_token()"
+)
+_FOR_ASYNCIO: Final = (
+    "loop.call_soon_threadsafe(function, …) or asyncio.run_coroutine_threadsafe(…, loop); "
+    "a handler gets the loop from asyncio.get_running_loop()"
+)
 
 
 class ThreadGuard(threading.local):
@@ -30,6 +40,7 @@ class ThreadGuard(threading.local):
             In a forked child process it is False everywhere.
         ours: Whether a message may take trio's way from here. It differs from `is_here`
             only in a guard from `shared`.
+        advice: How another thread reaches this one.
         copied: Whether this process is a child that was forked since.
         run: The event loop of that thread, for a quicker check.
         task: Returns the trio task in whose name the current code asks something of the
@@ -37,9 +48,10 @@ class ThreadGuard(threading.local):
     """
 
     # All threads have the same value for what is in `__slots__`.
-    __slots__ = ("copied", "run", "task")
+    __slots__ = ("advice", "copied", "run", "task")
 
     is_here = ours = False
+    advice: str
     copied: bool
     run: Run
     task: Callable[[], Task]
@@ -49,6 +61,7 @@ class ThreadGuard(threading.local):
         """Return a guard for the current thread."""
         made = cls()
         made.is_here = made.ours = True
+        made.advice = _FOR_TRIO
         made.copied = False
         made.run = Run()
         made.task = current_task
@@ -59,6 +72,7 @@ class ThreadGuard(threading.local):
         """Return the guard for this thread once an asyncio loop runs in it, too."""
         made = _SharedGuard()
         made.is_here, made.copied, made.run, made.task = True, False, self.run, task
+        made.advice = self.advice = _FOR_ASYNCIO
         _guards.add(made)
         return made
 
@@ -78,11 +92,19 @@ class ThreadGuard(threading.local):
                 "this node belongs to the parent process: start another node in the "
                 "child, or use the spawn method of multiprocessing"
             )
+        advice = _FOR_TRIO if _is_thread_of_trio() else self.advice
         return ClusterError(
-            "only the thread that runs a node may use it: in another thread, use "
-            "trio.from_thread.run(node.call, …) or trio.from_thread.run_sync(…); a "
-            "thread that trio did not start also passes trio_token="
+            f"only the thread that runs a node may use it: in another thread, use {advice}"
         )
+
+
+def _is_thread_of_trio() -> bool:
+    """Whether `trio.to_thread` runs this code. A node can have actors of both kinds."""
+    try:
+        from_thread.check_cancelled()
+    except (RuntimeError, Cancelled) as error:
+        return isinstance(error, Cancelled)
+    return True
 
 
 class _SharedGuard(ThreadGuard):
