@@ -11,11 +11,12 @@ from clusterkit.aio import facades
 from clusterkit.aio.bridge import Bridge
 from clusterkit.aio.locks import AioCoordination
 from clusterkit.aio.messaging import AioMessaging
+from clusterkit.aio.signals import signals_to
 from clusterkit.aio.store import AioStore
 from clusterkit.blocking.bridge import Bridge as BlockingBridge
 from clusterkit.blocking.node import BlockingNode
 from clusterkit.bridge.facades import NodeFacade
-from clusterkit.bridge.foreground import SIGNALS, Foreground
+from clusterkit.bridge.foreground import Foreground
 from clusterkit.bridge.requests import RunAsync
 from clusterkit.node.node import ClusterNode
 
@@ -111,19 +112,14 @@ class AioNode(AioMessaging[ClusterNode], NodeFacade[Bridge], AioCoordination):
             RuntimeError, ValueError: This is not the main thread.
 
         Cancellation:
-            Removes the signal handlers. The node runs on.
+            Restores the program's signal handlers. The node runs on.
         """
         loop = self._bridge.callbacks().loop
         # It turns a signal into a shutdown, and its request `over` ends with that.
         foreground = Foreground(self._bridge.thread, loop.call_later)
-        try:
-            for number in SIGNALS:
-                loop.add_signal_handler(number, foreground.on_signal, number)
+        with signals_to(foreground.on_signal, loop):
             await self._bridge.execute(foreground.over)
             await asyncio.sleep(foreground.time_to_linger())
-        finally:
-            for number in SIGNALS:
-                loop.remove_signal_handler(number)
         foreground.check()
 
     @cached_property

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import signal
 import time
 from functools import partial
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, overload
@@ -17,7 +16,7 @@ from clusterkit.blocking.ref import BlockingRef
 from clusterkit.blocking.setups import sets_up, undoes
 from clusterkit.blocking.store import BlockingStore
 from clusterkit.bridge.facades import NodeFacade
-from clusterkit.bridge.foreground import SIGNALS, Foreground
+from clusterkit.bridge.foreground import Foreground, handling_signals
 from clusterkit.bridge.requests import RunAsync
 from clusterkit.node.messaging import runtime_of
 from clusterkit.node.node import ClusterNode
@@ -133,13 +132,9 @@ class BlockingNode(
             ValueError: This is not the main thread.
         """
         foreground = Foreground(self._bridge.thread)
-        before = {n: signal.signal(n, foreground.on_signal) for n in SIGNALS}
-        try:
+        with handling_signals(foreground.on_signal):
             self._bridge.execute(foreground.over)
             time.sleep(foreground.time_to_linger())
-        finally:
-            for number, handler in before.items():
-                signal.signal(number, handler)
         foreground.check()
 
 

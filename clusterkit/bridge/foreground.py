@@ -4,22 +4,36 @@ from __future__ import annotations
 
 import os
 import signal
+from contextlib import contextmanager
 from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.bridge.requests import BridgeRequest, RunAsync, RunSync
 from clusterkit.events import EventsLost
-from clusterkit.node.early_signals import REPEAT_TIME, Hangups
+from clusterkit.node.early_signals import REPEAT_TIME, Hangups, restored_in_children
 from clusterkit.node.node import ClusterNode, cut_off
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
     from clusterkit.bridge.thread import NodeThread
 
 SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 """The signals that `serve_forever` handles."""
+
+
+@contextmanager
+def handling_signals(handler: Callable[[int, object], None]) -> Iterator[None]:
+    """Replace the program's handlers within the block, but not in forked children."""
+    with restored_in_children(*SIGNALS):
+        before = {number: signal.signal(number, handler) for number in SIGNALS}
+        try:
+            yield
+        finally:
+            for number, previous in before.items():
+                # Python cannot restore a handler that C code has set.
+                signal.signal(number, previous or signal.SIG_DFL)
 
 
 class Foreground:

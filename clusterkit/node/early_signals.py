@@ -2,7 +2,8 @@
 
 By default SIGHUP would kill the program in that time, and SIGTERM would be lost if it
 is process 1 of a container. So `cluster-cli` calls `hold` before anything else. This
-module imports nothing slow for that reason.
+module imports nothing slow for that reason. It also keeps the signals of a forked child
+apart from those of its parent.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ import atexit
 import os
 import signal
 from contextlib import contextmanager
+from threading import get_ident
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
@@ -26,6 +28,9 @@ quick shutdown, `serve_forever` keeps its handlers for the rest of this time."""
 
 _before: dict[int, Any] = {}
 """The handlers that this process had before those of clusterkit."""
+
+_masks: dict[int, set[int]] = {}
+"""The blocked signals of each thread that is forking."""
 
 
 class Hangups:
@@ -198,10 +203,26 @@ def restored_in_children(*numbers: int) -> Iterator[None]:
             del _before[number]
 
 
+def _block() -> None:
+    """Keep the signals that reach a child before `_restore`. Python would drop them."""
+    _masks[get_ident()] = signal.pthread_sigmask(signal.SIG_BLOCK, ())
+    signal.pthread_sigmask(signal.SIG_BLOCK, (*HELD_SIGNALS, signal.SIGINT))
+
+
+def _unblock() -> None:
+    if (mask := _masks.pop(get_ident(), None)) is not None:
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+
 def _restore() -> None:
+    # Otherwise the parent's event loop would take the child's signals for its own.
+    signal.set_wakeup_fd(-1)
     for number, handler in _before.items():
-        signal.signal(number, handler)
+        signal.signal(number, handler or signal.SIG_DFL)
+    _unblock()
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_restore)
+    os.register_at_fork(
+        before=_block, after_in_parent=_unblock, after_in_child=_restore
+    )
