@@ -1,6 +1,6 @@
 """Which tests, cases and seeds belong only to the long run, or only to the full one.
 
-CI has the long run. The full run adds what repeats it in other ways.
+The full run, which CI has, adds what repeats the long run in other ways.
 
 `@pytest.mark.long_cases` keeps the first case of a parametrized test in the default
 run, and makes the others long. `@pytest.mark.full_cases` likewise keeps the first long
@@ -27,6 +27,11 @@ LONG = FULL or os.environ.get("CLUSTERKIT_TEST_LONG") == "1"
 
 few_seeds = simulated(seeds=range(3 if FULL else 1))
 """For a test with fixed steps, in which a seed only changes delays and the order of tasks."""
+
+
+def schedule_seeds(sim_seed, count):
+    """Return `count` seeds that no other `sim_seed` has."""
+    return range(sim_seed * count, (sim_seed + 1) * count)
 
 
 def some_long(cases, *long):

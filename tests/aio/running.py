@@ -14,8 +14,7 @@ from clusterkit import GenServer, call, cast, stream
 COOKIE = f"test-{os.getpid()}"
 HERE = {"port": 0, "cookie": COOKIE}
 
-FRAMEWORKS = bool(os.environ.get("CLUSTERKIT_TEST_FRAMEWORKS"))
-"""Whether the tests use the packages of the extra `frameworks`."""
+UVLOOP = bool(os.environ.get("CLUSTERKIT_TEST_UVLOOP"))
 
 in_thread_and_loop = pytest.mark.usefixtures("run_in")
 """The `pytestmark` of a module whose tests run with both values of `run_in`."""
@@ -27,7 +26,7 @@ in_thread = pytest.mark.parametrize("run_in", ["thread"], indirect=True)
 def on_asyncio(test):
     """Let a test run in asyncio; pytest-trio would run an async one on trio.
 
-    With `FRAMEWORKS` it runs on uvloop.
+    With `UVLOOP` it runs on uvloop.
     """
 
     @functools.wraps(test)
@@ -36,14 +35,14 @@ def on_asyncio(test):
             async with asyncio.timeout(60):
                 await test(*args, **kwargs)
 
-        if FRAMEWORKS:
+        if UVLOOP:
             import uvloop
 
             uvloop.run(limited())
         else:
             asyncio.run(limited())
 
-    return run
+    return pytest.mark.either_loop(run)
 
 
 async def until(condition):

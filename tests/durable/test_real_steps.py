@@ -9,7 +9,6 @@ import pytest
 import trio
 from trio.to_thread import run_sync
 
-from tests.store.nodes import long_only
 from tests.waiting import until
 
 from .hosts import Hosts, until_hosted_by
@@ -162,7 +161,7 @@ async def test_each_saga_ends_and_repeats_no_stored_step(tmp_path, postgres):
         await shop.release("deploy", waiting + keys)
 
 
-@long_only
+@pytest.mark.long
 async def test_a_release_without_steps_leaves_the_sagas_alone(
     tmp_path, postgres, release_without_logs
 ):

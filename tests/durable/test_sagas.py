@@ -1,6 +1,5 @@
 """Sagas keep their promises through random faults, and the audit notices a missing rule."""
 
-import os
 from dataclasses import replace
 
 import pytest
@@ -35,9 +34,7 @@ def test_each_rule_can_be_switched_off():
             rule.switch_off(patch)
 
 
-@pytest.mark.skipif(
-    not os.environ.get("CLUSTERKIT_TEST_RULES"), reason="set CLUSTERKIT_TEST_RULES=1"
-)
+@pytest.mark.full
 @pytest.mark.parametrize("name", RULES)
 def test_no_promise_breaks_with_the_rule(name, sim_seed):
     violations, story = RULES[name].play(sim_seed)

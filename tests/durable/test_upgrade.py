@@ -23,11 +23,11 @@ from tests.waiting import until
 
 from .hosts import ROOT, Hosts, environment, until_hosted_by
 
-ANSWERS = int(os.environ.get("CLUSTERKIT_TEST_UPGRADE") or 0)
+ANSWERS = int(os.environ.get("CLUSTERKIT_TEST_UPGRADE") or 1000)
 """Stored answers over which the new indexes are built."""
 
 pytestmark = [
-    pytest.mark.skipif(not ANSWERS, reason="set CLUSTERKIT_TEST_UPGRADE"),
+    pytest.mark.full,
     pytest.mark.timeout(1500),
 ]
 

@@ -1,7 +1,5 @@
 """The audit notices each rule that is switched off. So the random schedules test it."""
 
-import os
-
 import pytest
 
 from tests.marks import some_full
@@ -26,9 +24,7 @@ def test_each_rule_can_be_switched_off():
             rule.switch_off(patch)
 
 
-@pytest.mark.skipif(
-    not os.environ.get("CLUSTERKIT_TEST_RULES"), reason="set CLUSTERKIT_TEST_RULES=1"
-)
+@pytest.mark.full
 @pytest.mark.parametrize("name", RULES)
 def test_no_promise_breaks_with_the_rule(name, sim_seed):
     violations, _, story = play(RULES[name].schedule(sim_seed))

@@ -20,8 +20,8 @@ from .traffic import CONFIG, Receiver, Sender, waits
 
 MESSAGES, FAULTS, REACH = 3_000, 10, 200_000
 PROGRAM = Path(__file__).with_name("traffic_program.py")
-MANY = int(os.environ.get("CLUSTERKIT_TEST_CHAOS", "0"))
-"""Messages in each direction for the long test; 0 skips it."""
+MANY = int(os.environ.get("CLUSTERKIT_TEST_CHAOS", "5000"))
+"""Messages in each direction for the long test."""
 
 
 @pytest.mark.long
@@ -55,7 +55,7 @@ async def converse(chaos, a, b, seed):
     assert a.kernel.links()[0].reconnects >= FAULTS // 2
 
 
-@pytest.mark.skipif(not MANY, reason="CLUSTERKIT_TEST_CHAOS says how many messages")
+@pytest.mark.full
 @pytest.mark.timeout(300 + MANY // 100)
 async def test_no_message_is_lost_between_two_processes_in_the_long_form(sim_seed):
     """Run it with `-s` to see how long the outages were."""

@@ -16,7 +16,7 @@ import trio
 from .machines import ALONE, can_be_alone
 
 ROOT = Path(__file__).parents[2]
-QUIET = os.environ.get("CLUSTERKIT_TEST_GUIDES", "")
+QUIET = os.environ.get("CLUSTERKIT_TEST_GUIDES", "0")
 GUIDES = [
     *("deploy", "kubernetes", "empty-dir", "leave"),
     *("program", "beacons", "seed-file", "master-list", "dns", "srv"),
@@ -38,17 +38,6 @@ async def follow(guide, folder, *arguments):
 
 
 @pytest.mark.full
-async def test_all_pods_may_restart_at_new_addresses(tmp_path):
-    lines = await follow("kubernetes", tmp_path, "0", "move")
-    assert [line.partition(":")[0] for line in lines] == [
-        "start",
-        "all at new addresses",
-    ]
-
-
-@pytest.mark.skipif(
-    not QUIET, reason="CLUSTERKIT_TEST_GUIDES says for how long to look"
-)
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("guide", GUIDES)
 async def test_a_guide_holds_through_restarts_moves_and_scaling(guide, tmp_path):

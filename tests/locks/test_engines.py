@@ -13,7 +13,7 @@ from clusterkit.errors import LockLost, LockTimeout, SizeDiffers
 from tests.docs.checkouts import ROOT, run_python
 from tests.locks.holder_process import FENCED, write
 from tests.locks.holders import holding, is_free, take, waiting
-from tests.store.nodes import ROUNDS, long_only, node_with, together
+from tests.store.nodes import ROUNDS, node_with, together
 
 
 async def test_readers_share_and_do_not_pass_a_waiting_writer(store_url):
@@ -124,7 +124,7 @@ def test_the_fence_is_that_of_the_docs():
     assert FENCED.replace("ck_", "") in page
 
 
-@long_only
+@pytest.mark.long
 async def test_a_frozen_server_cancels_the_block(postgres, postgres_url):
     async with node_with(postgres_url) as node:
         holder = await holding(node, node.lock("x", ttl=1))
@@ -135,7 +135,6 @@ async def test_a_frozen_server_cancels_the_block(postgres, postgres_url):
 
 
 @pytest.mark.long
-@long_only
 async def test_a_lock_outlives_a_crash_of_the_server(postgres, postgres_url):
     async with node_with(postgres_url) as node:
         holder = await holding(node, node.lock("x"))

@@ -13,6 +13,7 @@ import pytest
 from clusterkit.core.bucket_hashes import BUCKETS, bucket_of
 from clusterkit.core.replica import DELETED
 from clusterkit.core.scuttlebutt import Scuttlebutt
+from tests.marks import schedule_seeds
 
 SCHEDULES = int(os.environ.get("CLUSTERKIT_TEST_SCHEDULES", "300"))
 ALL = frozenset(range(BUCKETS))
@@ -135,8 +136,8 @@ class World:
 
 @pytest.mark.long
 @pytest.mark.timeout(120 + SCHEDULES // 10)
-def test_all_nodes_get_the_keys_of_all():
-    for seed in range(SCHEDULES):
+def test_all_nodes_get_the_keys_of_all(sim_seed):
+    for seed in schedule_seeds(sim_seed, SCHEDULES):
         try:
             run_schedule(seed)
         except Exception as error:

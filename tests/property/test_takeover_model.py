@@ -21,6 +21,7 @@ from .takeover_world import End, World
 
 if TYPE_CHECKING:
     from .takeover_model import Session
+from tests.marks import schedule_seeds
 
 SCHEDULES = int(os.environ.get("CLUSTERKIT_TEST_SCHEDULES", "3000"))
 
@@ -36,14 +37,14 @@ def assert_faultless(seed: int, names: str) -> None:
 
 
 @pytest.mark.long
-def test_two_processes_lose_and_duplicate_nothing():
-    for seed in range(SCHEDULES):
+def test_two_processes_lose_and_duplicate_nothing(sim_seed):
+    for seed in schedule_seeds(sim_seed, SCHEDULES):
         assert_faultless(seed, "ab")
 
 
 @pytest.mark.long
-def test_three_processes_lose_and_duplicate_nothing():
-    for seed in range(SCHEDULES // 10):
+def test_three_processes_lose_and_duplicate_nothing(sim_seed):
+    for seed in schedule_seeds(sim_seed, SCHEDULES // 10):
         assert_faultless(seed, "abc")
 
 

@@ -2,13 +2,12 @@
 
 import os
 
-import pytest
 import trio
 
 from clusterkit import Config, create_cluster
+from tests.marks import LONG
 
-ROUNDS = int(os.environ.get("CLUSTERKIT_TEST_STORE_FAULTS") or 0)
-long_only = pytest.mark.skipif(not ROUNDS, reason="set CLUSTERKIT_TEST_STORE_FAULTS")
+ROUNDS = int(os.environ.get("CLUSTERKIT_TEST_STORE_FAULTS") or LONG)
 
 
 def node_with(store, name="a", *, timeout=30.0, **options):

@@ -14,7 +14,7 @@ from tests.store.nodes import node_with, together
 from tests.store.pgbouncer import PgBouncer
 from tests.waiting import until
 
-CROWD = float(os.environ.get("CLUSTERKIT_TEST_CROWD") or 0)
+CROWD = float(os.environ.get("CLUSTERKIT_TEST_CROWD") or 5)
 
 
 def new_user(postgres, limit=-1):
@@ -153,8 +153,8 @@ async def test_nodes_at_rest_have_one_connection_each_and_few_listen(
     await crowd(postgres.url(user=user), 10, 2, inspect)
 
 
-@pytest.mark.skipif(not CROWD, reason="set CLUSTERKIT_TEST_CROWD")
-@pytest.mark.timeout(0)
+@pytest.mark.full
+@pytest.mark.timeout(600 + CROWD)
 @pytest.mark.parametrize("size", [50, 200])
 async def test_a_crowd_fits_into_a_server_with_100_connections(
     postgres, pgbouncer_program, size, caplog

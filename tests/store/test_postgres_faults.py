@@ -9,7 +9,7 @@ import trio
 
 from clusterkit.errors import StoreDown, StoreFull
 from clusterkit.store.compare_and_set import Save, find_saved, save_all
-from tests.store.nodes import ROUNDS, long_only, node_with, together
+from tests.store.nodes import ROUNDS, node_with, together
 from tests.waiting import until
 
 
@@ -46,7 +46,7 @@ async def saving(store):
     [
         ("kill_backends", signal.SIGTERM),
         ("kill_backends", signal.SIGKILL),
-        pytest.param("restart", signal.SIGINT, marks=long_only),
+        pytest.param("restart", signal.SIGINT, marks=pytest.mark.long),
         ("restart", signal.SIGQUIT),
     ],
 )
@@ -106,7 +106,7 @@ async def test_only_the_save_that_finds_no_room_fails(postgres):
 
 
 @pytest.mark.long_cases
-@long_only
+@pytest.mark.long
 async def test_nodes_with_the_same_keys_lose_no_update(store_url):
     async with (
         node_with(store_url) as a,

@@ -17,6 +17,7 @@ from trio.to_thread import run_sync
 
 from clusterkit import blocking
 from tests.durable.hosts import Hosts, environment, until_hosted_by
+from tests.marks import some_full
 from tests.transactions.faulty_shop import KEYS, TABLES, Till
 
 TRANSACTIONS = int(os.environ.get("CLUSTERKIT_TEST_SQL_FAULTS", "0"))
@@ -102,7 +103,7 @@ class Shop(ExitStack):
 
 @pytest.mark.long
 @pytest.mark.timeout(120 + TRANSACTIONS // 5)
-@pytest.mark.parametrize("meet", [False, True][: 1 + bool(TRANSACTIONS)])
+@pytest.mark.parametrize("meet", some_full([False, True], True))
 async def test_exactly_the_committed_posts_arrive_and_apply_once(
     postgres, tmp_path, monkeypatch, meet
 ):

@@ -1,15 +1,17 @@
 """The web examples under uvicorn and gunicorn, with two workers and real requests.
 
-With CLUSTERKIT_TEST_FRAMEWORKS=1 also Django, aiohttp, Celery, gevent and a notebook.
+The full run adds Django, aiohttp, Celery, gevent and a notebook.
 """
 
 from __future__ import annotations
 
+import os
 import signal
 import socket
 import sys
 from contextlib import asynccontextmanager
 from functools import partial
+from importlib.util import find_spec
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -18,7 +20,6 @@ import pytest
 import trio
 
 from clusterkit.events import MemberDown, MemberSuspect, ServiceUp
-from tests.aio.running import FRAMEWORKS
 from tests.integration.nodes import running
 from tests.marks import some_long
 from tests.waiting import until
@@ -30,8 +31,8 @@ HERE = Path(__file__).parent
 AIO, BLOCKING = HERE.with_name("aio"), HERE.with_name("blocking")
 
 optional = pytest.mark.skipif(
-    not FRAMEWORKS,
-    reason="needs CLUSTERKIT_TEST_FRAMEWORKS=1 and the extra `frameworks`",
+    not find_spec("celery") and not os.environ.get("CI"),
+    reason="needs the extra `frameworks`",
 )
 
 
@@ -132,6 +133,7 @@ async def counting_hub():
 
 
 @optional
+@pytest.mark.full
 @pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
 async def test_django_views_find_the_node_under_asgi(loop):
     command = f"uvicorn django_site:asgi --fd {{fd}} --loop {loop}"
@@ -143,6 +145,7 @@ async def test_django_views_find_the_node_under_asgi(loop):
 
 
 @optional
+@pytest.mark.full
 async def test_a_django_view_calls_an_actor_in_both_gunicorn_workers():
     command = "gunicorn django_site:wsgi --workers 2 --preload --bind fd://{fd}"
     async with counting_hub() as hub:
@@ -151,6 +154,7 @@ async def test_a_django_view_calls_an_actor_in_both_gunicorn_workers():
 
 
 @optional
+@pytest.mark.full
 async def test_the_node_of_djangos_runserver_leaves_at_ctrl_c():
     with socket.create_server(("127.0.0.1", 0)) as free:  # runserver takes no socket
         address = f"127.0.0.1:{free.getsockname()[1]}"
@@ -166,6 +170,7 @@ async def test_the_node_of_djangos_runserver_leaves_at_ctrl_c():
 
 
 @optional
+@pytest.mark.full
 async def test_an_aiohttp_handler_calls_an_actor():
     async with counting_hub() as hub:
         async with server(hub, "aiohttp_site", "{fd}", folder=AIO) as client:
@@ -174,6 +179,7 @@ async def test_an_aiohttp_handler_calls_an_actor():
 
 
 @optional
+@pytest.mark.full
 @pytest.mark.parametrize("pool", ["prefork", "threads"])
 async def test_celery_tasks_call_an_actor(pool, tmp_path, monkeypatch):
     monkeypatch.setenv("BROKER", str(tmp_path))
@@ -186,6 +192,7 @@ async def test_celery_tasks_call_an_actor(pool, tmp_path, monkeypatch):
 
 
 @optional
+@pytest.mark.full
 async def test_the_cells_of_a_notebook_may_run_twice(monkeypatch):
     with TemporaryDirectory() as folder:  # `tmp_path` is too long for a socket
         monkeypatch.setenv("IPYTHONDIR", folder)
@@ -210,6 +217,7 @@ except ClusterError as error:
 
 
 @optional
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("options", "expected"),
     [
