@@ -27,6 +27,8 @@ class Op:
     """Whether another node had sent a request to unite rings that was still pending."""
     listed_at: tuple
     """The latest stamp at which any node listed the operation's node."""
+    member_since: tuple
+    """The stamp at which the operation's node listed itself."""
     elsewhere: bool
     """Whether an unrelated ring listed the name. Uniting with it may list the name
     again."""
@@ -60,7 +62,8 @@ class Judge:
     def account(self, *, wiped=False):
         """Update the nodes that have each write.
 
-        A write may be lost with a disk, or with a ring of one node that leaves it.
+        A write may be lost with a disk, or with a ring of one node that leaves it. A
+        removal may also be lost with the membership of the node that made it.
         """
         now = {name: rings(node) for name, node in self.nodes.items()}
         facts = now, [dict(node.left) for node in self.nodes.values()], len(self.ops)
@@ -81,10 +84,21 @@ class Judge:
         if op.holders:
             return
         op.exempt = True
+        if op.kind == "remove" and self.is_void(op):
+            return
         known = set().union(*(self.circle(name, op) for name in before))
         same_ring = {n.name for n in self.up() if n.ids & op.ids}
         if known & same_ring - before - op.alone and not wiped:
             self.faults.append(f"{op} lost, though {sorted(same_ring)} are in its ring")
+
+    def is_void(self, removal):
+        """Return whether another node has removed the remover, or inserted it anew."""
+        return any(
+            op.kind in {"remove", "insert"}
+            and op.name == removal.by
+            and op.stamp > removal.member_since
+            for op in self.ops
+        )
 
     def circle(self, name, op):
         """Return the members that a node listed before this step, where it had `op`."""

@@ -28,7 +28,7 @@ NAMES = "abcde"
 
 
 def address(name):
-    return f"{name}@host:{7000 + NAMES.index(name)}"
+    return f"{name}@host:{7000 + ord(name) - ord('a')}"
 
 
 class RealNode:
@@ -260,6 +260,7 @@ class World:
             "meetings": node.name in askers | asked,
             "others_meet": bool(askers - {node.name}),
             "elsewhere": any(not other.ids & node.ids for other in listing),
+            "member_since": tuple(node.registers()[node.name][0]),
             "listed_at": max(
                 tuple(other.registers()[node.name][0])
                 for other in self.nodes.values()

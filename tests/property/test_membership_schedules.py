@@ -17,6 +17,7 @@ from clusterkit.core.ring.membership import Membership
 from tests.marks import some_long
 
 from .membership_model import ModelNode, Rules
+from .membership_split import SplitWorld
 from .membership_world import RealNode, Weather, World
 
 SCHEDULES = int(os.environ.get("CLUSTERKIT_TEST_SCHEDULES", "400"))
@@ -37,8 +38,11 @@ def weather(seed, ops):
 
 
 def assert_faultless(seed, make, ops=None):
-    world = World(seed, make, weather(seed, ops)).run()
-    if world.faults:
+    check(seed, World(seed, make, weather(seed, ops)))
+
+
+def check(seed, world):
+    if world.run().faults:
         story = "\n".join([str(world.weather), *world.trace, *world.faults])
         pytest.fail(f"seed {seed}\n{story}", pytrace=False)
 
@@ -50,6 +54,13 @@ def test_views_agree_and_no_write_is_lost_under_faults(kind):
     make, times = KINDS[kind]
     for seed in range(SCHEDULES * times):
         assert_faultless(seed, make)
+
+
+@pytest.mark.long_cases
+@pytest.mark.parametrize("part", range(4))
+def test_mutual_removals_dissolve_no_ring_and_a_meeting_keeps_both(part):
+    for seed in range(part, SCHEDULES, 4):
+        check(seed, SplitWorld(seed))
 
 
 def test_a_removal_survives_two_farewells_in_reverse_order():

@@ -224,6 +224,7 @@ class World:
             "ids": here.ids,
             "meetings": by in self.unsure,
             "others_meet": True,
+            "member_since": tuple(here.registers()[by][0]),
             "listed_at": max(map(tuple, listed)),
             "elsewhere": any(not node.ids & here.ids for node in listing),
         }

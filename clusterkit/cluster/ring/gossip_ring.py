@@ -6,6 +6,7 @@ passes it messages, commands and the time; `ring.effects` carries out what it re
 
 from __future__ import annotations
 
+import logging
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import TYPE_CHECKING, Any, ClassVar
 
@@ -18,11 +19,13 @@ from clusterkit.cluster.ring.fragments import Fragments
 from clusterkit.cluster.ring.meetings import Meetings
 from clusterkit.cluster.ring.member_addresses import as_listed
 from clusterkit.cluster.ring.partings import Partings
+from clusterkit.cluster.ring.reachability import Reachability, minority_warning
 from clusterkit.cluster.ring.seeds import checked_seeds
 from clusterkit.core.hash_ring_validation import check_number
 from clusterkit.core.ring.state import is_join, is_only_if_wanted
 from clusterkit.errors import AlreadyInRing, ConfigError, NotInRing
 from clusterkit.events import LinkUp
+from clusterkit.logs import log
 from clusterkit.names import Duration, check_name, check_timeout, node_info
 
 if TYPE_CHECKING:
@@ -37,6 +40,8 @@ if TYPE_CHECKING:
     from clusterkit.core.ring.membership import Membership
     from clusterkit.names import NodeInfo
     from clusterkit.runtime.runtime import Runtime
+
+logger = logging.getLogger("clusterkit.cluster")
 
 
 class GossipRing(GenServer):
@@ -85,6 +90,8 @@ class GossipRing(GenServer):
         self._hooks = hooks
         self._platform = platform
         self._command_lock = trio.Lock()
+        self.reachability = Reachability(membership.name)
+        self.is_leave_unheard = False  # no member has confirmed the last leave
         # A host of entities hands over its keys in it.
         self.around_leave: Callable[[], AbstractAsyncContextManager[None]] = nullcontext
 
@@ -281,6 +288,8 @@ class GossipRing(GenServer):
     async def remove(self, id: str, *, force: bool = False) -> bool:
         """Remove a member. It is then alone in a ring of the same name.
 
+        If this node reaches no majority, it logs the warning `removed_by_minority`.
+
         Args:
             id: The member's name.
             force: Do not wait for hooks, and close the link without sending what is
@@ -291,7 +300,7 @@ class GossipRing(GenServer):
             NotInRing: This node is in no ring.
             StateError: The change could not be saved yet; see `insert`.
         """
-        return await self._mutate(lambda: self._membership.remove(id), force=force)
+        return await self._remove(lambda: self._membership.remove(id), force=force)
 
     async def remove_dead(self, id: str) -> None:
         """Remove a member that was dead for `remove_after`; it may rejoin by itself.
@@ -311,7 +320,7 @@ class GossipRing(GenServer):
         Cancellation:
             The change may still take effect.
         """
-        return await self._mutate(lambda: self._membership.mremove(ids), force=force)
+        return await self._remove(lambda: self._membership.mremove(ids), force=force)
 
     def on_process(self, hook: Hook) -> Hook:
         """Run `hook(old, new)`, async or not, after each change of the ring.
@@ -492,7 +501,9 @@ class GossipRing(GenServer):
             self._effects.dropped["stale"] += 1
             return
         sender = self._membership.find(self.caller.node)
-        todo = self._membership.receive(self.caller.node, message)
+        todo = self._membership.receive(
+            self.caller.node, message, self.reachability.reaches
+        )
         if self._partings.follow(todo) and sender is not None:
             self._meetings.rejoin(sender)
         if ring and not self.name and self._membership.others:
@@ -533,10 +544,21 @@ class GossipRing(GenServer):
             await job.applied.wait()
         return await self._wait_for(job)
 
+    async def _remove(
+        self, operation: Callable[[], list[Effect]], *, force: bool
+    ) -> bool:
+        warning = minority_warning(self.reachability.states())
+        changed = await self._mutate(operation, force=force)
+        if changed and warning:
+            log(logger, logging.WARNING, "removed_by_minority", remedy=warning)
+        return changed
+
     async def _wait_for(self, job: Job) -> bool:
         await job.done.wait()
         if job.error is not None:
             raise job.error
+        if job.is_leave:
+            self.is_leave_unheard = job.handed_to is None
         return job.changes
 
     def _enter_new_ring(self, ring: str) -> list[Effect]:
@@ -545,6 +567,7 @@ class GossipRing(GenServer):
         return with_persist([])
 
     def _leave_ring(self) -> list[Effect]:
+        self.is_leave_unheard = False
         self._meetings.withdraw()
         todo = self._membership.leave()
         self._runtime.registry.unalias(self.name)

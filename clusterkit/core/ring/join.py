@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from clusterkit.core.ring.effects import LeftRing
 from clusterkit.core.ring.registers import Entry, Registers, Stamp
+from clusterkit.core.ring.split import kept_in_meeting
 from clusterkit.core.ring.state import Kind, Message, RingState
 from clusterkit.core.vector_clock import VectorClock
 
@@ -34,7 +35,7 @@ def adopt(step: Step, theirs: RingState) -> None:
 def unite(
     step: Step, sender: str, theirs: RingState, peer: NodeInfo | None = None
 ) -> None:
-    """Merge the ring of a peer with this node's ring.
+    """Merge the ring of a peer with this node's ring, and keep the members of both.
 
     Args:
         step: The step that this belongs to.
@@ -43,7 +44,9 @@ def unite(
         peer: The sender with its address, if it has to be a member afterwards.
     """
     local, mine = step.local, step.local.state
-    local.unite(theirs, peer)
+    kept = kept_in_meeting(mine, theirs, sender)
+    kept |= kept_in_meeting(theirs, mine, local.name)
+    local.unite(theirs, peer, sorted(kept - {local.name}))
     local.correct_address()
     step.cause = "join"
     step.spread(mine.entries, {sender})

@@ -191,7 +191,9 @@ class LocalState:
             then = max(then, known.member)
         self._write({node.id: replace(fresh, member=then)})
 
-    def unite(self, theirs: RingState, peer: NodeInfo | None = None) -> None:
+    def unite(
+        self, theirs: RingState, peer: NodeInfo | None = None, kept: Iterable[str] = ()
+    ) -> None:
         """Merge another ring's state into this one.
 
         This node stays a member. So does the peer: if either ring had removed it, it is
@@ -200,8 +202,16 @@ class LocalState:
         Args:
             theirs: The other ring's state.
             peer: The node that asked to unite the rings, or that answered.
+            kept: Further nodes that stay members. Each gets the stamp of its removal,
+                but as present: that undoes the removal and nothing later.
         """
-        self.set_state(self.state.merge(theirs))
+        merged = self.state.merge(theirs)
+        removed = {name: merged.entries[name] for name in kept}
+        undone = {
+            name: Entry(entry.member._replace(present=True), entry.record)
+            for name, entry in removed.items()
+        }
+        self.set_state(replace(merged, entries=merged.entries.put(undone)))
         entries = self.state.entries
         if peer is not None and not entries.is_member(peer.id):
             self.admit(peer, entries[peer.id].record.weight, theirs.lamport)

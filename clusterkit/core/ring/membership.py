@@ -8,6 +8,7 @@ raises has changed nothing. The other modules here are its parts:
 - `local_state` and `snapshot`: what only this node stores, and its saved form.
 - `operations`: the operator's commands.
 - `protocol` and `join`: how messages are handled.
+- `split`: which removals count after a partition.
 - `step` and `effects`: what a call leads to.
 """
 
@@ -26,7 +27,7 @@ from clusterkit.errors import RingError
 from clusterkit.names import NodeInfo, node_info
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Callable, Iterable, Mapping
     from random import Random
 
     from clusterkit.core.ring.cause import Cause
@@ -356,19 +357,26 @@ class Membership:
         operations.move(step, node)
         return step.finish()
 
-    def receive(self, sender: str, message: object) -> list[Effect]:
+    def receive(
+        self,
+        sender: str,
+        message: object,
+        reaches: Callable[[str], bool | None] = lambda _: None,
+    ) -> list[Effect]:
         """Handle a gossip message about a ring.
 
         Args:
             sender: The node that the link has authenticated.
             message: The message of a `Send` or `HandOver`, as it was received.
+            reaches: Returns whether a member runs on this node's side of a partition,
+                which may just have healed; None if that is not known.
 
         Returns:
             The effects. A message that is not valid leads to a `Dropped`; none makes
             this method raise.
         """
         step = self._step("merge")
-        receive(step, sender, message)
+        receive(step, sender, message, reaches)
         return step.finish()
 
     def poll(self, now: float) -> list[Effect]:

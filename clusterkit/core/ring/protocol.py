@@ -12,6 +12,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from clusterkit.core.ring import split
 from clusterkit.core.ring.effects import Conflict, HandedOver, RemovedFromRing
 from clusterkit.core.ring.join import (
     accept_answer,
@@ -84,6 +85,17 @@ def _on_same_ring(step: Step, sender: str, message: Message) -> None:
         # would make some members strangers to each other. So ask for the whole state.
         step.send_digest(sender, Kind.ASK)
         return
+    if split.is_inserted_again(local.name, theirs.entries, mine.entries):
+        if partial:
+            step.send_digest(sender, Kind.ASK)
+            return
+        mine = split.retract(mine, theirs.entries, local.name)
+    elif not local.alone:
+        void = split.void_removals(mine.entries, theirs.entries, sender)
+        if local.name in void and not mine.entries.is_member(sender):
+            step.drop(sender, "foreign")  # two rings now, which only a meeting unites
+            return
+        theirs = replace(theirs, entries=theirs.entries.without(void))
     merged = mine.patch(theirs) if partial else mine.merge(theirs)
     conflicts = list(mine.conflicts(theirs)) if message.kind is not Kind.LEFT else []
     for conflict in conflicts:
@@ -105,11 +117,13 @@ def _on_same_ring(step: Step, sender: str, message: Message) -> None:
 def _on_removal(step: Step, sender: str, message: Message, merged: RingState) -> None:
     """Leave the ring, because another node has removed this one.
 
-    If this node has entries that the sender lacks, they are handed over to a member.
+    If this node has entries that the sender lacks, they are handed over to a member,
+    except for the removals by its side.
     """
+    last = split.retract(merged, message.state.entries, step.local.name)
     has_members = bool(merged.entries.present)
     has_more = merged.has_more_than(message.state)
-    ticket = step.local.depart(merged, owe=has_members and has_more)
+    ticket = step.local.depart(last, owe=has_members and has_more)
     step.cause = "remove"
     own = merged.entries[step.local.name]
     age = step.local.now - own.removed_at
@@ -202,13 +216,16 @@ RULES: Mapping[Kind, Callable[[Step, str, Message], None]] = {
 """The function that handles each kind of message."""
 
 
-def receive(step: Step, sender: str, plain: object) -> None:
+def receive(
+    step: Step, sender: str, plain: object, reaches: Callable[[str], bool | None]
+) -> None:
     """Handle a message, whatever it contains.
 
     Args:
         step: Collects the effects.
         sender: The node that the link has authenticated.
         plain: The message as it was received.
+        reaches: As for `Membership.receive`.
     """
     local = step.local
     try:
@@ -223,8 +240,13 @@ def receive(step: Step, sender: str, plain: object) -> None:
         step.drop(sender, "invalid", dropped)
     local.advance_time(message.state.lamport)
     message = replace(message, state=_without_expired(step, message.state))
-    if message.kind is not Kind.ANSWER and local.state.is_same_ring(message.state):
-        local.meeting.discard(sender)
+    if local.state.is_same_ring(message.state):
+        known = local.state.entries
+        for name in split.seceded(known, message.state.entries, sender, reaches):
+            local.remove_dead(name)
+            step.spread(known)
+        if message.kind is not Kind.ANSWER and known.is_member(sender):
+            local.meeting.discard(sender)
     if local.state.fits(message.state, sender):
         RULES[message.kind](step, sender, message)
     else:

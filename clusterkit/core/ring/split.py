@@ -1,0 +1,123 @@
+"""Split rings: which removals count after both sides of a partition have made some.
+
+A plain merge applies the removals of both sides, and leaves nobody. So the removals that
+only removed nodes know are *void*. Gossip skips them, and writes no stamp for that, so it
+never brings back a member. Only a meeting undoes them, by stamps that any node can merge.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.core.ring.registers import Registers
+    from clusterkit.core.ring.state import RingState
+
+
+def void_removals(mine: Registers, theirs: Registers, sender: str) -> frozenset[str]:
+    """Return the members that `theirs` removes, if it is the state of a removed side."""
+    lost = _removed(mine, theirs)
+    if not lost or is_inserted_again(sender, mine, theirs):
+        return lost
+    side = (sender, *theirs.present)
+    if mine.is_member(sender) or not any(_is_expelled(n, mine, theirs) for n in side):
+        return frozenset()
+    return lost
+
+
+def is_inserted_again(name: str, new: Registers, old: Registers) -> bool:
+    """Return whether `new` has an insert of a node that is later than all of `old`."""
+    entry = new.get(name)
+    if entry is None or entry.member != entry.record.stamp:
+        return False
+    return name in old and entry.member > old[name].member
+
+
+def retract(mine: RingState, theirs: Registers, name: str) -> RingState:
+    """Return the state of the removed node `name` without the removals by its side."""
+    entries = mine.entries
+    staying = set(entries.merge(theirs).present) - {name}
+    void = frozenset(
+        n
+        for n in entries.absent
+        if n not in theirs or theirs[n].present
+        if not _has_left(n, entries) and _remover(n, entries, name) not in staying
+    )
+    return replace(mine, entries=entries.without(void))
+
+
+def seceded(
+    mine: Registers,
+    theirs: Registers,
+    sender: str,
+    reaches: Callable[[str], bool | None],
+) -> list[str]:
+    """Return the members of a cut-off side, if it has removed a running majority.
+
+    Args:
+        mine: This node's entries.
+        theirs: The received entries.
+        sender: Their sender.
+        reaches: As for `Membership.receive`.
+    """
+
+    def is_cut_off(name: str) -> bool:
+        return reaches(name) is False or _is_expelled(name, mine, theirs)
+
+    running = filter(reaches, _removed(mine, theirs))
+    count = sum(is_cut_off(_remover(n, theirs, sender)) for n in running)
+    if 2 * count <= len(mine.present):
+        return []
+    side = {sender, *filter(is_cut_off, theirs.present)}
+    return sorted(filter(mine.is_member, side))
+
+
+def kept_in_meeting(mine: RingState, theirs: RingState, peer: str) -> frozenset[str]:
+    """Return the members of `mine` that stay although the ring of `peer` removed them."""
+    own, other = mine.entries, theirs.entries
+    if not mine.is_same_ring(theirs):
+        return _lost(own, other)
+    if own.is_member(peer):
+        return frozenset()
+    void = void_removals(own, other, peer)
+    # A removal by one of its own members counts: then `mine` is only behind.
+    return frozenset(n for n in void if not own.is_member(_remover(n, other, peer)))
+
+
+def _lost(mine: Registers, theirs: Registers) -> frozenset[str]:
+    """Return the members that a merge with `theirs` makes absent."""
+    listed = filter(mine.is_member, theirs.absent)
+    return frozenset(n for n in listed if theirs[n].member > mine[n].member)
+
+
+def _removed(mine: Registers, theirs: Registers) -> frozenset[str]:
+    return frozenset(n for n in _lost(mine, theirs) if not _has_left(n, theirs))
+
+
+def _has_left(name: str, entries: Registers) -> bool:
+    """Return whether an absent node has left by itself."""
+    stamp = entries[name].member
+    return stamp.name == name and stamp.incarnation > 0
+
+
+def _remover(name: str, entries: Registers, holder: str) -> str:
+    """Return who removed a node; `holder` for `remove_dead`, which does not record it."""
+    writer = entries[name].member.name
+    return holder if writer == name else writer
+
+
+def _is_expelled(name: str, mine: Registers, theirs: Registers) -> bool:
+    """Return whether `mine` has removed a node, and `theirs` has not admitted it since."""
+    if name not in mine or mine[name].present or _has_left(name, mine):
+        return False
+    if not theirs.is_member(name):
+        return True
+    stamp = theirs[name].member
+    if stamp < mine[name].member:
+        return True
+    # A node that answers a `JOIN` admits itself, which does not cover earlier removals.
+    removals = (theirs[n].member for n in _removed(mine, theirs))
+    return stamp.name == name and any(r.name == name and r < stamp for r in removals)
