@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from clusterkit.bridge.forwarding import B_co, Facade, forwarded
+from clusterkit.bridge.forwarding import B_co, Facade, forwarded, forwarded_in_context
 from clusterkit.client.channels import ClientChannels
 from clusterkit.client.client import ClusterClient
 from clusterkit.cluster.cookies.keyring import Keyring
@@ -243,7 +243,7 @@ class MastersFacade(Facade[B_co, Masters]):
 class ChannelsFacade(Facade[B_co, Channels]):
     """The methods of `node.channels`."""
 
-    leave = forwarded(Channels.leave)
+    leave = forwarded_in_context(Channels.leave)
     send = forwarded(Channels.send)
     forget_kept = forwarded(Channels.forget_kept)
     members = forwarded(Channels.members)
@@ -253,7 +253,7 @@ class ChannelsFacade(Facade[B_co, Channels]):
 class ClientChannelsFacade(Facade[B_co, ClientChannels]):
     """The methods of `client.channels`."""
 
-    leave = forwarded(ClientChannels.leave)
+    leave = forwarded_in_context(ClientChannels.leave)
     send = forwarded(ClientChannels.send)
 
 

@@ -119,3 +119,13 @@ def forwarded(method: Callable[Concatenate[Any, P], R]) -> Forwarded[P, R]: ...
 def forwarded(method: Callable[..., Any]) -> Forwarded[..., Any]:
     """Declare a facade's method that runs `method`, plain or async, on the node."""
     return Forwarded(method)
+
+
+def forwarded_in_context(method: Callable[Concatenate[Any, P], R]) -> Forwarded[P, R]:
+    """Like `forwarded`, for a plain method that reads its caller's context variables."""
+
+    @wraps(method)
+    async def in_task(*args: Any, **kwargs: Any) -> R:  # only a task gets the context
+        return method(*args, **kwargs)
+
+    return Forwarded(in_task)

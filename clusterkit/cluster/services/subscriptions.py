@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections import OrderedDict, deque
+from contextvars import ContextVar
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeAlias
 
@@ -30,6 +31,9 @@ already has. When there are more, the oldest are forgotten."""
 
 Handler: TypeAlias = "Callable[[ChannelMessage], Awaitable[object]]"
 """Handles messages: an async function of a `ChannelMessage`."""
+
+_handler_run: ContextVar[object] = ContextVar("clusterkit_channel_run", default=None)
+"""The run of a handler to which the current task belongs, on any loop or thread."""
 
 
 @frozen
@@ -95,7 +99,7 @@ class Subscription:
         self._lot = trio.lowlevel.ParkingLot()
         self._scope = trio.CancelScope()
         self._ended = False
-        self._task: trio.lowlevel.Task | None = None
+        self._current_run = object()
 
     def __repr__(self) -> str:
         return f"<Subscription {self.pattern} waiting={len(self._queue)}>"
@@ -149,12 +153,11 @@ class Subscription:
         self._ended = True
         self._queue.clear()
         self._lot.unpark_all()
-        if trio.lowlevel.current_task() is not self._task:
+        if _handler_run.get() is not self._current_run:
             self._scope.cancel()
 
     async def run(self) -> None:
         """Handle messages until `end` is called."""
-        self._task = trio.lowlevel.current_task()
         with self._scope:
             while not self._ended:
                 if self._queue:
@@ -163,6 +166,8 @@ class Subscription:
                     await self._lot.park()
 
     async def _handle(self, message: ChannelMessage) -> None:
+        self._current_run = object()
+        _handler_run.set(self._current_run)
         try:
             await result_of(self.handler(message))
         except BaseException as error:  # the application's code must not stop the node
