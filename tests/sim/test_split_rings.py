@@ -104,6 +104,21 @@ def test_a_meeting_keeps_a_member_that_the_other_ring_once_removed(sim_seed, pai
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
+def test_a_removed_node_does_not_expel_members_through_its_neighbour(sim_seed):
+    async def main(sim):
+        a, _, _, d, _ = await form(sim, "abcde")
+        await cut(sim, "abc", "de")
+        await a.gossip.remove("d")
+        await d.gossip.mremove("ab")
+        await trio.sleep(15)
+        sim.heal()
+        await trio.sleep(20)
+        assert all(members(sim.nodes[name]).startswith("abc") for name in "abc")
+
+    simulate(main, seed=sim_seed)
+
+
 def test_a_removal_warns_only_on_the_smaller_side(caplog):
     async def main(sim):
         a, _, c = await form(sim, "abc")

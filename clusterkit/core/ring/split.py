@@ -55,7 +55,10 @@ def seceded(
     sender: str,
     reaches: Callable[[str], bool | None],
 ) -> list[str]:
-    """Return the members of a cut-off side, if it has removed a running majority.
+    """Return the members of a cut-off side that this node has to remove.
+
+    That is so if the side has removed a running majority, or if it follows a removed node
+    that has removed a running member.
 
     Args:
         mine: This node's entries.
@@ -68,8 +71,10 @@ def seceded(
         return reaches(name) is False or _is_expelled(name, mine, theirs)
 
     running = filter(reaches, _removed(mine, theirs))
-    count = sum(is_cut_off(_remover(n, theirs, sender)) for n in running)
-    if 2 * count <= len(mine.present):
+    removers = [_remover(name, theirs, sender) for name in running]
+    hits_majority = 2 * sum(map(is_cut_off, removers)) > len(mine.present)
+    by_expelled = any(_is_expelled(name, mine, theirs) for name in set(removers))
+    if not (hits_majority or (by_expelled and reaches(sender) is False)):
         return []
     side = {sender, *filter(is_cut_off, theirs.present)}
     return sorted(filter(mine.is_member, side))
