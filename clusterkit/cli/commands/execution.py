@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 from clusterkit.cli.client import open_client
 from clusterkit.cli.commands.bench import bench
 from clusterkit.cli.commands.repairs import ask_until_done
+from clusterkit.cli.commands.ring_warnings import ring_warnings
 from clusterkit.cli.entity.question import confirm
 from clusterkit.cli.entity.stored_names import PATIENCE, stored_names
 from clusterkit.cli.errors import UsageError
@@ -80,6 +81,7 @@ async def perform(
         )
         return
     values = await with_addresses(command, request.values, client, timeout)
+    warnings = await ring_warnings(command.name, values, client, timeout)
     ask = partial(_ask, client, command, request.words, timeout)
     data = (
         False if values is None else await ask_until_done(command, ask, values, output)
@@ -91,6 +93,8 @@ async def perform(
     output.result(request, data, beside)
     for note in _left_out(request, values, data, client.node.name, output):
         output.note(note)
+    for warning in warnings:
+        output.note(warning)
     key = request.values["key"] if command.view is View.OWNERS else ""
     if key and "/" not in key and key in await stored_names(client, key, PATIENCE):
         output.note(f"{key} is also a kind; `entity list {key}` lists its stored keys")

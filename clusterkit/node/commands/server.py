@@ -156,6 +156,13 @@ class CommandServer(CommandDispatcher):
         with result:
             if (failure := await result.receive()) is not None:
                 raise failure
+        if self._node.gossip.is_leave_unheard:
+            name = self._node.name
+            raise RingError(
+                f"{name} has left, but no member has confirmed it, so they may still "
+                f"list it; keep {name} running until they are back, or run "
+                f"`remove {name}` at one of them"
+            )
 
     @command
     async def insert(

@@ -193,7 +193,8 @@ RING_CHANGES: Final = (
         options=(_FORCE_OUT,),
         details="The node announces it to the other members. To return, `join` and "
         "then `meet` one of them. It first waits for its tasks, up to their grace, and "
-        "goes on after `--timeout`.",
+        "goes on after `--timeout`. If no member confirms, the command fails: the node "
+        "has left, but the others may still list it.",
         changes="the ring, and the node's part in it",
         if_late="a node waits for its tasks before it leaves, up to their grace, and the "
         "leave goes on; `tree` shows the tasks, and a longer --timeout waits for the end",
@@ -261,7 +262,8 @@ RING_CHANGES: Final = (
         arguments=(MEMBER, _KNOWN_HOST, _KNOWN_PORT),
         options=(_FORCE_OUT,),
         details="The removed node is notified and is then alone in its ring. To take "
-        "out the connected node, use `leave`. " + _OTHER_ADDRESS,
+        "out the connected node, use `leave`. A node that reaches no majority of "
+        "the members warns. " + _OTHER_ADDRESS,
         changes="the ring",
         unchanged="{id} was not a member",
         view=View.DONE,
