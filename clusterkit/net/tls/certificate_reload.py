@@ -3,14 +3,18 @@
 The credentials are requested for each new connection. Each time, the files' metadata is
 compared with that of the last load, and changed files are loaded again. Established
 connections keep the certificate they began with. If the new files cannot be used, the
-node continues with the old credentials and logs the reason.
+node continues with the old credentials and logs the reason. It tries them again at later
+connections, since a certificate may become valid or readable without a change.
 """
 
 from __future__ import annotations
 
 import logging
+import time
+from collections import deque
+from math import inf
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from clusterkit.errors import ConfigError
 from clusterkit.logs import log
@@ -25,7 +29,11 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("clusterkit.net")
 
-Stamp: TypeAlias = "tuple[int, int, int] | None"
+Stamp: TypeAlias = "tuple[int, int, int, int] | None"
+
+RETRIES: Final = 5
+"""Most loads in a second of files that have failed before. Each takes some milliseconds,
+and any dialer can cause one."""
 
 
 def reloading_credentials(
@@ -62,6 +70,8 @@ class CredentialsReloader:
         # Before `load`, so that a change during the load is noticed the next time.
         self._stamps = self._read_stamps()
         self._credentials = load(tls, host)
+        self._failure = ""
+        self._retried_at = deque([-inf] * RETRIES, maxlen=RETRIES)
 
     def __repr__(self) -> str:
         return f"<CredentialsReloader {self._tls.certificate}>"
@@ -70,7 +80,10 @@ class CredentialsReloader:
         """Return the credentials of the newest files that could be used."""
         stamps = self._read_stamps()
         if stamps != self._stamps:
-            self._stamps = stamps
+            self._stamps, self._failure = stamps, ""
+            self._reload()
+        elif self._failure and time.monotonic() - self._retried_at[0] >= 1:
+            self._retried_at.append(time.monotonic())
             self._reload()
         return self._credentials
 
@@ -79,10 +92,11 @@ class CredentialsReloader:
         try:
             self._credentials = load(self._tls, self._host)
         except ConfigError as error:
-            # Perhaps only one of certificate and key is replaced yet. The change of the
-            # other one starts the next reload.
-            log(logger, logging.WARNING, "tls_not_renewed", **fields, error=error)
+            if str(error) != self._failure:
+                log(logger, logging.WARNING, "tls_not_renewed", **fields, error=error)
+            self._failure = str(error)
         else:
+            self._failure = ""
             log(logger, logging.INFO, "tls_renewed", **fields)
 
     def _read_stamps(self) -> list[Stamp]:
@@ -94,4 +108,4 @@ def _stamp(path: str | os.PathLike[str]) -> Stamp:
         found = Path(path).expanduser().stat()
     except OSError:
         return None
-    return found.st_ino, found.st_mtime_ns, found.st_size
+    return found.st_ino, found.st_mtime_ns, found.st_ctime_ns, found.st_size

@@ -5,13 +5,14 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 
 from clusterkit import Tls
 from clusterkit.errors import ConfigError, TlsRefused
 from clusterkit.net.disk import read_regular
-from clusterkit.net.tls.certificate_reload import reloading_credentials
+from clusterkit.net.tls.certificate_reload import RETRIES, reloading_credentials
 from clusterkit.net.tls.credentials import load
 from clusterkit.testing import MemoryNetwork
 from tests.certificates import contexts, files
@@ -104,6 +105,24 @@ def test_an_expired_certificate_does_not_replace_a_valid_one(b_folder):
     before = now()
     b_folder.put(files("b", days=-1))
     assert now() is before
+
+
+def test_files_that_failed_are_tried_again_at_a_bounded_rate(
+    b_folder, caplog, monkeypatch
+):
+    clock, loads = Mock(), Mock(wraps=load)
+    now = reloading_credentials(b_folder.tls)
+    before = now()
+    monkeypatch.setattr("clusterkit.net.tls.certificate_reload.time", clock)
+    monkeypatch.setattr("clusterkit.net.tls.certificate_reload.load", loads)
+    b_folder.put(files("b-renewed"))
+    clock.monotonic.return_value, loads.side_effect = 0, ConfigError("not yet valid")
+    assert all(now() is before for _ in range(100))
+    assert loads.call_count == 1 + RETRIES
+    assert [r.event for r in caplog.records] == ["tls_not_renewed"]
+    clock.monotonic.return_value, loads.side_effect = 1, None
+    assert now().own == load(files("b-renewed")).own
+    assert now() is now()
 
 
 def test_bad_files_are_an_error_at_the_start(tmp_path):
