@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from functools import partial
 
 import pytest
@@ -151,6 +152,38 @@ async def test_an_unreachable_member_blocks_a_step_without_force(at_foo, two):
     assert set(ran.data["waiting"]) == {"bar", "gone"}
 
 
+@pytest.mark.long
+async def test_a_forced_step_on_all_members_succeeds_while_one_is_down(at_foo, two):
+    await two[0].gossip.insert("gone@127.0.0.1:1")
+    ran = await at_foo("cookie", "rotate", "--all", "--force", "--timeout", "0.5")
+    assert (ran.status, ran.data["step"], ran.data["done"]) == (0, 1, ["foo"])
+    assert "of bar, gone, then bring gone back, then" in ran.data["next"]
+
+
+async def test_a_member_that_cannot_read_its_file_gets_the_blame(at_foo, two):
+    two[1].cookies.file.chmod(0o640)
+    ran = await at_foo("cookie", "rotate", "--all")
+    assert ran.status == 1
+    assert "not all members have confirmed it: not reloaded: bar (others" in ran.err
+
+
+async def test_a_member_without_a_file_needs_a_restart(at_foo, two, start_node):
+    async with start_node("baz", cookie="old") as baz:
+        await two[0].meet(baz.address)
+        ran = await at_foo("cookie", "rotate")
+    assert "file of bar, then restart baz with a copy of" in ran.data["next"]
+
+
+async def test_the_advice_works_beside_a_cookie_in_the_environment(
+    at_foo, cli, two, monkeypatch
+):
+    monkeypatch.setenv("CLUSTERKIT_COOKIE", "old")
+    for _ in range(3):
+        advice = (await at_foo("cookie", "rotate")).data["next"]
+        copy(*two)
+        assert (await cli(*shlex.split(advice.partition("cluster-cli")[2]))).status == 0
+
+
 async def test_a_file_that_the_node_does_not_use_is_not_changed(at_foo, files):
     other = files("other.cookie", "old", "another", "third")
     ran = await at_foo("cookie", "rotate", other)
@@ -163,7 +196,9 @@ async def test_a_step_that_the_node_failed_to_read_is_reported(at_foo, two, file
     two[0].cookies.file.chmod(0o640)
     ran = await at_foo("cookie", "rotate", file)
     assert ran.status == 1
-    assert "is at step 1 of 3, but the node did not read it again" in ran.err
+    assert (
+        "is at step 1 of 3, but the node did not read it again: others can" in ran.err
+    )
     assert two[0].kernel.cookies == [b"old"]
 
 

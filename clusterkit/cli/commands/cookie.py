@@ -16,7 +16,7 @@ import trio
 from clusterkit.cli.client import open_client
 from clusterkit.cli.destination import destination
 from clusterkit.cli.errors import UsageError
-from clusterkit.cli.output.printer import OK, result_line
+from clusterkit.cli.output.printer import OK, Failure, result_line
 from clusterkit.cli.parsing.command_table import COMMANDS, CONNECTION_OPTIONS
 from clusterkit.cli.parsing.parser import PROGRAM
 from clusterkit.cluster.cookies.file import (
@@ -26,12 +26,13 @@ from clusterkit.cluster.cookies.file import (
 )
 from clusterkit.cluster.cookies.lookup import (
     COOKIE_FILE,
+    COOKIE_VARIABLE,
     FILE_VARIABLE,
     fingerprint,
     fresh_cookie,
     new_cookie,
 )
-from clusterkit.errors import ClusterError
+from clusterkit.errors import ClusterError, NotAllReached
 from clusterkit.frozen import frozen
 from clusterkit.text.paths import full_path
 
@@ -48,8 +49,8 @@ _DONE: Final = {
 }
 _NEXT: Final = {
     1: "make all nodes dial with the new cookie: {rotate}",
-    2: "give the file to people and tools, then make all nodes refuse the old cookie: "
-    "{rotate}",
+    2: "give the file to clients, people and tools, then make all nodes refuse the old "
+    "cookie: {rotate}",
     3: "nothing: the rotation is over",
 }
 
@@ -84,6 +85,8 @@ class Commands:
         if path is not None:
             rotate.append(path)
             reload += ["--cookie-file", path]
+        elif os.environ.get(COOKIE_VARIABLE) and not options["cookie_file"]:
+            reload += ["--cookie-file", _default_file()]  # or the variable would win
         return cls(
             rotate=shlex.join(rotate), reload=shlex.join([*reload, "reload", "--all"])
         )
@@ -131,20 +134,27 @@ async def _rotate(
         if not values.get("force"):
             _check_ready(path, before, await _rows(client, to), commands)
         write_cookie_file(path, after, instead_of=before)
-        failure = await _reload(client, to, everywhere=bool(values.get("all")))
-        rows = await _rows(client, to)
+        problem = "the node did not read it again"
+        try:
+            await client.ask(COMMANDS["reload"], {}, to.timeout)
+            problem = "not all members have confirmed it"
+            if values.get("all"):
+                await _reload_all(client, to, force=bool(values.get("force")))
+            rows = await _rows(client, to)
+        except ClusterError as error:
+            raise ClusterError(
+                f"{path} is at step {step} of {STEPS}, but {problem}: "
+                f"{Failure.of(error).message}; correct that, then run {commands.reload}"
+            ) from error
     waiting = _behind(rows, after)
-    if failure is not None:
-        raise ClusterError(
-            f"{path} is at step {step} of {STEPS}, but the node did not read it again: "
-            f"{failure}; correct that, then run {commands.reload}"
-        )
     done = [row["node"] for row in rows if row["node"] not in waiting]
     result = {"file": str(path), "step": step, "of": STEPS}
     result |= {
         "done": done,
         "waiting": waiting,
-        "next": _next(path, step, waiting, commands),
+        "next": _catch_up(path, rows, after, commands)
+        if waiting
+        else _NEXT[step].format(rotate=commands.rotate),
     }
     return result
 
@@ -154,16 +164,13 @@ async def _rows(client: Client, to: Destination) -> list[dict[str, Any]]:
     return rows
 
 
-async def _reload(
-    client: Client, to: Destination, *, everywhere: bool
-) -> ClusterError | None:
-    """Have the node, or all members, read the cookie file again; return any error."""
-    values = {"all": True} if everywhere else {}
+async def _reload_all(client: Client, to: Destination, *, force: bool) -> None:
+    """Have all members read their files again; with `force` some may stay behind."""
     try:
-        await client.ask(COMMANDS["reload"], values, to.timeout)
+        await client.ask(COMMANDS["reload"], {"all": True}, to.timeout)
     except ClusterError as error:
-        return error
-    return None
+        if not (force and error.code == NotAllReached.code):
+            raise
 
 
 def _check_ready(
@@ -182,7 +189,7 @@ def _check_ready(
     raise ClusterError(
         f"some members do not use the cookies in {path} yet, and the next step would "
         f"cut them off: {what}. Remove members that are gone for good, or use --force. "
-        f"Else copy the file over theirs, then run {commands.reload}"
+        f"Else {_catch_up(path, rows, file, commands)}"
     )
 
 
@@ -203,13 +210,24 @@ def _behind(rows: list[dict[str, Any]], file: CookieFile) -> dict[str, str]:
     return behind
 
 
-def _next(path: str, step: int, waiting: dict[str, str], commands: Commands) -> str:
-    if not waiting:
-        return _NEXT[step].format(rotate=commands.rotate)
-    return (
-        f"copy {path} over the cookie file of {', '.join(waiting)}, then "
-        f"{commands.reload}"
-    )
+def _catch_up(
+    path: str, rows: list[dict[str, Any]], file: CookieFile, commands: Commands
+) -> str:
+    """Return what to do for the members that are behind."""
+    behind = _behind(rows, file)
+    silent = [row["node"] for row in rows if row["error"] is not None]
+    fileless = {row["node"] for row in rows if row["error"] is None and not row["file"]}
+    remedies = {
+        "copy {path} over the cookie file of {nodes}": behind.keys() - fileless,
+        "restart {nodes} with a copy of {path}": behind.keys() & fileless,
+        "bring {nodes} back": silent,
+    }
+    steps = [
+        text.format(path=path, nodes=", ".join(sorted(nodes)))
+        for text, nodes in remedies.items()
+        if nodes
+    ]
+    return ", then ".join([*steps, commands.reload])
 
 
 def _as_lines(result: dict[str, Any]) -> list[str]:
