@@ -35,10 +35,12 @@ from clusterkit.errors import (
     ProtocolError,
     Rejected,
     TlsRefused,
+    WrongNode,
 )
 from clusterkit.frozen import frozen
 from clusterkit.net.client import ServingNode, connect_as_client, look_up
 from clusterkit.net.tcp import TcpTransport
+from clusterkit.net.transport import StreamBroken
 from clusterkit.node.exception_groups import collapsed_groups
 from clusterkit.runtime.faults import from_fault
 from clusterkit.runtime.send.pending_calls import Calls, Pending
@@ -48,6 +50,7 @@ from clusterkit.wire.codec import Codec
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
+    from clusterkit.cluster.cookies.follower import CookieFollower
     from clusterkit.names import Address
     from clusterkit.net.transport import Transport
     from clusterkit.node.commands.spec import Command
@@ -70,7 +73,9 @@ class Destination:
     Attributes:
         address: The address that the node listens at.
         cookies: The cookies to try, in this order.
+        follower: Has the current cookies, if they come from a file.
         instance: The name that the node must have; None for any.
+        former: The node of an earlier connection, which has to answer again.
         timeout: Seconds for connecting, and for each command. The look-up of the host's
             name does not count.
         transport: Opens the connection.
@@ -80,7 +85,9 @@ class Destination:
 
     address: Address
     cookies: tuple[bytes, ...] = field(repr=False)
+    follower: CookieFollower | None = None
     instance: str | None = None
+    former: ServingNode | None = None
     timeout: float = 5.0
     transport: Transport = field(default_factory=TcpTransport)
     config: Config = field(default_factory=Config)
@@ -145,7 +152,7 @@ class Client:
         only_reads = action.only_reads if action else not command.changes
         hedge = "" if only_reads else f"; {command.if_late}"
         try:
-            return await self.call(command.name, values, timeout, only_reads=only_reads)
+            data = await self.call(command.name, values, timeout, only_reads=only_reads)
         except CallTimeout as error:
             raise CallTimeout(f"{error}{hedge}") from error
         except (BadArguments, NoSuchHandler) as error:
@@ -153,6 +160,9 @@ class Client:
         except Rejected as error:
             _add_hedge(error, hedge)
             raise
+        if command.name == "join":
+            self.node.ring = values["ring"]
+        return data
 
     def _unsupported(self, command: Command, values: dict[str, Any]) -> str:
         """Return the error for a command that the node's release does not have.
@@ -248,7 +258,7 @@ class Client:
         await self._run_connection(to, task_status.started)
         try:
             while self._has_paused:
-                await self._run_connection(replace(to, instance=self.node.name))
+                await self._run_connection(replace(to, former=self.node))
         except ClusterError as error:
             self.node.lost = str(error)
         self.ended.set()
@@ -315,9 +325,23 @@ def _user() -> str:
 
 def _not_reached(error: NodeDown) -> NodeDown:
     """Return the error with what the user may check."""
+    if not isinstance(error.__cause__, StreamBroken):  # the node itself has refused
+        return NodeDown(f"{error} (try again)", outcome="not sent")
     unresolved = str(error).startswith("cannot resolve")
     cause = "is the host's name right?" if unresolved else "is the node running?"
     return NodeDown(f"{error} ({cause})", outcome="not sent")
+
+
+def _check_same_ring(node: ServingNode, to: Destination) -> None:
+    """Raise if the node is a namesake: another process, which is in another ring."""
+    if (former := to.former) is None:
+        return
+    is_new = node.conversations.incarnation != former.conversations.incarnation
+    if is_new and node.ring and former.ring not in ("", node.ring):
+        raise WrongNode(
+            f'{node.name} of ring "{node.ring}" answers at {to.address}, not {former.name} '
+            f'of ring "{former.ring}"'
+        )
 
 
 def _advice(transport: Transport) -> str:
@@ -357,6 +381,8 @@ async def open_client(to: Destination) -> AsyncIterator[Client]:
 async def _connected(
     to: Destination, codec: Codec, client: Client
 ) -> AsyncIterator[ServingNode]:
+    if to.follower:
+        await to.follower.refresh()
     try:
         await look_up(to.transport, to.address)
     except NodeDown as error:
@@ -366,14 +392,18 @@ async def _connected(
             connecting.deadline = trio.current_time() + to.timeout
             async with connect_as_client(
                 to.address,
-                to.cookies,
+                tuple((to.follower or to).cookies),
                 to.transport,
                 codec,
                 to.config,
                 to.rng,
                 lambda _, records: client.deliver(records),
-                expected=to.instance,
+                expected=to.former.name if to.former else to.instance,
+                patient=True,
             ) as node:
+                _check_same_ring(node, to)
+                if to.follower:
+                    to.follower.note_accepted(node.cookie)
                 # The scope encloses the connection's tasks until the end, but its
                 # deadline is for connecting only.
                 connecting.deadline = inf

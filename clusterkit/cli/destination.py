@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import os
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+import trio
+
 from clusterkit.cli.client import Destination
+from clusterkit.cluster.cookies.follower import CookieFollower
 from clusterkit.cluster.cookies.lookup import (
     COOKIE_FILE,
     COOKIE_VARIABLE,
@@ -55,9 +59,14 @@ def destination(
         ConfigError: There is no cookie, or other users can read its file; or TLS is
             incomplete, or one of its files is not valid.
     """
+    found = chosen_cookies(options, warn, environ)
+    in_thread = partial(trio.to_thread.run_sync, abandon_on_cancel=True)
     return Destination(
         address=Address(options["hostname"], options["node_port"]),
-        cookies=tuple(chosen_cookies(options, warn, environ).cookies),
+        cookies=tuple(found.cookies),
+        follower=CookieFollower(found.cookies, found.file, in_thread)
+        if found.file
+        else None,
         instance=options["instance"],
         timeout=options["timeout"],
         transport=_transport(chosen_tls(options, environ)),

@@ -41,6 +41,9 @@ stop the next one, and the exit status is that of the first line that failed. Th
 lines are UTF-8, or UTF-16 with a byte order mark. `python -m clusterkit` is the same
 program.
 
+A script stays with its first node, also through a restart. While a node of another name
+or ring has the address, its lines fail.
+
 After a command, a `#` with a blank behind it begins a comment. To send it as an
 argument, write `"#"`.
 """

@@ -13,6 +13,7 @@ from clusterkit.client.contact import Contact
 from clusterkit.client.events import ClientEventBus
 from clusterkit.client.runtime import ClientRuntime, decode_ref
 from clusterkit.client.view import View
+from clusterkit.cluster.cookies.follower import CookieFollower
 from clusterkit.cluster.cookies.keyring import Keyring
 from clusterkit.cluster.cookies.lookup import found_cookies
 from clusterkit.cluster.platform import Platform
@@ -88,6 +89,10 @@ async def running_client(
         lambda: "",
         may_poll=platform.may_poll,
     )
+    if secrets.file is not None:
+        kernel.cookie_source = CookieFollower(
+            kernel.cookies, secrets.file, platform.run_blocking
+        )
     runtime.attach(kernel)
     runtime.durable.wall_clock = platform.wall_clock
     if platform.observe is not None:

@@ -46,7 +46,8 @@ async def create_client(
         name: Name of the client, for the nodes' logs. Several may have the same. It
             takes the placeholders of `create_cluster`.
         nodes: Nodes of the cluster, each as `name@host:port`.
-        cookie: The cluster's secret, as for `create_cluster`.
+        cookie: The cluster's secret, as for `create_cluster`. The client reads a cookie
+            file again for each connection, so it follows a rotation.
         config: Limits and timeouts.
         tls: Certificate, key and CA, if the cluster uses TLS.
         middleware: Code around each call, cast and stream, the outermost first.

@@ -7,7 +7,8 @@ the node cancels the client's calls.
 from __future__ import annotations
 
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING
+from functools import partial
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -27,7 +28,7 @@ from clusterkit.wire.handshake import Challenged, Dialer, Identity, Refused, Wel
 from clusterkit.wire.handshake_messages import NONCE_BYTES
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Sequence
+    from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
     from random import Random
 
     from clusterkit.config import Config
@@ -36,6 +37,19 @@ if TYPE_CHECKING:
     from clusterkit.wire.codec import Codec
     from clusterkit.wire.messages import Record
     from clusterkit.wire.session import Session
+
+    Outcome = tuple[Stream, "ServingNode", Session] | Refused
+
+THROTTLED_DIALS: Final = 50
+"""Dials that a patient tool repeats. A throttle checks one in four, so it skips all of
+them less than once in a million times."""
+
+THROTTLED_PAUSE: Final = 0.03
+"""Seconds between those dials."""
+
+
+class _ClosedInTls(StreamBroken):
+    """The connection ended in the TLS handshake, as it does at a throttled address."""
 
 
 class ServingNode(Peer):
@@ -47,6 +61,7 @@ class ServingNode(Peer):
     Attributes:
         client: As given.
         ring: The name of the node's ring, "" without one.
+        cookie: The cookie that the node has accepted.
         lost: Why the connection has ended, None before that.
         ended: An event that is set when the connection has ended.
     """
@@ -55,6 +70,7 @@ class ServingNode(Peer):
         super().__init__(name, config)
         self.client = client
         self.ring = ""
+        self.cookie = b""
         self.lost: str | None = None
         self.ended = trio.Event()
 
@@ -82,6 +98,7 @@ async def connect_as_client(
     deliver: Callable[[ServingNode, list[Record]], None],
     *,
     expected: str | None = None,
+    patient: bool = False,
 ) -> AsyncIterator[ServingNode]:
     """Connect to a node as a tool; disconnect at the end of the block.
 
@@ -94,6 +111,8 @@ async def connect_as_client(
         rng: Source of the nonce and of ids; see `Kernel`.
         deliver: Called with the records that the node sends.
         expected: The name of the node that must answer; None accepts any node.
+        patient: Dial again if the node skips the handshake, because too many others
+            from this address have failed; see `handshake_throttle`.
 
     Yields:
         The node. Its `connection` is None after the connection has ended.
@@ -110,12 +129,19 @@ async def connect_as_client(
         incarnation=rng.getrandbits(63),
         role="client",
     )
+
+    async def dial(cookie: bytes) -> Outcome:
+        dialer = Dialer(me, cookie, rng.randbytes(NONCE_BYTES), expected)
+        return await _connect(address, dialer, transport, codec, config, rng)
+
     refused: Refused | None = None
     for cookie in cookies:
-        dialer = Dialer(me, cookie, rng.randbytes(NONCE_BYTES), expected)
-        found = await _connect(address, dialer, transport, codec, config, rng)
+        found = await (
+            _past_throttle(partial(dial, cookie)) if patient else dial(cookie)
+        )
         if not isinstance(found, Refused):
             async with _running(*found, deliver) as node:
+                node.cookie = cookie
                 yield node
             return
         refused = found
@@ -125,6 +151,27 @@ async def connect_as_client(
         raise refusal_error(str(address), refused)
 
 
+async def _past_throttle(dial: Callable[[], Awaitable[Outcome]]) -> Outcome:
+    """Dial until the node checks the handshake.
+
+    This uses at most half of the caller's time, so that the last refusal is reported and
+    not a timeout.
+    """
+    give_up = (trio.current_time() + trio.current_effective_deadline()) / 2
+    for _ in range(THROTTLED_DIALS):
+        try:
+            found = await dial()
+            if not (isinstance(found, Refused) and found.reason == "guessing"):
+                return found
+        except NodeDown as error:
+            if not isinstance(error.__cause__, _ClosedInTls):
+                raise
+        if trio.current_time() > give_up:
+            break
+        await trio.sleep(THROTTLED_PAUSE)
+    return await dial()
+
+
 async def _connect(
     address: Address,
     dialer: Dialer,
@@ -132,7 +179,7 @@ async def _connect(
     codec: Codec,
     config: Config,
     rng: Random,
-) -> tuple[Stream, ServingNode, Session] | Refused:
+) -> Outcome:
     """Connect with one cookie; return the session, or the node's refusal."""
     try:
         stream = await transport.connect(address)
@@ -167,7 +214,10 @@ async def _shake_hands(
     config: Config,
     rng: Random,
 ) -> tuple[ServingNode, Session] | Refused:
-    await secure(stream, dialer)
+    try:
+        await secure(stream, dialer)
+    except StreamBroken as error:
+        raise _ClosedInTls(str(error)) from error
     challenged = await ask(stream, dialer, dialer.hello(), Challenged)
     if isinstance(challenged, Refused):
         return challenged

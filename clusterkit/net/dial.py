@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 import trio
 
@@ -29,6 +29,16 @@ if TYPE_CHECKING:
     from clusterkit.net.kernel import Kernel
     from clusterkit.net.link import Link
     from clusterkit.net.transport import Stream
+
+
+class CookieSource(Protocol):
+    """Keeps the cookies of a dialer up to date."""
+
+    async def refresh(self) -> None:
+        """Update the cookies before a dial."""
+
+    def note_accepted(self, cookie: bytes) -> None:
+        """Note that a dial with this cookie has succeeded."""
 
 
 class Dial:
@@ -88,8 +98,10 @@ class Dial:
             self.ended.set()
 
     async def _look_up(self) -> None:
-        """Look up the host's name, which has no part in the time limit for a dial."""
+        """Look up the cookies and the host's name, outside the time limit for a dial."""
         with self._timed.scope:
+            if self._kernel.cookie_source is not None:
+                await self._kernel.cookie_source.refresh()
             await self._kernel.transport.look_up(self._address)
         if self._timed.scope.cancel_called:
             raise StreamBroken("abandoned for another connection")
@@ -138,6 +150,8 @@ class Dial:
             return welcomed
         self._check_current(dialer, cookie)
         self._attach(stream, dialer, challenged, welcomed, number)
+        if kernel.cookie_source is not None:
+            kernel.cookie_source.note_accepted(cookie)
         return None
 
     def _check_current(self, dialer: Dialer, cookie: bytes) -> None:

@@ -40,6 +40,7 @@ if TYPE_CHECKING:
 
     from clusterkit.config import Config
     from clusterkit.net.client_peer import ClientPeer
+    from clusterkit.net.dial import CookieSource
     from clusterkit.net.peer import LinkStatistics, Observer, Peer
     from clusterkit.net.transport import Listener, Transport
     from clusterkit.wire.codec import Codec
@@ -91,6 +92,7 @@ class Kernel:
         remembered_incarnation: Returns the latest incarnation of a node that the ring
             remembers, 0 for none.
         piggyback: Adds fields to the Pings and Pongs of links. Set it before they are up.
+        cookie_source: Updates the cookies of a client that has a cookie file.
         assembly: Memory that all peers share for incomplete large messages.
     """
 
@@ -128,6 +130,7 @@ class Kernel:
         self.ended = False
         self.remembered_incarnation: Callable[[str], int] = lambda _: 0
         self.piggyback: Piggyback | None = None
+        self.cookie_source: CookieSource | None = None
         self.acceptor = Acceptor(self)
         self.assembly = Room(config.assembly_bytes)
         self._busy_poll = (

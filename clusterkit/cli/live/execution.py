@@ -26,7 +26,9 @@ if TYPE_CHECKING:
 
 async def from_shell(request: Request, to: Destination, output: Output) -> int:
     """Connect, and run a live command; return the exit status."""
-    kept, as_json = PersistentConnection(to), bool(request.options.get("json"))
+    shows_all_nodes = request.command is not None and request.command.view is View.TOP
+    kept = PersistentConnection(to, any_node=shows_all_nodes)
+    as_json = bool(request.options.get("json"))
     with collapsed_groups():
         async with trio.open_nursery() as nursery:
             await nursery.start(kept.run)

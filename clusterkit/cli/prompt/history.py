@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
+
+from clusterkit.cluster.cookies.file import parse_cookie_file
+from clusterkit.errors import ConfigError
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -38,29 +42,37 @@ def is_secret(line: str, cookies: Iterable[bytes]) -> bool:
     return any(cookie in typed for cookie in cookies)
 
 
-def open_history(folder: Path, cookies: Iterable[bytes]) -> History:
+def open_history(
+    folder: Path, cookies: Iterable[bytes], cookie_file: Path | None = None
+) -> History:
     """Return the history in `folder`, or one in memory if it cannot be written.
 
     Args:
         folder: The folder; it is created if needed, readable by its owner only.
         cookies: The cookies in use; lines that contain one are not saved.
+        cookie_file: The file that they come from. Its later cookies count, too.
     """
     from prompt_toolkit.history import FileHistory, InMemoryHistory
 
-    known = tuple(cookies)
+    known = set(cookies)
 
     class KeptHistory(FileHistory):
         """A history file without lines that may contain a cookie."""
 
         def store_string(self, string: str) -> None:
+            if cookie_file is not None:
+                with suppress(ConfigError):  # the next dial reports it
+                    known.update(parse_cookie_file(cookie_file).cookies)
             if not is_secret(string, known):
-                super().store_string(string)
+                with suppress(OSError, UnicodeError):  # the line stays in memory
+                    file.touch(mode=0o600)
+                    super().store_string(string)
 
     file = folder / "history"
     try:
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         file.touch(mode=0o600)
-        with file.open("ab"):
+        with file.open("a+b"):
             pass
     except OSError:
         return InMemoryHistory()

@@ -7,19 +7,30 @@ it may have taken effect.
 from __future__ import annotations
 
 import random
-from typing import TYPE_CHECKING
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
 
 import trio
 
 from clusterkit.cli.client import open_client
+from clusterkit.cli.output.printer import Failure
 from clusterkit.core.backoff import Backoff
-from clusterkit.errors import ClusterError, NodeDown
+from clusterkit.errors import (
+    ClusterError,
+    NodeDown,
+    TlsRefused,
+    VersionRefused,
+    WrongCookie,
+    WrongNode,
+)
 from clusterkit.wire.messages import PROTOCOL
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.cli.client import Client, Destination
+
+_REFUSALS: Final = (TlsRefused, VersionRefused, WrongCookie, WrongNode)
 
 
 class PersistentConnection:
@@ -29,6 +40,8 @@ class PersistentConnection:
         to: The node, and how to connect to it.
         tell: Shows a message to the user, once for each change.
         changed: Called whenever the connection was made or lost.
+        any_node: Go on with another node that takes the address. The user has to see
+            that, so it is not for scripts.
 
     Attributes:
         name: The node's name; "" before the first connection.
@@ -39,6 +52,8 @@ class PersistentConnection:
         to: Destination,
         tell: Callable[[str], None] = lambda _: None,
         changed: Callable[[], None] = lambda: None,
+        *,
+        any_node: bool = False,
     ) -> None:
         self.to = to
         self.name = ""
@@ -46,6 +61,8 @@ class PersistentConnection:
         self._changed = changed
         self._client: Client | None = None
         self._reason = "not connected yet"
+        self._refusal: type[ClusterError] | None = None
+        self._any_node = any_node
         self._backoff = Backoff(first=0.05, cap=0.5, patience=10.0, long_cap=2.0)
         self._rng = random.SystemRandom()
 
@@ -64,12 +81,11 @@ class PersistentConnection:
 
         Raises:
             NodeDown: There is no connection at the moment.
+            LinkError: The last attempt to reconnect was refused; see `open_client`.
         """
         if self._client is None:
-            raise NodeDown(
-                f"not connected to {self.name or self.to.address}: {self._reason}",
-                outcome="not sent",
-            )
+            text = f"not connected to {self.name or self.to.address}: {self._reason}"
+            raise self._refusal(text) if self._refusal else NodeDown(text, "not sent")
         return self._client
 
     async def run(
@@ -88,6 +104,8 @@ class PersistentConnection:
                     task_status.started()
                     task_status = trio.TASK_STATUS_IGNORED
                     await client.ended.wait()
+                    if not self._any_node:
+                        self.to = replace(self.to, former=client.node)
                     lost_at = trio.current_time()
                     self._lose(NodeDown(client.why_lost))
             except ClusterError as error:
@@ -110,7 +128,7 @@ class PersistentConnection:
 
     def _lose(self, error: ClusterError) -> None:
         """Note that the connection is lost, and tell the user if that is new."""
-        reason = str(error)
+        reason = Failure.of(error).message
         if self._client is not None:
             self._tell(f"disconnected from {self.name}: {reason}; trying again")
         elif not isinstance(error, NodeDown) and reason != self._reason:
@@ -118,4 +136,5 @@ class PersistentConnection:
             self._tell(f"cannot reconnect to {self.name}: {reason}")
         self._client = None
         self._reason = reason
+        self._refusal = type(error) if isinstance(error, _REFUSALS) else None
         self._changed()

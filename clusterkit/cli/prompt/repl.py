@@ -54,7 +54,7 @@ class Repl:
     """
 
     def __init__(self, to: Destination, output: Output) -> None:
-        self._kept = PersistentConnection(to, output.note, self._changed)
+        self._kept = PersistentConnection(to, output.note, self._changed, any_node=True)
         self._names = KnownNames(self._kept)
         self._runner = Interpreter(self._kept, as_json=output.as_json)
         self._running: trio.CancelScope | None = None
@@ -137,7 +137,8 @@ async def interact(to: Destination, output: Output, folder: Path | None = None) 
     def make_prompt(repl: Repl) -> Asking:
         from clusterkit.cli.prompt.line_editor import Prompt
 
-        history = open_history(folder or state_folder(), to.cookies)
+        file = to.follower.file if to.follower else None
+        history = open_history(folder or state_folder(), to.cookies, file)
         return Prompt(lambda: repl.text, lambda: repl.known, history)
 
     return await Repl(to, output).run(make_prompt)

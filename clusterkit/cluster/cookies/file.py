@@ -5,7 +5,7 @@ them. Empty lines and lines that begin with `#` are ignored, except for a commen
 records the last step of a rotation. Lines that cannot be meant as cookies, such as the
 fence of a pasted code block, are refused: everybody could guess them. The file is
 replaced atomically, and only its owner can read it. `keyring` reloads it while a node
-runs.
+runs, and `follower` while a client runs.
 """
 
 from __future__ import annotations
@@ -160,14 +160,19 @@ def read_cookie_file(path: str | Path) -> CookieFile:
             others read it. The mode is checked for root, too.
     """
     file = Path(path).expanduser()
-    content = read_private(file, "the cookie file")
-    found = CookieFile.parse(content, f"the cookie file {file}")
+    found = parse_cookie_file(file)
     if found.refused:
         lines = _numbered(found.refused)
         remedy = "delete what is neither a cookie nor a comment with #"
         fields = {"file": file, "refused": lines, "remedy": remedy}
         log(logger, logging.WARNING, "cookie_lines_refused", **fields)
     return found
+
+
+def parse_cookie_file(file: Path) -> CookieFile:
+    """Read like `read_cookie_file`, but do not log refused lines."""
+    content = read_private(file, "the cookie file")
+    return CookieFile.parse(content, f"the cookie file {file}")
 
 
 def read_private(file: Path, what: str) -> bytes:

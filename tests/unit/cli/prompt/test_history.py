@@ -47,6 +47,24 @@ def test_a_secret_line_is_not_written_to_disk(tmp_path):
     assert b"monster" not in (tmp_path / "history").read_bytes()
 
 
+def test_a_cookie_of_a_later_rotation_is_not_written_to_disk(tmp_path):
+    file = tmp_path / "cookie"
+    history = open_history(tmp_path, COOKIES, file)
+    history.append_string("nodes")
+    file.touch(0o600)
+    file.write_text("biscuit\n")
+    history.append_string("call vault open biscuit")
+    assert list(history.load_history_strings()) == ["nodes"]
+
+
+def test_lines_that_cannot_be_saved_stay_in_memory(tmp_path):
+    history = open_history(tmp_path / "folder", COOKIES)
+    history.append_string("get \udcff")
+    (tmp_path / "folder").rename(tmp_path / "moved")
+    history.append_string("ping")
+    assert history.get_strings() == ["get \udcff", "ping"]
+
+
 def test_other_users_cannot_read_the_history(tmp_path):
     open_history(tmp_path / "folder", COOKIES)
     assert (tmp_path / "folder").stat().st_mode & 0o077 == 0
