@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import sys
 from contextlib import AbstractContextManager, contextmanager, suppress
+from contextvars import ContextVar
 from dataclasses import replace
 from functools import partial
-from inspect import iscoroutine, iscoroutinefunction
+from inspect import CO_GENERATOR, iscoroutine, iscoroutinefunction
 from math import inf
 from threading import current_thread
 from typing import TYPE_CHECKING, Any, Final
@@ -25,6 +27,7 @@ from clusterkit.node.lock_and_job_methods import locks_of
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from datetime import time, timedelta, tzinfo
+    from types import FrameType
 
     from clusterkit.locks.claim import Claim
     from clusterkit.locks.status import LockStatus
@@ -37,12 +40,46 @@ _NOT_PLAIN: Final = (
 )
 
 
+class _Holder:
+    """A thread in one context, as the holder of one lock.
+
+    The thread alone does not identify a holder. A web framework may hand it back to its
+    pool inside a block, and then run another request in it, in another context.
+    """
+
+    def __init__(self, key: str) -> None:
+        self.key = key
+        self.thread = current_thread()
+        self.blocks: set[ClaimHandle] = set()
+
+
+_holders: ContextVar[tuple[_Holder, ...]] = ContextVar("lock_holders", default=())
+
+
+def _holder_of(key: str) -> _Holder:
+    """Return the holder whose block of this lock the caller is in, or a new one."""
+    holders = [holder for holder in _holders.get() if holder.blocks]
+    for holder in holders:
+        if holder.key == key and holder.thread is current_thread():
+            return holder
+    holder = _Holder(key)
+    _holders.set((*holders, holder))
+    return holder
+
+
+def _block_owner(frame: FrameType) -> object:
+    """Return what will leave a block: a generator may go on in another thread."""
+    return frame if frame.f_code.co_flags & CO_GENERATOR else current_thread()
+
+
 class BlockingLock:
     """A lock or semaphore for threads; `with` takes it. See `Lock`.
 
-    The thread holds it. A thread cannot be cancelled, so call `Grant.check` before each
-    step. If the lease was lost, the end of the block raises `LockLost`. Do not hand the
-    thread back to a pool inside the block.
+    A thread cannot be cancelled, so call `Grant.check` before each step. If the lease
+    was lost, the end of the block raises `LockLost`.
+
+    The thread holds it, in its current `contextvars` context. Hand the thread back to a
+    pool inside the block only if each job gets its own context, as in FastAPI.
     """
 
     def __init__(self, bridge: Bridge, options: LockOptions) -> None:
@@ -56,11 +93,11 @@ class BlockingLock:
     def __enter__(self) -> Grant:
         block = self._block()
         grant = block.__enter__()
-        self._open.push(current_thread(), block)
+        self._open.push(_block_owner(sys._getframe(1)), block)  # noqa: SLF001
         return grant
 
     def __exit__(self, *error: Any) -> None:  # noqa: PYI036 - passed on
-        self._open.pop(current_thread()).__exit__(*error)
+        self._open.pop(_block_owner(sys._getframe(1))).__exit__(*error)  # noqa: SLF001
 
     def status(self) -> LockStatus:
         """Return who holds it and who waits for it; see `Lock.status`."""
@@ -75,7 +112,9 @@ class BlockingLock:
         bridge, left = self._bridge.within(options.timeout or inf)
         if options.timeout and left != options.timeout:
             options = replace(options, timeout=check_timeout(left))
-        handle = ClaimHandle(bridge.node, options, current_thread())
+        holder = _holder_of(options.key)
+        handle = ClaimHandle(bridge.node, options, holder)
+        holder.blocks.add(handle)
         try:
             claim: Claim = bridge.execute(RunAsync(handle.acquire))
             waits = True
@@ -86,6 +125,7 @@ class BlockingLock:
             waits = waits and claim.is_worth_settling(error)
             raise
         finally:
+            holder.blocks.remove(handle)
             bridge.submit(RunSync(handle.release))
             if waits:
                 with suppress(NodeDown):  # the block has ended within its lease

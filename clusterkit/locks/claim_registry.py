@@ -1,6 +1,7 @@
 """`Locks`: all claims of one node, and the callers that they belong to.
 
-A caller is a task of trio or asyncio, or a thread. Only its caller releases a claim.
+A caller is a task of trio or asyncio, or a thread in one context. Only its caller
+releases a claim.
 """
 
 from __future__ import annotations
@@ -177,6 +178,7 @@ def _check_reentry(held: LockOptions, wanted: LockOptions) -> None:
         )
     if not wanted.reentrant:
         raise LockHeld(
-            f"this task or thread holds {held} already; pass reentrant=True to take it "
-            "again"
+            f"this task or thread holds {held} already; pass reentrant=True to nest "
+            "blocks, but not if the thread went back to a pool inside the first one: "
+            "then end that block in the job that began it"
         )

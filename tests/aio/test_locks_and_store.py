@@ -4,6 +4,7 @@ import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from contextvars import copy_context
 
 import pytest
 
@@ -160,6 +161,47 @@ def test_a_thread_holds_the_lock(node):
             pool.submit(lock.__enter__).result()
             lock.__exit__(None, None, None)
             assert lock.status().holders == ()
+
+
+def dependency(lock):
+    """Hold a lock between two steps, as a dependency of FastAPI does."""
+    with lock as grant:
+        yield grant
+
+
+@in_thread
+@pytest.mark.parametrize("reentrant", [False, True])
+def test_two_requests_in_one_thread_are_two_holders(node, reentrant):
+    options = {"reentrant": reentrant, "timeout": 0}
+    for lock in (node.lock("x", **options), node.semaphore("x", size=1, **options)):
+        token_of(lock)  # the requests inherit a context that has held it
+        first = dependency(lock)
+        copy_context().run(next, first)
+        with pytest.raises(LockTimeout):
+            copy_context().run(token_of, lock)
+        copy_context().run(next, first, None)
+        assert lock.status().holders == ()
+
+
+@in_thread
+def test_a_context_made_inside_a_block_holds_the_lock_in_that_thread_only(node):
+    lock = node.lock("x", reentrant=True, timeout=0)
+    with lock as grant, ThreadPoolExecutor(1) as pool:
+        assert copy_context().run(token_of, lock) == grant.token
+        with pytest.raises(LockTimeout):
+            pool.submit(copy_context().run, token_of, lock).result()
+
+
+@in_thread
+def test_a_request_gives_back_its_own_permit_in_any_thread(node):
+    semaphore = node.semaphore("x", size=2)
+    requests = [dependency(semaphore), dependency(semaphore)]
+    tokens = [copy_context().run(next, request).token for request in requests]
+    with ThreadPoolExecutor(1) as pool:
+        for request in requests:
+            pool.submit(next, request, None).result()
+            del tokens[0]
+            assert [holder.token for holder in semaphore.status().holders] == tokens
 
 
 @in_thread
