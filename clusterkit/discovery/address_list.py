@@ -33,6 +33,13 @@ TURN: Final = 100
 """Number of entries processed before other tasks may run; they take some
 milliseconds."""
 
+FIRST_PAUSE: Final = 1.0
+"""Seconds between a node's first reads of a list."""
+
+PAUSE_SHARE: Final = 0.25
+"""Longest pause between two later reads, as a share of the node's uptime. A node reads
+about 30 times until the pause is ten minutes."""
+
 _PORT: Final = re.compile("[0-9]{1,5}")
 
 T = TypeVar("T")
@@ -98,16 +105,26 @@ async def report_allowed(
     allowed: Allowlist,
     found: Callable[[Any], None],
     node: ListedNode,
+    age: Callable[[Any], float] = lambda _: 0,
 ) -> None:
-    """Report the allowed addresses to the node, in random order.
+    """Report the allowed addresses to the node, the lowest `age` first.
 
-    In the order of the list, all nodes of a cluster would begin with the same host,
-    which may be down.
+    Those of one age come in random order. In the order of the list, all nodes of a
+    cluster would begin with the same host, which may be down.
     """
     node.rng.shuffle(addresses)
-    async for address in in_turns(addresses):
+    async for address in in_turns(sorted(addresses, key=age)):
         if allowed.admits(address.host):
             found(address)
         else:
             node.count("not_allowed")
             node.say("not_allowed", address=address, remedy="add it to allow=")
+
+
+async def wait_for_next_read(node: ListedNode, interval: float) -> None:
+    """Wait for `interval` seconds, or less if the node has started recently.
+
+    A list may not name the nodes yet that start together with this one. That also holds
+    for a node that has found some of them.
+    """
+    await node.refresh(min(interval, max(FIRST_PAUSE, PAUSE_SHARE * node.uptime())))

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 from clusterkit.discovery.address_list import (
     MAX_ENTRIES,
     report_allowed,
+    wait_for_next_read,
 )
 from clusterkit.discovery.allowlist import Allowlist
 from clusterkit.names import Address, Duration, check_host, check_port, check_seconds
@@ -32,7 +33,7 @@ class Dns:
     Args:
         host: The host name.
         port: The port of all these nodes.
-        interval: Seconds between two queries, varied by a tenth.
+        interval: Seconds between two queries, varied by a tenth; less after the start.
         allow: Networks that may be dialled; if empty, all.
 
     Raises:
@@ -67,7 +68,7 @@ class Dns:
                 node.say("unresolved", host=self._host, error=error)
             else:
                 await report_allowed(addresses, self._allowed, found, node)
-            await node.refresh(self._interval)
+            await wait_for_next_read(node, self._interval)
 
     async def _resolve(self) -> list[NodeInfo | Address]:
         hosts = await host_lookups().addresses(self._host, anew=True)

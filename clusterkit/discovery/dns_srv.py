@@ -12,7 +12,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from clusterkit.discovery.address_list import MAX_ENTRIES, report_allowed
+from clusterkit.discovery.address_list import (
+    MAX_ENTRIES,
+    report_allowed,
+    wait_for_next_read,
+)
 from clusterkit.discovery.allowlist import Allowlist
 from clusterkit.errors import ConfigError, not_installed
 from clusterkit.names import Address, check_host, check_port
@@ -39,7 +43,8 @@ class DnsSrv:
     """Find the nodes that the SRV records of a name point at.
 
     The records are queried again when their TTL is over, but at least 5 and at most 300
-    seconds later. Priorities and weights are ignored. Needs dnspython.
+    seconds later. A node that has just started asks more often. Priorities and weights
+    are ignored. Needs dnspython.
 
     Args:
         name: The name of the records, like `_cluster._tcp.example.org`.
@@ -81,7 +86,7 @@ class DnsSrv:
                     _addresses(answer, node), self._allowed, found, node
                 )
                 pause = min(max(float(answer.rrset.ttl), MIN_TTL), MAX_TTL)
-            await node.refresh(pause)
+            await wait_for_next_read(node, pause)
 
     async def _ask(self) -> Any:
         module = _resolver_module()

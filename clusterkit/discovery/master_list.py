@@ -20,6 +20,7 @@ from clusterkit.discovery.address_list import (
     MAX_ENTRIES,
     in_turns,
     report_allowed,
+    wait_for_next_read,
 )
 from clusterkit.discovery.allowlist import Allowlist
 from clusterkit.discovery.http import (
@@ -36,7 +37,7 @@ from clusterkit.text.lines import NOT_TEXT, lines_of, listed
 from clusterkit.text.syntax_hints import json_mistake
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
+    from collections.abc import Awaitable, Callable, Iterable, Mapping
 
     from clusterkit.discovery.http import Answer, Http
     from clusterkit.discovery.source import ListedNode, Place
@@ -85,7 +86,7 @@ class MasterList:
     Args:
         url: The URL of the list, `https://…` or `http://…`.
         auth: The value of the header `Authorization`, like `Bearer …`; never logged.
-        interval: Seconds between two rounds, varied by a tenth.
+        interval: Seconds between two rounds, varied by a tenth; less after the start.
         upload: Whether to write this node and the members that it knows to the list,
             with PUT and `If-Match`; the server has to send ETags, and to refuse an
             outdated one with status 412.
@@ -126,8 +127,10 @@ class MasterList:
             try:
                 while True:
                     pause = await self._round(http, found, node)
-                    # `refresh` may shorten the time by a tenth.
-                    await node.refresh(self._interval if pause is None else pause / 0.9)
+                    if pause is None:
+                        await wait_for_next_read(node, self._interval)
+                    else:  # `refresh` may shorten the time by a tenth
+                        await node.refresh(pause / 0.9)
             finally:
                 if self._upload_on_end:
                     seconds = min(END_WITHIN, node.left())
@@ -142,11 +145,17 @@ class MasterList:
         Returns:
             The seconds until the next round, if the server asks for a pause.
         """
-        try:
+
+        async def read() -> _Listing:
             listing = await _download(http)
             await self._report(listing, found, node)
+            return listing
+
+        try:
             if self._upload and node.ring():
-                await self._put(http, node, listing)
+                await self._put(http, node, read)
+            else:
+                await read()
         except RequestFailed as error:
             self._failed(error, node)
             return pause_of(error.retry_after, node.wall_clock())
@@ -154,7 +163,7 @@ class MasterList:
 
     async def _end(self, http: Http, node: ListedNode) -> None:
         try:
-            await self._put(http, node, await _download(http), without=node.info())
+            await self._put(http, node, lambda: _download(http), without=node.info())
         except RequestFailed as error:
             self._failed(error, node)
 
@@ -165,26 +174,28 @@ class MasterList:
     async def _report(
         self, listing: _Listing, found: Callable[[Any], None], node: ListedNode
     ) -> None:
-        addresses: list[Any] = []
+        """Report the entries; last those of nodes that have probably ended."""
+        now = int(node.wall_clock())
+        ages: dict[Any, int] = {}
         wrong: list[str] = []
         async for number, entry in in_turns(enumerate(listing.entries, start=1)):
             try:
-                addresses.append(node.read(entry))
+                ages[node.read(entry)] = now - _seen(entry, now)
             except ConfigError as error:
                 node.count("invalid_entry")
                 wrong.append(f"entry {number}, {entry!r:.100}: {error}")
         if wrong:
             node.say("master_list_entry", url=self._url, error=listed(wrong))
-        await report_allowed(addresses, self._allowed, found, node)
+        await report_allowed([*ages], self._allowed, found, node, ages.__getitem__)
 
     async def _put(
         self,
         http: Http,
         node: ListedNode,
-        listing: _Listing,
+        read: Callable[[], Awaitable[_Listing]],
         without: Place | None = None,
     ) -> None:
-        """Upload the merged list, unless the server has it already.
+        """Read the list and upload the merged one, unless the server has it already.
 
         If another node has uploaded meanwhile, read the list and merge again.
 
@@ -192,6 +203,7 @@ class MasterList:
             RequestFailed: The upload failed.
         """
         for number in range(UPLOADS):
+            listing = await read()
             wanted = merged(listing.entries, node, without, listing.others)
             if wanted is None:
                 return
@@ -202,7 +214,6 @@ class MasterList:
                 raise _refused("PUT", answer)
             node.count("list_conflict")
             await trio.sleep(node.rng.uniform(0, UPLOAD_PAUSE * 2**number))
-            listing = await _download(http)
         raise RequestFailed(f"another node uploaded first, {UPLOADS} times in a row")
 
 

@@ -10,6 +10,7 @@ from clusterkit.discovery.address_list import (
     in_turns,
     read_entry,
     report_allowed,
+    wait_for_next_read,
 )
 from clusterkit.discovery.allowlist import Allowlist
 from clusterkit.errors import ConfigError
@@ -39,7 +40,7 @@ class SeedFile:
 
     Args:
         path: The path of the file.
-        interval: Seconds between two reads, varied by a tenth.
+        interval: Seconds between two reads, varied by a tenth; less after the start.
         allow: Networks and host names that may be dialled; if empty, all.
 
     Raises:
@@ -73,7 +74,7 @@ class SeedFile:
             else:
                 addresses = await self._read(lines, node)
                 await report_allowed(addresses, self._allowed, found, node)
-            await node.refresh(self._interval)
+            await wait_for_next_read(node, self._interval)
 
     async def _read(
         self, lines: Iterable[Line], node: Surroundings

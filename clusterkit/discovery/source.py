@@ -73,6 +73,9 @@ class Surroundings:
     """Returns how many seconds the node's shutdown leaves to its sources; infinity
     while the node does not shut down."""
 
+    uptime: Callable[[], float] = lambda: inf
+    """Returns the seconds since the node began to look for others."""
+
     async def refresh(self, seconds: Duration) -> None:
         """Wait for an interval, varied by a tenth to keep nodes out of step.
 
@@ -134,6 +137,10 @@ class ListedNode(Protocol):
     @property
     def left(self) -> Callable[[], float]:
         """Returns how many seconds the node's shutdown leaves for a last upload."""
+
+    @property
+    def uptime(self) -> Callable[[], float]:
+        """Returns the seconds since the node began to look for others."""
 
     async def refresh(self, seconds: Duration) -> None:
         """Wait for an interval, varied by a tenth."""

@@ -38,6 +38,13 @@ STEPS: Final = 16
 MAX_AT_ONCE: Final = 8
 """Concurrent exchanges of one node."""
 
+RESERVED: Final = 2
+"""How many of those are kept for the first choice of a round. Absent nodes may be silent,
+and must not hold up the gossip with live ones."""
+
+NEW_ROUNDS: Final = 10
+"""Rounds after its start in which a node searches for others even if it knows some."""
+
 MAX_PROBES: Final = 4
 """Concurrent exchanges with overdue members, besides those. Most of them get no answer,
 so they must not take the places of the others."""
@@ -87,6 +94,7 @@ class GossipLoop:
         self._interval = interval
         self._rng = rng
         self._refused = refused
+        self._new_until = trio.current_time() + NEW_ROUNDS * interval
         self._under_way: set[str] = set()
         self._probing: set[str] = set()  # those of `_under_way` with overdue members
         self._unanswered: set[str] = set()  # URLs of overdue members
@@ -132,11 +140,18 @@ class GossipLoop:
         return {name: url for name, url in urls.items() if url and name != self._name}
 
     def _absent(self) -> list[str]:
-        """Return URLs at which there may be a node that is not an alive member."""
+        """Return URLs at which there may be a node that is not an alive member.
+
+        Seeds and listed URLs come first. Members that have left seldom return, and may
+        be many, so only one of them is included.
+        """
         alive = {self._name, *self._members.alive()}
-        gone = (name for name in self._members.names() if name not in alive)
-        urls = [self._members.url(name) for name in gone]
-        urls += [url for url in self._given() if self._may_have_others(url, alive)]
+        names, state = self._members.names(), self._members.state
+        gone = [name for name in names if state(name) == "dead"]
+        if left := [name for name in names if state(name) == "left"]:
+            gone.append(self._rng.choice(left))
+        given = (url for url in self._given() if self._may_have_others(url, alive))
+        urls = (*given, *map(self._members.url, gone))
         return list(dict.fromkeys(url for url in urls if url is not None))
 
     def _may_have_others(self, url: str, alive: set[str]) -> bool:
@@ -159,9 +174,14 @@ class GossipLoop:
         if alive and not free:
             return  # an empty `free` would mean that no member is alive
         returning = filter(None, map(self._members.url, self._members.returning()))
-        for url in select_peers(free, self._absent(), self._rng, [*returning]):
+        absent = self._absent()
+        seeds = [url for url in self._seeds if url in absent]
+        is_new = trio.current_time() < self._new_until
+        urls = select_peers(free, absent, self._rng, [*returning], seeds, is_new=is_new)
+        for number, url in enumerate(urls):
             at_once = len(self._under_way) - len(self._probing)
-            if url not in self._under_way and at_once < MAX_AT_ONCE:
+            most = MAX_AT_ONCE - RESERVED if number else MAX_AT_ONCE
+            if url not in self._under_way and at_once < most:
                 self._under_way.add(url)
                 nursery.start_soon(self._exchange, url)
 

@@ -29,7 +29,7 @@ logger = logging.getLogger("clusterkit.http")
 
 MAX_LISTED: Final = 1_000
 """URLs from lists that are remembered. When there are more, the one that was listed
-longest ago is dropped."""
+longest ago is dropped. Of one round, the first ones are kept."""
 
 LISTED_FOR: Final = 86_400.0
 """Seconds until a URL is forgotten that is no longer on any list."""
@@ -65,6 +65,8 @@ class MasterListAdapter:
         self._refused = refused
         self._throttle = LogThrottle(trio.current_time)
         self._listed: dict[str, float] = {}  # when each URL was last on a list
+        self._began = trio.current_time()
+        self._read: set[str] = set()  # the URLs of the current round
 
     def __repr__(self) -> str:
         return f"<MasterListAdapter {len(self._listed)} URLs>"
@@ -76,8 +78,9 @@ class MasterListAdapter:
 
     def found(self, node: HttpNodeInfo) -> None:
         """Add the URL of a node that a list names, unless it is this node's."""
-        if node.url == self._node.url:
+        if node.url == self._node.url or len(self._read) >= MAX_LISTED:
             return
+        self._read.add(node.url)
         now = trio.current_time()
         if self._listed.pop(node.url, None) is None:
             self._allowlist.add_listed(node.url)
@@ -117,6 +120,11 @@ class MasterListAdapter:
         """Return infinity: the list has its own time limit during a shutdown."""
         return inf
 
+    def uptime(self) -> float:
+        """Return the seconds since this node started."""
+        return trio.current_time() - self._began
+
     async def refresh(self, seconds: Duration) -> None:
         """Wait for the given time, varied at random by up to a tenth."""
+        self._read.clear()
         await trio.sleep(to_seconds(seconds) * self.rng.uniform(0.9, 1.1))

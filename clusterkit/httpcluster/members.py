@@ -109,7 +109,7 @@ class HttpMembers:
         self._refused = refused
         self._thread = thread
         self._throttle = LogThrottle(now)
-        self._shown: dict[str, str] = {}
+        self._shown: dict[str, tuple[str, int]] = {}  # state and incarnation
         self._places: dict[str, tuple[str, bool]] = {}
         self._ending: set[str] = set()
         store.follow(self._on_write)
@@ -312,10 +312,14 @@ class HttpMembers:
 
     def _show(self, name: str) -> None:
         """Publish and log the state of a member, if it has changed."""
-        before, state = self._shown.get(name), self.state(name)
-        if state == before:
+        state, life = self.state(name), self._heartbeats.life(name)
+        incarnation = 0 if life is None else life.incarnation
+        before, earlier = self._shown.get(name, (None, incarnation))
+        self._shown[name] = state, incarnation
+        if state == before == "alive" and incarnation != earlier:
+            self._publish(MemberDown(name))  # it has restarted before it was missed
+        elif state == before:
             return
-        self._shown[name] = state
         if state == "alive":
             self._publish(MemberUp(name) if before is None else MemberBack(name))
         elif before is not None:

@@ -6,6 +6,8 @@ other half are with any member, so that nothing depends on monitors. In one of t
 rounds a node also tries one that is not alive. Otherwise two parts of a cluster that
 were separated would never find each other again. Dead members whose counters rise again
 are tried in each round, one at a time, since only they can show at once that they live.
+
+A seed that has restarted knows nobody, so the members try absent seeds far more often.
 """
 
 from __future__ import annotations
@@ -23,7 +25,13 @@ ABSENT_PROBABILITY: Final = 0.1
 """Probability that a round also tries a node that is not alive."""
 
 AT_START: Final = 5
-"""Nodes that are tried at once while no member is alive."""
+"""Nodes that are tried at once while a node searches."""
+
+LIKELIEST: Final = 2
+"""How many of those are the likeliest ones. The others are chosen at random."""
+
+SEED_TRIES: Final = 3
+"""Tries of absent seeds in a round, by all members together."""
 
 FAREWELLS: Final = 5
 """Members, besides monitors, to which a node announces its shutdown."""
@@ -49,25 +57,42 @@ def select_peers(
     absent: Sequence[str],
     rng: Random,
     returning: Sequence[str] = (),
+    seeds: Sequence[str] = (),
+    *,
+    is_new: bool = False,
 ) -> list[str]:
     """Return the URLs of the nodes to exchange gossip with in this round.
 
     Args:
         alive: The other members that are alive.
-        absent: URLs at which nodes may be that are not alive, as far as is known.
+        absent: URLs at which nodes may be that are not alive, as far as is known; the
+            likeliest first.
         rng: Random numbers.
         returning: Those of `absent` at which a node may be alive again.
+        seeds: Those of `absent` that are seeds.
+        is_new: Whether this node has just started. It searches then even if it knows
+            members, because nodes that start together may form several groups.
     """
     if not alive:
-        return rng.sample(absent, min(AT_START, len(absent)))
+        return _search(absent, rng)
     monitors = [candidate for candidate in alive if candidate.monitor]
     preferred = monitors if monitors and rng.random() < MONITOR_PROBABILITY else alive
     urls = [rng.choice(preferred).url]
     if returning:
         urls.append(rng.choice(returning))
-    if absent and rng.random() < ABSENT_PROBABILITY:
+    if seeds and rng.random() * len(alive) < SEED_TRIES:
+        urls.append(rng.choice(seeds))
+    if is_new:
+        urls += _search(absent, rng)
+    elif absent and rng.random() < ABSENT_PROBABILITY:
         urls.append(rng.choice(absent))
     return urls
+
+
+def _search(absent: Sequence[str], rng: Random) -> list[str]:
+    others = absent[LIKELIEST:]
+    chosen = rng.sample(others, min(AT_START - LIKELIEST, len(others)))
+    return [*absent[:LIKELIEST], *chosen]
 
 
 def farewell_urls(alive: Sequence[Candidate], rng: Random) -> list[str]:

@@ -193,6 +193,7 @@ class AutoJoin:
             source: Name of the source, for the log.
         """
         kernel, platform, gossip = self._kernel, self._platform, self._gossip
+        began = trio.current_time()
 
         def say(event: str, /, **fields: Any) -> None:
             due = self._throttle.due(source, event)
@@ -217,6 +218,7 @@ class AutoJoin:
             count=count,
             say=say,
             left=lambda: max(0.0, self._ends_by - trio.current_time()),
+            uptime=lambda: trio.current_time() - began,
         )
 
     def _alive(self) -> tuple[NodeInfo, ...]:
