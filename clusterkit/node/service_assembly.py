@@ -8,7 +8,7 @@ actors and the ring.
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from clusterkit.cluster.gossip.anti_entropy import AntiEntropy
 from clusterkit.cluster.gossip.background import Background
@@ -21,17 +21,18 @@ from clusterkit.cluster.readiness import Readiness
 from clusterkit.cluster.reserved_names import CHANNELS, MEMBERS, STATE
 from clusterkit.cluster.services.announcements import Announcements
 from clusterkit.cluster.services.channels import Channels
+from clusterkit.cluster.services.election_guard import ElectionGuard
 from clusterkit.cluster.services.masters import Masters
 from clusterkit.cluster.services.services import Services
 from clusterkit.cluster.services.store_identity import announce_store
+from clusterkit.cluster.startup_wait import Arrival
 from clusterkit.cluster.state.node_state import NodeState
 from clusterkit.cluster.state.replicas import StateStore
 from clusterkit.cluster.state.sync import StateSync
 from clusterkit.core.phi import PhiAccrual
 from clusterkit.core.silence_detector import SilenceDetector
-from clusterkit.core.swim import UNHEARD, SwimState
+from clusterkit.core.swim import SwimState
 from clusterkit.entities.host_directory import HostDirectory
-from clusterkit.node.startup_wait import Arrival
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -50,10 +51,6 @@ if TYPE_CHECKING:
     from clusterkit.store.database import Database
 
 Actor = TypeVar("Actor")
-
-SEEKS: Final = 5.0
-"""Seconds after its start for which a node cannot become a master unless it has met all
-of its seeds: its cluster may already have masters that it does not know."""
 
 
 class Features:
@@ -86,10 +83,8 @@ class Features:
         clock: Callable[[], int],
     ) -> None:
         self._runtime = runtime
-        self._gossip = gossip
         neighbourhood = ring_sync.neighbourhood
         config = runtime.config
-        self._began = runtime.now()
         store = StateStore(
             name,
             kernel.me.incarnation,
@@ -159,7 +154,8 @@ class Features:
         self.services = Services(
             self._announcements, runtime, self.readiness, kernel.me.incarnation
         )
-        self.masters = Masters(self._announcements, runtime, clock, self._knows_ring)
+        guard = ElectionGuard(kernel, gossip, self._liveness, self.arrival)
+        self.masters = Masters(self._announcements, runtime, clock, guard)
         self.channels = Channels(
             self._announcements,
             runtime,
@@ -215,18 +211,6 @@ class Features:
         self._announcements.refresh(turn.name)
         if turn.name in self.directory.holders:
             self.directory.refresh()
-
-    def _knows_ring(self) -> bool:
-        """Return whether this node knows its ring well enough to become a master.
-
-        It must have information about every member. After its start that takes a few
-        seconds, until each of them has been heard from or is considered dead. In the
-        first `SEEKS` seconds it must also have met all of its seeds.
-        """
-        known = self._liveness
-        if any(known.claim(name) == UNHEARD for name in known.names()):
-            return False
-        return not self._gossip.seeking or self._runtime.now() - self._began >= SEEKS
 
 
 def _same(actor: Actor) -> Actor:

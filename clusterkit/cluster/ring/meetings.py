@@ -54,8 +54,15 @@ LAST_ANSWERS: Final = 1.0
 DIAL_AGAIN: Final = 0.1
 """Seconds between two rounds of dials. Each round lasts `down_after`."""
 
+SEED_WATCH: Final = 0.4
+"""Seconds between two attempts to meet a seed that may be restarting. It may know nobody
+then, and must be reached before it makes itself a master."""
+
+SEED_SHUTDOWN: Final = 60.0
+"""Seconds after it was a member in which a seed that refuses may be shutting down."""
+
 SEED_PAUSE: Final = 1.0
-"""Seconds between the first two attempts to meet a seed. The pause doubles."""
+"""Seconds between the first two attempts at a seed that refuses. The pause doubles."""
 
 SEED_LONGEST_PAUSE: Final = 5.0
 """Longest pause between two attempts to meet a seed, in seconds."""
@@ -236,6 +243,7 @@ class Meetings:
                 node is new. The error ends the `create_cluster` block.
         """
         pause, silence, logged_at = SEED_PAUSE, SEED_PAUSE, -inf
+        met_at = -inf
         while True:
             if self.have_ended:
                 return
@@ -247,6 +255,8 @@ class Meetings:
             except ClusterError as error:
                 if isinstance(error, NameTaken) and self._membership.alone:
                     raise
+                is_recent = trio.current_time() - met_at < SEED_SHUTDOWN
+                refuses = not (is_recent or isinstance(error, NodeDown))
                 due = trio.current_time() - logged_at >= silence
                 if due and seed in self.seeking and not self.have_ended:
                     log(logger, logging.WARNING, "seed_not_met", seed=seed, error=error)
@@ -254,14 +264,13 @@ class Meetings:
                     logged_at = trio.current_time()
             else:
                 self.seeking.pop(seed, None)
-                if self._runtime.kernel.is_connected(seed.id):
-                    pause = SEED_PAUSE
+                met_at, refuses = trio.current_time(), False
             if seed.id == self._membership.name:
                 self.seeking.pop(seed, None)
                 self._sought.discard(seed)
                 return  # this node itself, at this or at a former address
-            await trio.sleep(pause)
-            pause = min(2 * pause, SEED_LONGEST_PAUSE)
+            await trio.sleep(pause if refuses else SEED_WATCH)
+            pause = min(2 * pause, SEED_LONGEST_PAUSE) if refuses else SEED_PAUSE
 
     async def _check_namesake(self, node: NodeInfo, timeout: float) -> None:
         """Check that the node of this node's name at an address is this node itself.

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.cluster.services.announcements import Announcements
+    from clusterkit.cluster.services.election_guard import ElectionGuard
     from clusterkit.runtime.runtime import Runtime
 
 __all__ = ["Epoch", "Masters"]
@@ -48,16 +49,14 @@ ELECTION_TIMEOUT: Final = 1.0
 SITS_OUT: Final = 5.0
 """Seconds after a demotion during which the node is not chosen again."""
 
-POLL_INTERVAL: Final = 0.25
-"""Seconds between two checks of whether the next master knows its ring yet."""
-
 
 class Masters:
     """The masters of a cluster; `node.masters`.
 
     A node that has just started is not chosen before it knows which members are alive.
-    In its first five seconds it must also have met all of its seeds. A master that
-    shuts down gives up its role first.
+    In its first five seconds it must also have met all of its seeds, and with discovery
+    some other node. Without either, it waits a second for others to reach it. A master
+    that shuts down gives up its role first.
 
     Guarantees:
         Epochs are unique. A later master has a greater epoch, if it knows of the former
@@ -71,8 +70,7 @@ class Masters:
         runtime: Publishes events; has this node's name.
         clock: Returns the time of day in milliseconds. An epoch's counter is never
             below it, so epochs keep growing after all nodes have restarted.
-        is_settled: Whether this node knows its ring. Until then it is not chosen: a
-            node that has just started would overrule masters that it does not know yet.
+        guard: Keeps a node that has just started from overruling the masters.
     """
 
     def __init__(
@@ -80,12 +78,12 @@ class Masters:
         announcements: Announcements,
         runtime: Runtime,
         clock: Callable[[], int],
-        is_settled: Callable[[], bool],
+        guard: ElectionGuard,
     ) -> None:
         self._announcements = announcements
         self._runtime = runtime
         self._clock = clock
-        self._is_settled = is_settled
+        self._guard = guard
         self._candidates: dict[str, Candidate] = {}
         self._masters: tuple[Epoch, ...] = ()
         self._highest = 0
@@ -251,6 +249,7 @@ class Masters:
         log(logger, logging.INFO, "promotion", epoch=epoch.counter)
         self._runtime.notify(Promotion(epoch))
         self._announce(self._own)
+        self._runtime.spawn(self._guard.redial_absent, lambda: self.epoch == epoch)
         return epoch
 
     def demote(self, *, permanent: bool = False) -> bool:
@@ -377,8 +376,7 @@ class Masters:
         """Promote this node after `patience`, once it knows its ring."""
         with scope:
             await trio.sleep(self._patience)
-            while not self._is_settled():  # noqa: ASYNC110 - there is no event for it
-                await trio.sleep(POLL_INTERVAL)
+            await self._guard.wait_until_settled()
             if self._promotion is scope:
                 self._promotion = None
                 self.promote()

@@ -25,6 +25,10 @@ class Arrival:
     """Lets tasks wait for a node's first exchange with its neighbours.
 
     It sends nothing unless a task waits.
+
+    Attributes:
+        began: When the node began to look for the others; until then, when it was made.
+        discovers: Whether it has sources of addresses besides its seeds.
     """
 
     def __init__(
@@ -38,7 +42,8 @@ class Arrival:
         self._gossip = gossip
         self._neighbourhood = neighbourhood
         self._anti_entropy = anti_entropy
-        self._discovers = False
+        self.began = trio.current_time()
+        self.discovers = False
         self._deadline = -inf  # nobody waits before `begin`: the start may need them
         self._over: trio.Event | None = None
 
@@ -51,7 +56,7 @@ class Arrival:
         Args:
             discovers: Whether it has sources of addresses besides its seeds.
         """
-        self._discovers = discovers
+        self.began, self.discovers = trio.current_time(), discovers
         self._deadline = trio.current_time() + self._kernel.config.down_after
 
     async def wait(self) -> None:
@@ -74,11 +79,15 @@ class Arrival:
         with trio.move_on_at(self._deadline):
             while self._is_searching():  # noqa: ASYNC110 - no event tells all of it
                 await trio.sleep(POLL_INTERVAL)
-            async with trio.open_nursery() as nursery:
-                for peer in self._neighbourhood.neighbours():
-                    nursery.start_soon(self._catch_up, peer)
+            await self.catch_up()
         self._deadline = -inf
         over.set()
+
+    async def catch_up(self) -> None:
+        """Fetch what the neighbours know; the caller limits the time."""
+        async with trio.open_nursery() as nursery:
+            for peer in self._neighbourhood.neighbours():
+                nursery.start_soon(self._catch_up, peer)
 
     async def _catch_up(self, peer: str) -> None:
         # A member refuses the exchange until the ring's gossip has told it of this node.
@@ -95,7 +104,7 @@ class Arrival:
     def _expects_company(self) -> bool:
         seeds = (seed.id for seed in self._gossip.seeking)
         others = (*seeds, *self._neighbourhood.neighbours())
-        return self._discovers or any(map(self._may_answer, others))
+        return self.discovers or any(map(self._may_answer, others))
 
     def _may_answer(self, name: str) -> bool:
         """Return whether a node is connected, or no dial to it has failed yet."""

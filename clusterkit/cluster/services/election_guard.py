@@ -1,0 +1,85 @@
+"""`ElectionGuard`: keeps a node that has just started from overruling the masters.
+
+The latest epoch wins, so such a node must learn of the masters before it is chosen. A
+first node without seeds cannot tell whether it has a cluster. So it waits `LISTENS`
+seconds, and the others dial it more often than that: a master while the node is a
+member, and otherwise the nodes whose seed it is (`cluster.ring.meetings`).
+"""
+
+from __future__ import annotations
+
+from heapq import nlargest
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.cluster.ring.meetings import SEED_WATCH
+from clusterkit.core.swim import UNHEARD
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.cluster.ring.gossip_ring import GossipRing
+    from clusterkit.cluster.startup_wait import Arrival
+    from clusterkit.core.swim import SwimState
+    from clusterkit.net.kernel import Kernel
+
+LISTENS: Final = 1.0
+"""Seconds after its start in which a node that is alone waits to be dialled."""
+
+SEEKS: Final = 5.0
+"""Seconds after its start in which a node waits for the nodes that it expects."""
+
+POLL_INTERVAL: Final = 0.25
+"""Seconds between two checks of whether the next master knows its ring yet."""
+
+MAX_REDIALLED: Final = 4
+"""Absent members that a master dials without backoff: those that went last."""
+
+
+class ElectionGuard:
+    """Lets a node that has just started and the masters learn of each other."""
+
+    def __init__(
+        self, kernel: Kernel, gossip: GossipRing, liveness: SwimState, arrival: Arrival
+    ) -> None:
+        self._kernel = kernel
+        self._gossip = gossip
+        self._liveness = liveness
+        self._arrival = arrival
+
+    async def wait_until_settled(self) -> None:
+        """Wait until this node knows its ring well enough to become a master."""
+        while not self._knows_ring():  # noqa: ASYNC110 - there is no event for it
+            await trio.sleep(POLL_INTERVAL)
+        # The announcements of members may arrive later than their names.
+        with trio.move_on_at(self._arrival.began + SEEKS):
+            await self._arrival.catch_up()
+
+    async def redial_absent(self, is_master: Callable[[], bool]) -> None:
+        """Cut short the pauses between dials of absent members, during one term."""
+        known, kernel = self._liveness, self._kernel
+        # Further dials would use up a limited number of tries.
+        while is_master() and kernel.config.give_up_tries == inf:
+            absent = ((known.since(name), name) for name in known.absent)
+            for _, name in nlargest(MAX_REDIALLED, absent):
+                link = kernel.peers.get(name)
+                if link is not None and link.dial is None:
+                    for address in reversed(link.candidates()):
+                        link.dial_next(address)
+            await trio.sleep(SEED_WATCH)
+
+    def _knows_ring(self) -> bool:
+        """Return whether each member is heard from or dead, and no node is expected."""
+        names = tuple(self._liveness.names())
+        if any(self._liveness.claim(name) == UNHEARD for name in names):
+            return False
+        now, began = trio.current_time(), self._arrival.began
+        if self._gossip.seeking:
+            return now >= began + SEEKS
+        if len(names) > 1:
+            return True
+        # A node that has connected is probably about to unite the rings.
+        expects_company = self._arrival.discovers or bool(self._kernel.peers)
+        return now >= began + (SEEKS if expects_company else LISTENS)
