@@ -259,7 +259,7 @@ class AutoJoin:
             self._publish(Discovered(str(address), source))
             log(logger, logging.INFO, "discovered", address=address, source=source)
         came_forward = heard and not candidate.heard and candidate.due < inf
-        candidate.seen = now
+        self._candidates.note_found(candidate, now)
         candidate.heard |= heard
         candidate.listed |= not heard
         if self._is_away(candidate) and candidate.may_be_another(now):

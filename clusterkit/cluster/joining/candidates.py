@@ -7,7 +7,7 @@ tried, then those that did not answer.
 
 from __future__ import annotations
 
-from collections import deque
+from collections import OrderedDict
 from heapq import heapify, heappop, heappush
 from itertools import count
 from math import inf
@@ -131,7 +131,7 @@ class Candidates:
         self._rng = rng
         self._all: dict[NodeInfo | Address, Candidate] = {}
         self._order = count()
-        self._fresh: deque[Candidate] = deque()
+        self._fresh: OrderedDict[Candidate, None] = OrderedDict()
         self._heard: list[tuple[float, int, Candidate]] = []
         self._again: list[tuple[float, int, Candidate]] = []
         self._again_from = -inf
@@ -172,9 +172,19 @@ class Candidates:
         elif candidate.backoff.tries:
             self._push(self._again, candidate)
         else:
-            self._fresh.append(candidate)
+            self._fresh[candidate] = None
             if len(self._fresh) > 2 * MAX_FOUND:
-                self._fresh = deque(filter(self._is_kept, self._fresh))
+                self._fresh = OrderedDict.fromkeys(filter(self._is_kept, self._fresh))
+
+    def note_found(self, candidate: Candidate, now: float) -> None:
+        """Note that a source has found a candidate, perhaps again.
+
+        Untried candidates take the order of the latest report. So a new entry at the top
+        of a list does not wait behind all the entries that were there before.
+        """
+        candidate.seen = now
+        if candidate in self._fresh:
+            self._fresh.move_to_end(candidate)
 
     def put_off(self, candidate: Candidate, now: float) -> None:
         """Schedule the next attempt after a failure, or forget an old address."""
@@ -233,7 +243,7 @@ class Candidates:
 
     def _take_fresh(self) -> Candidate | None:
         while self._fresh:
-            candidate = self._fresh.popleft()
+            candidate, _ = self._fresh.popitem(last=False)
             # One that has announced itself since then is in `_heard`, too.
             waits = candidate.due < inf and not candidate.heard
             if waits and self._is_kept(candidate):
