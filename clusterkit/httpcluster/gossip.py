@@ -175,7 +175,8 @@ class GossipLoop:
             return  # an empty `free` would mean that no member is alive
         returning = filter(None, map(self._members.url, self._members.returning()))
         absent = self._absent()
-        seeds = [url for url in self._seeds if url in absent]
+        names = self._members.alive()
+        seeds = [url for url in self._seeds if self._client.name_at(url) not in names]
         is_new = trio.current_time() < self._new_until
         urls = select_peers(free, absent, self._rng, [*returning], seeds, is_new=is_new)
         for number, url in enumerate(urls):

@@ -69,7 +69,7 @@ def select_peers(
             likeliest first.
         rng: Random numbers.
         returning: Those of `absent` at which a node may be alive again.
-        seeds: Those of `absent` that are seeds.
+        seeds: The seeds at which no live member has answered.
         is_new: Whether this node has just started. It searches then even if it knows
             members, because nodes that start together may form several groups.
     """
