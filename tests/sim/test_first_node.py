@@ -41,12 +41,13 @@ def test_a_seed_that_restarts_does_not_replace_the_master(
 
 
 @pytest.mark.parametrize("end", ["stop", "crash"])
-def test_a_member_that_is_no_seed_does_not_replace_the_master(sim_seed, end):
+@pytest.mark.parametrize("away", [1, pytest.param(25, marks=pytest.mark.long)])
+def test_a_member_that_is_no_seed_does_not_replace_the_master(sim_seed, end, away):
     async def main(sim):
         await sim.start("a", on_exit="stay")
         for name in "bc":
             await (await sim.start(name)).meet(at("a"))
-        await restart_beside_master(sim, end, away=25)
+        await restart_beside_master(sim, end, away)
 
     simulate(main, seed=sim_seed)
 

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from clusterkit.cluster.startup_wait import Arrival
     from clusterkit.core.swim import SwimState
     from clusterkit.net.kernel import Kernel
+    from clusterkit.net.link import Link
 
 LISTENS: Final = 1.0
 """Seconds after its start in which a node that is alone waits to be dialled."""
@@ -63,12 +64,8 @@ class ElectionGuard:
         # Further dials would use up a limited number of tries.
         while is_master() and kernel.config.give_up_tries == inf:
             absent = ((known.since(name), name) for name in known.absent)
-            for _, name in nlargest(MAX_REDIALLED, absent):
-                link = kernel.peers.get(name)
-                if link is not None and link.dial is None:
-                    for address in reversed(link.candidates()):
-                        link.dial_next(address)
-            await trio.sleep(SEED_WATCH)
+            last = [name for _, name in nlargest(MAX_REDIALLED, absent)]
+            await _redial([kernel.peers[name] for name in last if name in kernel.peers])
 
     def _knows_ring(self) -> bool:
         """Return whether each member is heard from or dead, and no node is expected."""
@@ -83,3 +80,21 @@ class ElectionGuard:
         # A node that has connected is probably about to unite the rings.
         expects_company = self._arrival.discovers or bool(self._kernel.peers)
         return now >= began + (SEEKS if expects_company else LISTENS)
+
+
+async def _redial(links: list[Link]) -> None:
+    """Dial now, and keep dialling for `SEED_WATCH` seconds, also after a Bye.
+
+    `Link.up` would forget that the peer is down, so calls to it would not fail at once.
+    """
+    for link in links:
+        link.waiters += 1
+        if link.dial is None:
+            for address in reversed(link.candidates()):
+                link.dial_next(address)
+        link.ensure_dialling()
+    try:
+        await trio.sleep(SEED_WATCH)
+    finally:
+        for link in links:
+            link.waiters -= 1
