@@ -10,7 +10,7 @@ from clusterkit.errors import NameTaken
 from clusterkit.names import check_name
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from clusterkit.runtime.process.loop import Loop
     from clusterkit.runtime.process.process import Process
@@ -30,6 +30,7 @@ class Registry:
     Attributes:
         table: The actors and entities, by name or alias; only to be read.
         tasks: The `@task`s of those that use some. So the others need no slot for them.
+        at_end: The callbacks of `on_instance_end`, for the actors that have some.
         task_ends: How many tasks have ended, by class, name and outcome.
         longest_grace: The most seconds by which tasks can prolong a shutdown.
     """
@@ -38,6 +39,7 @@ class Registry:
         "_count",
         "_former",
         "_named",
+        "at_end",
         "get",
         "longest_grace",
         "table",
@@ -47,6 +49,7 @@ class Registry:
 
     def __init__(self) -> None:
         self.tasks: dict[Loop, Tasks] = {}
+        self.at_end: dict[Process, dict[object, Callable[[], object]]] = {}
         self.task_ends: Counter[tuple[str, str, str]] = Counter()
         self.longest_grace = 0.0
         self.table: dict[str, Process] = {}

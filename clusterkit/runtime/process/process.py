@@ -35,6 +35,7 @@ from clusterkit.runtime.process.concurrent_handlers import ConcurrentHandlers
 from clusterkit.runtime.process.crash_hints import note_hint
 from clusterkit.runtime.process.crash_log import handler_of, log_node_ended
 from clusterkit.runtime.process.dispatch import handler_for
+from clusterkit.runtime.process.instance_end import end_instance
 from clusterkit.runtime.process.lifecycle import StopRequest
 from clusterkit.runtime.process.loop import IDLE, STOP, Loop
 from clusterkit.runtime.process.mailbox import abandoned, count
@@ -65,6 +66,7 @@ class Process(Loop):
     Attributes:
         task: The actor's task, which runs all handlers that are not concurrent. None
             while an entity hibernates.
+        instance: The same as `server` until that has ended; then None.
         state: `running`, `restarting`, or `waiting` before a restart.
         startup: The first `init`, until it has returned; None afterwards, or if no task
             waits for it.
@@ -77,6 +79,7 @@ class Process(Loop):
     __slots__ = (
         "_factory",
         "drain_aborted",
+        "instance",
         "startup",
         "state",
         "stop_request",
@@ -91,6 +94,7 @@ class Process(Loop):
         server: GenServer,
     ) -> None:
         self._factory = factory
+        self.instance: GenServer | None = None
         super().__init__(runtime, self._prepared(server, runtime))
         if factory is None:  # the caller has the instance and may add handlers
             own_handlers(self.server)
@@ -308,6 +312,7 @@ class Process(Loop):
             self.stop_request.cut = True
             self.stop_request.done.set()
         self.runtime.registry.tasks.pop(self, None)
+        end_instance(self)
         self.runtime.drop_counts.drop_waiting(self)
         self.runtime.release(self)
 
@@ -426,6 +431,7 @@ class Process(Loop):
 
     def _clean_up(self, reason: str) -> None:
         """Answer callers, fire monitors, count lost messages, and reset the state."""
+        end_instance(self)
         if self.runtime.feeds is not None:
             self.runtime.feeds.ended(self, reason)
         self.current = self.current_caller = None
@@ -584,6 +590,7 @@ class Process(Loop):
         ):
             raise ConfigError(f"this instance is already running as {former.name!r}")
         object.__setattr__(server, "_clusterkit_process", self)
+        self.instance = server
         return server
 
     def _wants_restart(self, crash: BaseException | None) -> bool:
