@@ -10,11 +10,13 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from clusterkit.cluster.reserved_names import CLIENTS
-from clusterkit.cluster.services.channels import is_stamp
+from clusterkit.cluster.services.join_notices import NoticeSender
+from clusterkit.cluster.services.kept_messages import is_stamp
 from clusterkit.cluster.services.subscriptions import (
     ChannelMessage,
     Subscription,
     check_join,
+    drain,
 )
 from clusterkit.core.channel_pattern import check_pattern
 from clusterkit.errors import ConfigError
@@ -40,13 +42,16 @@ class ClientChannels:
         A message arrives at most once. Those sent while no node is connected are
         missed, and so are those of the moment in which the members learn that another
         node receives them for this client. Messages that senders keep arrive later all
-        the same, if `join` asks for them.
+        the same, if `join` asks for them. While a node is connected, the guarantees of
+        `Channels` hold, also the one for answers.
     """
 
     def __init__(self, runtime: ClientRuntime) -> None:
         self._runtime = runtime
         self._joined: dict[str, tuple[Subscription, trio.CancelScope]] = {}
         self._throttle = LogThrottle(runtime.now, silence=10.0)
+        self._notices = NoticeSender(runtime, lambda _: True)
+        runtime.contact.on_change = self._send_notices
 
     def __repr__(self) -> str:
         return f"<ClientChannels joined={list(self._joined)}>"
@@ -71,10 +76,11 @@ class ClientChannels:
         if len(self._joined) >= MAX_JOINED:
             raise ConfigError(f"a client can join {MAX_JOINED} patterns; leave some")
         self._runtime.contact.expect_current("channels")
-        subscription = Subscription(pattern, handler, wants_kept=kept)
+        subscription = Subscription(pattern, wants_kept=kept)
         scope = trio.CancelScope()
         self._joined[pattern] = subscription, scope
-        self._runtime.spawn(subscription.run)
+        self._send_notices()
+        self._runtime.spawn(subscription.run, handler)
         self._runtime.spawn(self._keep, subscription, scope, (pattern, kept))
 
     def leave(self, pattern: str) -> bool:
@@ -85,7 +91,18 @@ class ClientChannels:
             return False
         scope.cancel()
         subscription.end()
+        self._send_notices()
         return True
+
+    def _send_notices(self) -> None:
+        node = self._runtime.contact.node or ""
+        patterns = {p: s.wants_kept for p, (s, _) in self._joined.items() if node}
+        self._notices.update(node, patterns)
+
+    async def _drain(self, timeout: float) -> None:
+        await drain(
+            [subscription for subscription, _ in self._joined.values()], timeout
+        )
 
     async def send(self, channel: str, value: object) -> int:
         """Send a message to every member and client that has joined a channel.

@@ -73,12 +73,14 @@ class Contact:
         node: The name of the connected node; None without one.
         is_older: Whether it runs a release that cannot forward events and channels.
         failures: Why nodes were not reached, by name.
+        on_change: Called when `node` has changed, before any message uses it.
     """
 
     def __init__(self, nodes: Sequence[NodeInfo], runtime: Runtime, view: View) -> None:
         self.node: str | None = None
         self.is_older = False
         self.failures: dict[str, ClusterError] = {}
+        self.on_change: Callable[[], None] = lambda: None
         self._nodes = nodes
         self._runtime = runtime
         self._view = view
@@ -462,6 +464,7 @@ class Contact:
             self._generation += 1
             self._left = None
             log(logger, logging.INFO, "contact", peer=node)
+        self.on_change()
         self.wake()
 
 

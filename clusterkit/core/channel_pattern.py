@@ -58,6 +58,15 @@ def check_pattern(pattern: object) -> str:
     return pattern
 
 
+def is_pattern(pattern: object) -> bool:
+    """Return whether `pattern` is a valid channel name or pattern."""
+    try:
+        check_pattern(pattern)
+    except ConfigError:
+        return False
+    return True
+
+
 def check_channel(channel: object) -> str:
     """Return `channel` if it is a valid channel name.
 

@@ -485,6 +485,7 @@ class Link(Peer):
         These are not counted:
 
         - gossip, since other members repeat it;
+        - Unchokes, which only ask for more messages;
         - calls and streams that have ended;
         - answers to a peer that has said Bye or is down. This node is down for such a
           peer, too, so its calls have failed.
@@ -493,6 +494,8 @@ class Link(Peer):
         return sum(map(self._must_deliver, entries))
 
     def _must_deliver(self, entry: Entry) -> bool:
+        if entry.kind == m.UNCHOKE:
+            return False
         if entry.kind == m.CAST:
             return not str(entry.about).startswith("_")
         if entry.kind in m.OF_ANSWERERS:

@@ -15,7 +15,6 @@ import trio
 from clusterkit.actors.handlers import call
 from clusterkit.actors.server import GenServer
 from clusterkit.actors.stream_handlers import stream
-from clusterkit.cluster.services.subscriptions import ClientSubscription
 from clusterkit.core.channel_pattern import check_pattern
 from clusterkit.errors import (
     ClusterError,
@@ -154,10 +153,9 @@ class ClientServer(GenServer):
             await out.send(sent)
 
         try:
-            subscription = ClientSubscription(
-                check_pattern(pattern), send, wants_kept=kept is True
+            await self._node.channels.serve_client(
+                self.caller.node, check_pattern(pattern), send, kept=kept is True
             )
-            await self._node.channels.serve_client(subscription)
         except (ConfigError, MessageTooLarge) as error:
             raise Rejected(str(error)) from error
 

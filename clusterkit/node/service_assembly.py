@@ -22,6 +22,7 @@ from clusterkit.cluster.reserved_names import CHANNELS, MEMBERS, STATE
 from clusterkit.cluster.services.announcements import Announcements
 from clusterkit.cluster.services.channels import Channels
 from clusterkit.cluster.services.election_guard import ElectionGuard
+from clusterkit.cluster.services.join_notices import NoticeSender
 from clusterkit.cluster.services.masters import Masters
 from clusterkit.cluster.services.services import Services
 from clusterkit.cluster.services.store_identity import announce_store
@@ -156,11 +157,20 @@ class Features:
         )
         guard = ElectionGuard(kernel, gossip, self._liveness, self.arrival)
         self.masters = Masters(self._announcements, runtime, clock, guard)
+        notices = NoticeSender(
+            runtime,
+            lambda peer: (
+                neighbourhood.is_member(peer)
+                or any(seed.id == peer for seed in gossip.seeking)
+            ),
+        )
+        neighbourhood.on_change(notices.refresh)
         self.channels = Channels(
             self._announcements,
             runtime,
             self.masters,
-            lambda: kernel.me.incarnation,  # a function, because it may increase
+            clock,
+            notices,
             self.arrival.wait,
         )
 

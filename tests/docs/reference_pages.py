@@ -72,7 +72,7 @@ LIMITS = (
     ("core.state_validation", "MAX_VALUE", "bytes"),
     ("core.state_validation", "MAX_STATE", "bytes"),
     ("cluster.services.services", "MAX_NAME", ""),
-    ("cluster.services.channels", "MAX_JOINED", ""),
+    ("cluster.services.join_notices", "MAX_JOINED", ""),
     ("core.channel_pattern", "MAX_CHANNEL", ""),
     ("store.rows", "MAX_KIND", "bytes"),
     ("store.rows", "MAX_KEY", "bytes"),

@@ -283,6 +283,7 @@ def test_a_message_that_a_master_keeps_ends_with_its_epoch(sim_seed):
         b.channels.join("*", in_time, kept=True)
         await until(lambda: len(in_time) == 2)
         assert values(in_time) == [1, "of a"]
+        await until(lambda: "_kept.name" in c.state.keys("a"))
         sim.partition({"a"}, {"b", "c"})  # so a does not learn that it is overruled
         epoch = b.masters.promote()
         await until(lambda: c.masters.all() == (epoch,), 2)

@@ -8,15 +8,21 @@ a pattern, `*` matches any one part, and as the last part any number of them.
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeAlias
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
-import trio
-
-from clusterkit.actors.handlers import cast
+from clusterkit.actors.handlers import call, cast
 from clusterkit.actors.server import GenServer
 from clusterkit.actors.turn import earlier_turns
 from clusterkit.cluster.reserved_names import CHANNELS
-from clusterkit.cluster.services.kept_epochs import KeptEpochs
+from clusterkit.cluster.services.join_notices import (
+    MAX_JOINED,
+    Notice,
+    NoticeSender,
+    NoticeTable,
+)
+from clusterkit.cluster.services.kept_messages import KeptMessages, is_stamp
 from clusterkit.cluster.services.subscriptions import (
     ChannelMessage,
     ChannelStatistics,
@@ -24,8 +30,14 @@ from clusterkit.cluster.services.subscriptions import (
     Handler,
     Subscription,
     check_join,
+    drain,
 )
-from clusterkit.core.channel_pattern import check_channel, check_pattern, matches
+from clusterkit.core.channel_pattern import (
+    check_channel,
+    check_pattern,
+    is_pattern,
+    matches,
+)
 from clusterkit.core.election import read_epoch
 from clusterkit.errors import ClusterError, ConfigError
 from clusterkit.logs import LogThrottle, log
@@ -38,7 +50,6 @@ if TYPE_CHECKING:
     from clusterkit.cluster.services.announcements import Announcements
     from clusterkit.cluster.services.masters import Masters
     from clusterkit.config import Policy
-    from clusterkit.core.election import Epoch
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.wire.codec import Codec
 
@@ -47,31 +58,17 @@ __all__ = ["ChannelMessage", "Channels"]
 logger = logging.getLogger("clusterkit.cluster")
 
 JOINED: Final = "_channels"
-KEPT: Final = "_kept."
-
-MAX_JOINED: Final = 1_000
-"""Patterns that one node can join."""
 
 MAX_OF_CLIENTS: Final = 500
 """Patterns that the clients of one node can join, all together. They count among its
 `MAX_JOINED`."""
-
-LATE: Final = 5.0
-"""Seconds to wait for a message that replaces a kept one. After that this node delivers
-the announced copy: the sender did not know this node when it sent the message."""
-
-PAIR: Final = 2
-
-Kept: TypeAlias = "tuple[list[int], bytes]"
-"""A kept message: its stamp, which orders a sender's messages, and the encoded
-value."""
 
 
 class Channels(GenServer):
     """The channels of a cluster; `node.channels`.
 
     Up to 1,000 messages wait for a handler; further ones are dropped. A member that was
-    cut off gets the kept messages some 5 s after it is back.
+    cut off gets the kept messages when it is back.
 
     Guarantees:
         Each member that had joined when a message was sent gets it at most once, and
@@ -79,11 +76,17 @@ class Channels(GenServer):
         lost if its receiver crashes, is cut off for too long, or is too slow: see
         `send`.
 
+        A member learns of a `join` before any later message from the same node, so its
+        answer on that channel arrives. Messages of different senders have no order.
+        At a shutdown, handlers get a quarter of the time to work off their queues. The
+        log says how many messages were left.
+
     Args:
         announcements: Which members have joined which channels.
         runtime: Sends messages and runs handlers.
         masters: Knows which epochs are valid.
-        incarnation: Returns the node's incarnation.
+        clock: Returns the time since 1970 in ms.
+        notices: Tells connected members of joins.
         arrived: Waits until a node that has just started knows the members' channels.
     """
 
@@ -95,29 +98,31 @@ class Channels(GenServer):
         announcements: Announcements,
         runtime: Runtime,
         masters: Masters,
-        incarnation: Callable[[], int],
+        clock: Callable[[], int],
+        notices: NoticeSender,
         arrived: Callable[[], Awaitable[None]],
     ) -> None:
         self.ignored = {"foreign": 0, "invalid": 0, "old_epoch": 0}
         self._announcements = announcements
         self._runtime = runtime
         self._masters = masters
-        self._incarnation = incarnation
+        self._notices = notices
         self._arrived = arrived
-        self._count = self._dropped = self._not_sent = 0
+        self._dropped = self._not_sent = 0
         self._subscriptions: dict[str, Subscription] = {}
         self._of_clients: dict[ClientSubscription, None] = {}
-        self._announced: set[str] = set()
+        self._announced: dict[str, bool] = {}
         self._patterns: dict[str, tuple[str, ...]] = {}  # patterns by node
         self._members: dict[str, tuple[str, ...]] = {}  # nodes by channel
-        self._kept: dict[tuple[str, str], Kept] = {}  # by node and channel
-        self._epochs = KeptEpochs(runtime.name, announcements, masters)
-        # What was not delivered because of its epoch.
-        self._overruled: dict[tuple[str, str], None] = {}
+        # The joins of clients whose streams have not begun, by client and pattern.
+        self._expected: dict[tuple[str, str], ClientSubscription] = {}
+        self._noticed = NoticeTable(runtime, self._follow_notice)
+        put = partial(self._put, is_kept=True)
+        self._kept = KeptMessages(
+            announcements, runtime, masters, clock, self._all_subscriptions, put
+        )
         self._throttle = LogThrottle(runtime.now, silence=10.0)
         announcements.follow(JOINED, self._follow_joined)
-        announcements.follow(KEPT, self._follow_kept)
-        masters.follow(self._check_kept)
 
     @property
     def _codec(self) -> Codec:
@@ -134,7 +139,7 @@ class Channels(GenServer):
             handler: An async function, called with each `ChannelMessage`. If it raises,
                 the error is logged and the next message is handled.
             kept: Whether the handler first gets the messages that senders have kept
-                (`send(keep=True)`).
+                (`send(keep=True)`): the last one of each sender, oldest first.
 
         Raises:
             ConfigError: The pattern is not valid or is joined already, the handler
@@ -143,37 +148,47 @@ class Channels(GenServer):
         """
         self._runtime.thread.require()
         check_join(pattern, handler, self._subscriptions)
-        self._announce_joined(pattern)
-        subscription = Subscription(pattern, handler, wants_kept=kept)
+        subscription = Subscription(pattern, wants_kept=kept)
+        self._announce_joined(subscription)
         self._subscriptions[pattern] = subscription
-        self._runtime.spawn(subscription.run)
-        for node, channel in self._kept:
-            self._deliver_kept(subscription, node, channel)
+        self._runtime.spawn(subscription.run, handler, self._arrived)
+        self._kept.replay(subscription)
 
-    async def serve_client(self, subscription: ClientSubscription) -> None:
-        """Handle the messages for a client, until cancelled.
-
-        Args:
-            subscription: Sends the messages to the client.
+    async def serve_client(
+        self, client: str, pattern: str, send: Handler, *, kept: bool
+    ) -> None:
+        """Pass the messages of a pattern to `send` for a client, until cancelled.
 
         Raises:
             ConfigError: The clients of this node have joined 500 patterns, or 1,000
                 together with the node.
             MessageTooLarge: The joined patterns together are too long to announce.
-            Exception: Whatever the subscription's handler raises.
+            Exception: Whatever `send` raises.
         """
-        theirs = {s.pattern for s in self._of_clients} | {subscription.pattern}
-        if len(theirs) > MAX_OF_CLIENTS:
-            raise ConfigError(f"a node's clients can join {MAX_OF_CLIENTS} patterns")
-        self._announce_joined(subscription.pattern)
-        self._of_clients[subscription] = None
+        expected = self._expected.pop((client, pattern), None)
+        subscription = expected or self._add_client(pattern, kept=kept)
         try:
-            for node, channel in self._kept:
-                self._deliver_kept(subscription, node, channel)
-            await subscription.run()
+            await subscription.run(send, self._arrived)
         finally:
-            del self._of_clients[subscription]
-            self._announce_joined()
+            self._remove_client(subscription)
+
+    def _add_client(self, pattern: str, *, kept: bool) -> ClientSubscription:
+        """Begin to queue messages for a client; it raises as `serve_client` does."""
+        if len({s.pattern for s in self._of_clients} | {pattern}) > MAX_OF_CLIENTS:
+            raise ConfigError(f"a node's clients can join {MAX_OF_CLIENTS} patterns")
+        subscription = ClientSubscription(pattern, wants_kept=kept)
+        self._announce_joined(subscription)
+        self._of_clients[subscription] = None
+        self._kept.replay(subscription)
+        return subscription
+
+    def _remove_client(self, subscription: ClientSubscription) -> None:
+        del self._of_clients[subscription]
+        self._announce_joined()
+
+    async def drain(self, timeout: float) -> None:
+        """Let the handlers work off their queues, in a shutdown of `timeout` seconds."""
+        await drain(list(self._subscriptions.values()), timeout)
 
     def leave(self, pattern: str) -> bool:
         """Stop handling a pattern's messages; return whether it was joined.
@@ -195,20 +210,21 @@ class Channels(GenServer):
         self._announce_joined()
         return True
 
-    def _announce_joined(self, *more: str) -> None:
+    def _announce_joined(self, *more: Subscription) -> None:
         """Announce the patterns that this node and its clients have joined.
 
         Args:
-            more: A pattern to add.
+            more: A subscription to add.
 
         Raises:
             ConfigError: There are too many.
             MessageTooLarge: They are too long.
         """
-        joined = {s.pattern for s in self._all_subscriptions()}
-        if joined.issuperset(more) and joined == self._announced:
+        joined: dict[str, bool] = {}
+        for each in (*self._all_subscriptions(), *more):
+            joined[each.pattern] = each.wants_kept or joined.get(each.pattern, False)
+        if joined == self._announced:
             return
-        joined.update(more)
         if len(joined) > MAX_JOINED:
             raise ConfigError(f"a node can join {MAX_JOINED} patterns; leave some")
         if joined:
@@ -216,6 +232,7 @@ class Channels(GenServer):
         else:
             self._announcements.withdraw(JOINED)
         self._announced = joined
+        self._notices.update(self._runtime.name, joined)
 
     def _all_subscriptions(self) -> Iterator[Subscription]:
         """Yield those of this node, then those of its clients."""
@@ -246,7 +263,7 @@ class Channels(GenServer):
             value: Any value that can be encoded.
             to_self: Whether this node gets the message too, if it has joined.
             keep: Whether to keep the message for members that join later. It replaces
-                the one before, and may take up to 32 KiB when encoded.
+                this node's previous one, and may take up to 32 KiB when encoded.
             epoch: The epoch of the master that sends it. Members that know the master
                 was overruled drop the message, and a kept one is kept no longer than
                 the epoch lasts. None turns the check off.
@@ -271,10 +288,13 @@ class Channels(GenServer):
         if epoch is not None and valid is None:
             raise ConfigError(f"{epoch!r:.100} is not the epoch of a master")
         data: bytes = encode_value(self._codec, value)
-        stamp = self._keep(check_channel(channel), value, valid) if keep else None
+        stamp = self._kept.keep(check_channel(channel), value, valid) if keep else None
         args = (channel, data, stamp, epoch and list(epoch))
         others = (n for n in nodes if to_self or n != self._runtime.name)
-        return sum([self._send_to(node, args) for node in others])
+        sent = sum([self._send_to(node, args) for node in others])
+        if keep:
+            self._kept.deliver_announced(self._runtime.name, channel)
+        return sent
 
     def forward(self, channel: str, data: bytes) -> int:
         """Send a client's message; return the number of members, as `send` does.
@@ -289,21 +309,6 @@ class Channels(GenServer):
         args = (channel, data, None, None)
         return sum([self._send_to(node, args) for node in self._members_of(channel)])
 
-    def _keep(self, channel: str, value: object, epoch: Epoch | None) -> list[int]:
-        """Announce a message for members that join later; return its stamp."""
-        self._count += 1
-        number, stamp = self._count, [self._incarnation(), self._count]
-        try:
-            if epoch is not None:  # before the message, so that nobody has it without
-                self._epochs.add(number, channel, epoch)
-            self._announcements.announce(KEPT + channel, [stamp, value])
-        except ClusterError:
-            self._epochs.remove(number)
-            raise
-        self._epochs.remove_all(channel, but=number)
-        self._forget_overruled()
-        return stamp
-
     def forget_kept(self, channel: str) -> bool:
         """Drop the message that this node keeps for a channel; return whether it did.
 
@@ -314,9 +319,7 @@ class Channels(GenServer):
             ConfigError: The name is not valid.
         """
         self._runtime.thread.require()
-        was_kept = self._announcements.withdraw(KEPT + check_channel(channel))
-        self._epochs.remove_all(channel)
-        return was_kept
+        return self._kept.forget(check_channel(channel))
 
     def members(self, channel: str) -> tuple[str, ...]:
         """Return the nodes that have joined a channel, by name.
@@ -328,7 +331,7 @@ class Channels(GenServer):
             ConfigError: The name is not valid.
         """
         if not self._runtime.thread.ours:  # then it must not store what it found
-            return tuple(sorted(self._matching(check_pattern(channel))))
+            return self._matching(check_pattern(channel))
         return self._members_of(channel)
 
     def statistics(self) -> ChannelStatistics:
@@ -346,32 +349,82 @@ class Channels(GenServer):
     async def message(
         self, channel: str, data: bytes, stamp: list[Any] | None, epoch: Any
     ) -> None:
-        """Accept a message from a member, which may be this node."""
+        """Accept a message from another member."""
+        if self._is_valid(channel, data, stamp, epoch):
+            self._deliver(self.caller.node, channel, data, stamp, epoch)
+
+    @cast
+    async def kept(
+        self, channel: str, data: bytes, stamp: list[Any], epoch: Any
+    ) -> None:
+        """Accept a kept message that a member repeats."""
+        if self._is_valid(channel, data, stamp or [], epoch):
+            self._kept.deliver(
+                self.caller.node, channel, data, stamp, read_epoch(epoch)
+            )
+
+    @call
+    async def repeat(self, channel: str) -> bool:
+        """Send the caller this node's kept message, if any; return False if that fails."""
+        return self._is_valid(channel, b"", None, None) and self._send_kept(
+            self.caller.node, channel
+        )
+
+    @call
+    async def flush(self) -> None:
+        """Answer when the earlier messages in the mailbox are delivered."""
+
+    def _is_valid(self, *message: Any) -> bool:
+        """Return whether a member has sent a valid message; otherwise count it."""
         if self.caller.origin.role != "member":
             self.ignored["foreign"] += 1
-        elif not _is_message(channel, data, stamp, epoch):
+        elif not _is_message(*message):
             self.ignored["invalid"] += 1
-        elif epoch is not None and not self._masters.accepts(epoch):
-            self.ignored["old_epoch"] += 1
         else:
-            self._deliver(channel, self.caller.node, data, stamp)
+            return True
+        return False
 
-    def _deliver(self, channel: str, node: str, data: bytes, stamp: Any) -> None:
+    def _deliver(
+        self, node: str, channel: str, data: bytes, stamp: Any, epoch: Any
+    ) -> None:
+        if epoch is not None and not self._masters.accepts(epoch):
+            self.ignored["old_epoch"] += 1
+            return
+        if stamp is not None:
+            self._kept.observe(stamp)
         for subscription in self._all_subscriptions():
             if matches(subscription.pattern, channel):
-                value = self._value_for(subscription, data)
-                if isinstance(value, Undecodable):
-                    self.ignored["invalid"] += 1
-                elif not subscription.put(ChannelMessage(channel, node, value), stamp):
-                    self._count_dropped(channel, subscription.dropped)
+                self._put(subscription, node, channel, data, stamp)
 
-    def _value_for(self, subscription: Subscription, data: bytes) -> Any:
-        """Return the value that a subscription gets: its own copy, or the bytes."""
-        return data if subscription.takes_encoded else decode_value(self._codec, data)
+    def _put(
+        self,
+        to: Subscription,
+        node: str,
+        channel: str,
+        data: bytes,
+        stamp: Any,
+        *,
+        is_kept: bool = False,
+    ) -> None:
+        value = data if to.takes_encoded else decode_value(self._codec, data)
+        if isinstance(value, Undecodable):
+            self.ignored["invalid"] += 1
+        elif not to.put(ChannelMessage(channel, node, value, is_kept), stamp):
+            self._count_dropped(channel, to.dropped)
 
-    def _send_to(self, node: str, args: tuple[Any, ...]) -> bool:
+    def _send_kept(self, node: str, pattern: str) -> bool:
+        return all(
+            self._send_to(node, args, "kept") for args in self._kept.own(pattern)
+        )
+
+    def _send_to(
+        self, node: str, args: tuple[Any, ...], event: str = "message"
+    ) -> bool:
         try:
-            self._runtime.cast_nowait(node, CHANNELS, "message", args, {})
+            if node == self._runtime.name and event == "message":
+                self._deliver(node, *args)  # in the mailbox, a kept one could pass it
+            else:
+                self._runtime.cast_nowait(node, CHANNELS, event, args, {})
         except ClusterError as error:
             self._not_sent += 1
             due = self._throttle.due("not_sent", node)
@@ -389,137 +442,50 @@ class Channels(GenServer):
             fields["remedy"] = "make its handler faster"
             log(logger, logging.WARNING, "channel_message_dropped", **fields)
 
-    # Follow what members have joined, and what they keep.
+    # Follow what members have joined.
 
     def _members_of(self, channel: str) -> tuple[str, ...]:
         known = self._members.get(check_pattern(channel))
         if known is None:
             if len(self._members) >= MAX_JOINED:
                 self._members.clear()
-            known = self._members[channel] = tuple(sorted(self._matching(channel)))
+            known = self._members[channel] = self._matching(channel)
         return known
 
-    def _matching(self, channel: str) -> Iterator[str]:
+    def _matching(self, channel: str) -> tuple[str, ...]:
+        me = self._runtime.name  # it may have refused the notice of a client
+        nodes = {n.node for n in self._noticed if matches(n.pattern, channel)} - {me}
         for node, patterns in tuple(self._patterns.items()):
             if any(matches(pattern, channel) for pattern in patterns):
-                yield node
+                nodes.add(node)
+        return tuple(sorted(nodes))
+
+    def _follow_notice(self, notice: Notice) -> None:
+        owner, _, pattern, node, kept = notice
+        self._members.clear()
+        if node == self._runtime.name:
+            with suppress(ClusterError):  # `serve_client` tells the client
+                self._expected[owner, pattern] = self._add_client(pattern, kept=kept)
+        elif (owner, pattern) in self._expected:
+            self._remove_client(self._expected.pop((owner, pattern)))
+        elif kept and self._noticed.has_heard(node):
+            self._send_kept(node, pattern)
 
     def _follow_joined(self, node: str, rest: str, value: Any) -> None:
         if rest:
             return  # written by a later version of clusterkit
         self._members.clear()
         if isinstance(value, list):
-            self._patterns[node] = tuple(
-                p for p in value[:MAX_JOINED] if _is_pattern(p)
-            )
+            self._patterns[node] = tuple(p for p in value[:MAX_JOINED] if is_pattern(p))
         else:
             self._patterns.pop(node, None)
-
-    def _follow_kept(self, node: str, channel: str, value: Any) -> None:
-        """Remember a kept message, and deliver it if it is its sender's first.
-
-        A message that replaces a kept one also arrives as a normal message, unless the
-        sender was cut off.
-        """
-        if not _is_kept(value) or not _is_channel(channel):
-            self._kept.pop((node, channel), None)
-            return
-        is_first = (node, channel) not in self._kept
-        stamp, kept = value
-        self._kept[node, channel] = stamp, encode_value(self._codec, kept)
-        if is_first:
-            self._deliver_kept_to_all(node, channel)
-        elif any(
-            s.wants_kept_message(node, channel, stamp)
-            for s in self._all_subscriptions()
-        ):
-            self._runtime.spawn(self._deliver_kept_late, node, channel, stamp)
-
-    async def _deliver_kept_late(
-        self, node: str, channel: str, stamp: list[int]
-    ) -> None:
-        """Deliver a kept message unless it has been replaced.
-
-        Subscriptions that have the message already skip it.
-        """
-        await trio.sleep(LATE)
-        kept = self._kept.get((node, channel))
-        if kept is not None and kept[0] == stamp:
-            self._deliver_kept_to_all(node, channel)
-
-    def _deliver_kept_to_all(self, node: str, channel: str) -> None:
-        for subscription in self._all_subscriptions():
-            self._deliver_kept(subscription, node, channel)
-
-    def _deliver_kept(
-        self, subscription: Subscription, node: str, channel: str
-    ) -> None:
-        stamp, data = self._kept[node, channel]
-        if subscription.wants_kept_message(node, channel, stamp):
-            if not self._epochs.accepts(node, stamp[1]):
-                self._overruled[node, channel] = None
-                return
-            value = self._value_for(subscription, data)
-            message = ChannelMessage(channel, node, value, is_kept=True)
-            if not subscription.put(message, stamp):
-                self._count_dropped(channel, subscription.dropped)
-
-    def _check_kept(self) -> None:
-        """Check the epochs of kept messages again, since the masters have changed.
-
-        A node that has just started may learn of a message before it learns of its
-        sender's epoch.
-        """
-        overruled, self._overruled = self._overruled, {}
-        for place in overruled:
-            if place in self._kept:
-                self._deliver_kept_to_all(*place)
-        if self._epochs.over():
-            self._runtime.spawn(self._forget_later)
-
-    async def _forget_later(self) -> None:
-        self._forget_overruled()
-
-    def _forget_overruled(self) -> None:
-        """Stop keeping the messages that this node sent in a former epoch."""
-        for channel in self._epochs.over():
-            self.forget_kept(channel)
 
 
 def _is_message(channel: object, data: object, stamp: object, epoch: object) -> bool:
     """Return whether the arguments are those that `Channels.send` sends."""
     return (
-        _is_pattern(channel)
+        is_pattern(channel)
         and isinstance(data, bytes)
         and (stamp is None or is_stamp(stamp))
         and (epoch is None or read_epoch(epoch) is not None)
     )
-
-
-def _is_kept(value: Any) -> bool:
-    return isinstance(value, list) and len(value) == PAIR and is_stamp(value[0])
-
-
-def is_stamp(value: Any) -> bool:
-    """Return whether it is an incarnation and a count within it."""
-    return (
-        isinstance(value, list)
-        and len(value) == PAIR
-        and all(type(number) is int for number in value)
-    )
-
-
-def _is_pattern(pattern: object) -> bool:
-    return _passes(check_pattern, pattern)
-
-
-def _is_channel(channel: object) -> bool:
-    return _passes(check_channel, channel)
-
-
-def _passes(check: Callable[[object], object], value: object) -> bool:
-    try:
-        check(value)
-    except ConfigError:
-        return False
-    return True

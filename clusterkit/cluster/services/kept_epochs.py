@@ -72,10 +72,9 @@ class KeptEpochs:
             if epoch.name == self._name and epoch != self._masters.epoch
         ]
 
-    def accepts(self, node: str, number: int) -> bool:
-        """Return whether to deliver a kept message of a node."""
-        epoch = self._known.get(node, {}).get(number)
-        return epoch is None or self._masters.accepts(epoch)
+    def of(self, node: str, number: int) -> Epoch | None:
+        """Return the epoch of a node's kept message; None if it has none."""
+        return self._known.get(node, {}).get(number)
 
     def _follow(self, node: str, rest: str, value: Any) -> None:
         if rest:

@@ -18,7 +18,7 @@ from clusterkit.logs import log
 from clusterkit.runtime.crash_barrier import is_crash
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Container
+    from collections.abc import Awaitable, Callable, Container, Iterable
 
 logger = logging.getLogger("clusterkit.cluster")
 
@@ -28,6 +28,13 @@ MAX_WAITING: Final = 1_000
 MAX_STAMPS: Final = 10_000
 """Stamps of kept messages that a subscription remembers, to recognise a message that it
 already has. When there are more, the oldest are forgotten."""
+
+GATHER: Final = 0.4
+"""Most seconds for which a node that has just started collects kept messages, to sort
+those of different senders."""
+
+DRAIN_SHARE: Final = 0.25
+"""Share of a shutdown's time in which handlers may work off their queues."""
 
 Handler: TypeAlias = "Callable[[ChannelMessage], Awaitable[object]]"
 """Handles messages: an async function of a `ChannelMessage`."""
@@ -79,7 +86,6 @@ class Subscription:
 
     Args:
         pattern: The channels.
-        handler: Called with each message.
         wants_kept: Whether it gets kept messages.
 
     Attributes:
@@ -89,12 +95,13 @@ class Subscription:
 
     takes_encoded: ClassVar[bool] = False
 
-    def __init__(self, pattern: str, handler: Handler, *, wants_kept: bool) -> None:
+    def __init__(self, pattern: str, *, wants_kept: bool) -> None:
         self.pattern = pattern
         self.dropped = 0
-        self._wants_kept = wants_kept
-        self.handler = handler
-        self._queue: deque[ChannelMessage] = deque()
+        self.wants_kept = bool(wants_kept)
+        self._queue: deque[tuple[ChannelMessage, Any]] = deque()  # with their stamps
+        self._queued = self._handled = 0
+        self._progress = trio.lowlevel.ParkingLot()
         self._stamps: OrderedDict[tuple[str, str], Any] = OrderedDict()
         self._lot = trio.lowlevel.ParkingLot()
         self._scope = trio.CancelScope()
@@ -121,9 +128,21 @@ class Subscription:
         if len(self._queue) >= MAX_WAITING:
             self.dropped += 1
             return False
-        self._queue.append(message)
+        self._queue.insert(self._position(message, stamp), (message, stamp))
+        self._queued += 1
         self._lot.unpark_all()
         return True
+
+    def _position(self, message: ChannelMessage, stamp: Any) -> int:
+        """Return the queue's end; a kept message passes later ones of other senders."""
+        position = end = len(self._queue)
+        if message.is_kept and stamp is not None:
+            for back, (other, its) in enumerate(reversed(self._queue), 1):
+                if other.node == message.node:
+                    break
+                if its is not None and (its[1], other.node) > (stamp[1], message.node):
+                    position = end - back
+        return position
 
     @property
     def waiting(self) -> int:
@@ -133,7 +152,7 @@ class Subscription:
     def wants_kept_message(self, node: str, channel: str, stamp: Any) -> bool:
         """Return whether it wants a kept message, and has not had it or a later one."""
         return (
-            self._wants_kept
+            self.wants_kept
             and matches(self.pattern, channel)
             and self._is_later((node, channel), stamp)
         )
@@ -156,20 +175,51 @@ class Subscription:
         if _handler_run.get() is not self._current_run:
             self._scope.cancel()
 
-    async def run(self) -> None:
-        """Handle messages until `end` is called."""
-        with self._scope:
-            while not self._ended:
-                if self._queue:
-                    await self._handle(self._queue.popleft())
-                else:
-                    await self._lot.park()
+    async def run(
+        self, handler: Handler, arrived: Callable[[], Awaitable[None]] | None = None
+    ) -> None:
+        """Handle messages until `end` is called.
 
-    async def _handle(self, message: ChannelMessage) -> None:
+        Args:
+            handler: Called with each message.
+            arrived: Waits until a new node has the kept messages of all senders.
+        """
+        try:
+            with self._scope:
+                while not self._ended:
+                    if not self._queue:
+                        await self._lot.park()
+                    elif arrived is not None and self._queue[0][0].is_kept:
+                        with trio.move_on_after(GATHER):
+                            await arrived()
+                        arrived = None
+                    else:
+                        await self._handle(handler, self._queue.popleft()[0])
+                        self._handled += 1
+                        self._progress.unpark_all()
+        finally:
+            if not self._ended:
+                self.report_unhandled("its node or client has ended")
+            self._handled = self._queued
+            self._progress.unpark_all()
+
+    def report_unhandled(self, reason: str) -> None:
+        """Log the messages that are queued or being handled, if there are any."""
+        if dropped := self._queued - self._handled:
+            fields = {"channel": self.pattern, "dropped": dropped, "reason": reason}
+            log(logger, logging.WARNING, "channel_message_dropped", **fields)
+
+    async def flush(self) -> None:
+        """Wait for the messages that are queued now, unless the handler is the caller."""
+        goal = self._queued
+        while self._handled < goal and _handler_run.get() is not self._current_run:
+            await self._progress.park()
+
+    async def _handle(self, handler: Handler, message: ChannelMessage) -> None:
         self._current_run = object()
         _handler_run.set(self._current_run)
         try:
-            await result_of(self.handler(message))
+            await result_of(handler(message))
         except BaseException as error:  # the application's code must not stop the node
             if not is_crash(error):
                 raise
@@ -190,8 +240,18 @@ class ClientSubscription(Subscription):
         """Queue a message as `Subscription.put` does, with its stamp."""
         return super().put(replace(message, value=(stamp, message.value)), stamp)
 
-    async def _handle(self, message: ChannelMessage) -> None:
-        await self.handler(message)
+    def report_unhandled(self, reason: str) -> None:
+        """Log nothing: the client has left the channel, or this node."""
+
+    async def _handle(self, handler: Handler, message: ChannelMessage) -> None:
+        await handler(message)
+
+
+async def drain(subscriptions: Iterable[Subscription], timeout: float) -> None:
+    """Let handlers work off their queues, in a share of a shutdown's `timeout`."""
+    with trio.move_on_after(timeout * DRAIN_SHARE):
+        for subscription in subscriptions:
+            await subscription.flush()
 
 
 def check_join(pattern: str, handler: object, joined: Container[str]) -> None:

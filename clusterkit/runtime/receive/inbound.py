@@ -17,7 +17,7 @@ import trio
 from clusterkit.actors.metadata import stamp
 from clusterkit.errors import ClusterError, MailboxFull, NodeDown, NoSuchActor
 from clusterkit.errors.limits import SIZE, past_limit
-from clusterkit.events import Refused, Undelivered
+from clusterkit.events import LinkUp, Refused, Undelivered
 from clusterkit.logs import LogThrottle, log
 from clusterkit.names import MAX_ACTOR_NAME
 from clusterkit.net.link import Link
@@ -31,6 +31,8 @@ from clusterkit.wire import messages as m
 from clusterkit.wire.codec import too_large
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from clusterkit.events import Event
     from clusterkit.net.peer import Peer
     from clusterkit.runtime.process.process import Process
@@ -54,6 +56,9 @@ class Inbound:
         undelivered: Casts from this node that may not have arrived, by peer.
         refused: Casts from this node that a full mailbox refused, by peer.
         streams: Handles the records of streams.
+        on_link_up: Gets a peer's name before its new session sends anything.
+        on_join_notice: Gets a peer and the fields of its join notice.
+        on_peer_gone: Gets the name of a peer that is down, has left or has restarted.
     """
 
     def __init__(self, runtime: Runtime) -> None:
@@ -63,6 +68,9 @@ class Inbound:
         self.undelivered: Counter[str] = Counter()
         self.refused: Counter[str] = Counter()
         self.streams = InboundStreams(runtime)
+        self.on_link_up: Callable[[str], None] = lambda _: None
+        self.on_join_notice: Callable[[Peer, list[Any]], None] = lambda *_: None
+        self.on_peer_gone: Callable[[str], None] = lambda _: None
         self._refusals = LogThrottle(trio.current_time, silence=10.0)
         self._table = {
             m.FAULT: self._on_fault,
@@ -200,6 +208,7 @@ class Inbound:
         )
         runtime.inbound_calls.cancel_all_of(peer)
         self.streams.purge(peer)
+        self.on_peer_gone(peer.name)
         runtime.monitors.lost_sent(peer)
         runtime.monitors.forget(peer)
 
@@ -217,6 +226,7 @@ class Inbound:
         self.streams.lose(peer, lambda: self._down(peer, "unknown"))
         runtime.calls.fail_all(peer, lambda: self._down(peer, "unknown"))
         runtime.monitors.lost(peer)
+        self.on_peer_gone(peer.name)
         if peer.role == "client":
             runtime.inbound_calls.cancel_all_of(peer)
             runtime.monitors.forget(peer)
@@ -227,10 +237,13 @@ class Inbound:
 
     def peer_left(self, peer: Peer) -> None:
         """Cancel the peer's calls: after its Bye it waits for no answers."""
+        self.on_peer_gone(peer.name)
         self._runtime.inbound_calls.cancel_all_of(peer)
 
     def notify(self, event: Event) -> None:
         """Publish an event."""
+        if isinstance(event, LinkUp):
+            self.on_link_up(event.peer)
         self._runtime.notify(event)
 
     def _fail(self, peer: Peer, call_id: Any, error: ClusterError) -> None:
@@ -288,7 +301,10 @@ class Inbound:
             )
 
     def _on_unchoke(self, peer: Peer, record: Record) -> None:
-        peer.unchoke(record[m.ACTOR])
+        if record[m.ACTOR] == m.JOINS:
+            self.on_join_notice(peer, record[m.ACTOR + 1 :])
+        else:
+            peer.unchoke(record[m.ACTOR])
 
     def _on_refused(self, peer: Peer, record: Record) -> None:
         actor, n = text_of(record[m.ACTOR], MAX_TEXT), record[m.COUNT]
