@@ -63,6 +63,8 @@ def remedy(value: Any) -> str:
     if is_taken and kind.__module__ != "builtins":
         name = f"{kind.__module__}.{name}"  # numpy has a `bool` of its own
     unknown = f"{name} is not a type that can be sent"
+    if kind.__module__.startswith("clusterkit.") and hasattr(kind, "to_send"):
+        return f"{unknown}; send value.to_send()"  # a `BlockingRef`
     if conversion_of(kind) is not None:
         advice = "register() it on both nodes"
         if travels_if_annotated(kind):
