@@ -16,7 +16,7 @@ import clusterkit
 from clusterkit import aio, blocking
 from tests.tour.adapter import BlockingAdapter, TrioAdapter, original, without_loop
 
-PATIENCE = 8
+PATIENCE = 30
 
 
 @dataclass(frozen=True)

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import importlib
 import inspect
+import pkgutil
 import sys
 from contextlib import contextmanager
 from functools import cache, wraps
 
 import pytest
 
+from clusterkit import aio, entities, runtime
 from tests.tour import api
 
 _calls = set()
@@ -74,6 +77,10 @@ class hook:  # noqa: N801 - a decorator
 @cache
 def _definitions():
     """Return where each method is defined, and where clusterkit overrides it."""
+    # A node imports some subclasses only when it needs them.
+    for package in (aio, entities, runtime):
+        for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
+            importlib.import_module(module.name)
     return {
         (next(base for base in subclass.__mro__ if name in vars(base)), name)
         for cls, name in api.methods() - hook.names

@@ -37,7 +37,8 @@ async def by_reference(senders, peer):
         assert await counter.call(Counter.add, 2) == 3
         with pytest.raises(Rejected, match="only upwards"):
             await counter.call(Counter.add, -1)
-        assert await sender.call("counter", "ask", counter) == "counter@bar"
+        sent = counter.to_send() if hasattr(counter, "to_send") else counter
+        assert await sender.call("counter", "ask", sent) == "counter@bar"
 
         proxy = sender.proxy(Counter, "counter", at="bar")
         assert await proxy.bump(4) is None

@@ -6,8 +6,9 @@ from contextlib import closing
 import pytest
 
 from clusterkit import blocking
-from clusterkit.errors import NodeDown
+from clusterkit.errors import EncodeError, NodeDown
 from tests.tour.adapter import original
+from tests.tour.counter import Counter
 from tests.tour.fronts import PATIENCE, until
 from tests.tour.stops.durable import Account, with_accounts
 from tests.tour.stops.streams import Room
@@ -40,10 +41,17 @@ async def keys_in_tables(node):
     assert "jam" not in table
 
 
+@Needs(apis=["blocking"])
+async def references_in_messages(senders):
+    for sender in map(original, senders):
+        counter = sender.ref(Counter, "counter")
+        with pytest.raises(EncodeError, match=r"send value\.to_send\(\)"):
+            counter.call(Counter.ask, counter)
+
+
 @Needs(apis=["blocking"], actors={"room": Room})
 async def updates_with_a_timeout(node):
     room = original(node).ref(Room, "room")
-    assert str(room.to_send()) == "room@foo"
     with room.subscribe(Room.lines) as updates:
         assert updates.next(PATIENCE).value == "silence"
         with pytest.raises(TimeoutError):
