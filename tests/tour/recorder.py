@@ -7,7 +7,7 @@ import inspect
 import pkgutil
 import sys
 from contextlib import contextmanager
-from functools import cache, wraps
+from functools import cache, cached_property, wraps
 
 import pytest
 
@@ -29,11 +29,15 @@ class RecordedMember:
         self.member = member
 
     def __get__(self, instance, owner):
-        value = self.member.__get__(instance, owner)
+        own = getattr(instance, "__dict__", {})
+        if self.name in own and not isinstance(self.member, property):
+            value = own[self.name]
+        else:
+            value = self.member.__get__(instance, owner)
         user = sys._getframe(1).f_globals.get("__name__", "")
         if instance is None or not user.startswith("tests.tour"):
             return value
-        if not inspect.ismethod(value):
+        if isinstance(self.member, property | cached_property):
             _note(owner, self.name)
             return value
 
@@ -43,10 +47,11 @@ class RecordedMember:
 
         return method
 
-
-class RecordedProperty(RecordedMember):
     def __set__(self, instance, value):
-        self.member.__set__(instance, value)
+        if isinstance(self.member, property):
+            self.member.__set__(instance, value)
+        else:  # an object replaces its own method
+            vars(instance)[self.name] = value
 
 
 class hook:  # noqa: N801 - a decorator
@@ -95,8 +100,6 @@ def recording():
     _calls.clear()
     with pytest.MonkeyPatch.context() as patch:
         for cls, name in _definitions():
-            member = vars(cls)[name]
-            kind = RecordedProperty if isinstance(member, property) else RecordedMember
-            patch.setattr(cls, name, kind(name, member))
+            patch.setattr(cls, name, RecordedMember(name, vars(cls)[name]))
         yield calls
     calls |= _calls

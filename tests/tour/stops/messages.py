@@ -62,6 +62,19 @@ async def without_waiting(node, kind):
         assert await counter.call(Counter.take) == 1
 
 
+class Bell(GenServer):
+    @call
+    def ring(self):
+        self.node.cast_nowait("counter", "bump", 1)
+        self.node.ref(Counter, "counter").cast_nowait(Counter.bump, 2)
+
+
+@Needs(actors={"bell": Bell})
+async def from_a_plain_handler(node):
+    await node.call("bell", "ring")
+    assert await node.call("counter", "take") == 3
+
+
 class Passport(Middleware):
     @hook
     def attach(self, node):
