@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 from clusterkit.bridge.events import EventQueue, cancel
 from clusterkit.bridge.requests import RunAsync, RunSync
 from clusterkit.bridge.thread import STOPPED_LOOP
+from clusterkit.cluster.event_bus import OUTSIDE_BLOCK
 from clusterkit.errors import ConfigError
 from clusterkit.events import Event
 
@@ -56,6 +57,8 @@ class AioEvents(Generic[E_co]):
         return self
 
     async def __anext__(self) -> E_co | EventsLost:
+        if not hasattr(self, "_buffer"):
+            raise RuntimeError(OUTSIDE_BLOCK.format("async with"))
         while True:
             self._changed.clear()  # before reading, so that a later event sets it again
             is_closed = self._buffer.is_closed

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from functools import partial
+from functools import partial, wraps
 from inspect import isawaitable
 from threading import Thread, get_ident
 from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar
@@ -95,6 +95,7 @@ def on_loop(loop: asyncio.AbstractEventLoop, function: Any) -> Any:
     if not callable(function):
         return function
 
+    @wraps(function, updated=())  # so the hook ends with the actor that owns it
     async def wrapped(*args: Any) -> Any:
         return await _run_in(loop, partial(_call, function, *args))
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
-from functools import partial
+from functools import partial, wraps
 from inspect import isawaitable
 from typing import TYPE_CHECKING, Any
 
@@ -111,6 +111,7 @@ class AioCoordination(LocksFacade[AioLock]):
         check_task(task)
         bridge, callbacks = self._bridge, self._bridge.callbacks()
 
+        @wraps(task, updated=())
         async def guarded(run: JobRun) -> None:
             async with _guard(lease_of(run), callbacks):
                 if isawaitable(result := task(run)):

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 from clusterkit.bridge.events import EventQueue, cancel
 from clusterkit.bridge.requests import RunAsync, RunSync
+from clusterkit.cluster.event_bus import OUTSIDE_BLOCK
 from clusterkit.events import Event
 
 if TYPE_CHECKING:
@@ -54,6 +55,8 @@ class BlockingEvents(Generic[E_co]):
         return self
 
     def __next__(self) -> E_co | EventsLost:
+        if not hasattr(self, "_buffer"):
+            raise RuntimeError(OUTSIDE_BLOCK.format("with"))
         if self._thread.is_forked:  # nothing fills the buffer in a forked process
             self._changed = threading.Event()
             self.__enter__()

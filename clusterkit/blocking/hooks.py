@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from functools import partial
+from functools import partial, wraps
 from typing import Any
 
 import trio
@@ -17,6 +17,7 @@ def in_thread(function: Any) -> Any:
     if not callable(function):
         return function
 
+    @wraps(function, updated=())  # so the hook ends with the actor that owns it
     async def wrapped(*args: Any) -> Any:
         return await trio.to_thread.run_sync(partial(function, *args))
 

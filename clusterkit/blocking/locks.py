@@ -6,7 +6,7 @@ import sys
 from contextlib import AbstractContextManager, contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import replace
-from functools import partial
+from functools import partial, wraps
 from inspect import CO_GENERATOR, iscoroutine, iscoroutinefunction
 from math import inf
 from threading import current_thread
@@ -163,6 +163,7 @@ class BlockingCoordination(LocksFacade[BlockingLock]):
         if iscoroutinefunction(task):
             raise ConfigError(_NOT_PLAIN)
 
+        @wraps(task, updated=())
         def checked(run: JobRun) -> None:
             locate(run, thread_probe())
             run.check()

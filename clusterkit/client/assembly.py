@@ -119,6 +119,7 @@ async def running_client(
             parts = await nursery.start(_run_parts, runtime, kernel)
             try:
                 yield client
+                await client.channels._drain(limits.drain_timeout)  # noqa: SLF001
             finally:
                 event_bus.close()
                 await _close(runtime, kernel)

@@ -82,6 +82,7 @@ class ClientChannels:
         self._send_notices()
         self._runtime.spawn(subscription.run, handler)
         self._runtime.spawn(self._keep, subscription, scope, (pattern, kept))
+        subscription.end_with_owner(handler, self.leave)
 
     def leave(self, pattern: str) -> bool:
         """Stop handling a pattern's messages; see `Channels.leave`."""

@@ -3,20 +3,42 @@
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeGuard, TypeVar, overload
+from dataclasses import replace
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    ClassVar,
+    Final,
+    Generic,
+    TypeGuard,
+    TypeVar,
+    overload,
+)
 
 import trio
 
-from clusterkit.errors import ConfigError
-from clusterkit.events import Event, EventsLost
+from clusterkit.errors import ClusterError, ConfigError
+from clusterkit.events import Event, EventsLost, ServiceChanged, ServiceUp, StateUpdated
+from clusterkit.wire.values.stream_values import decode_value, encode_value
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from types import TracebackType
     from typing import Self
 
+    from clusterkit.wire.codec import Codec
+
 E = TypeVar("E", bound=Event)
 E_co = TypeVar("E_co", bound=Event, covariant=True)
+
+OUTSIDE_BLOCK: Final = "events are only received in a block: {} node.events() as events"
+
+_VALUE_FIELDS: Final = {
+    StateUpdated: "value",
+    ServiceUp: "info",
+    ServiceChanged: "info",
+}
+"""The fields of events that hold a value of the application."""
 
 
 class Events(Generic[E_co]):
@@ -64,10 +86,7 @@ class Events(Generic[E_co]):
             if self._event_bus.closed:
                 raise StopAsyncIteration
             if not self._event_bus.has(self):  # it would wait for ever
-                raise RuntimeError(
-                    "events are only received in a block: "
-                    "async with node.events() as events"
-                )
+                raise RuntimeError(OUTSIDE_BLOCK.format("async with"))
             await self._lot.park()
         if self._lost:
             lost, self._lost = self._lost, 0
@@ -77,7 +96,7 @@ class Events(Generic[E_co]):
     def put(self, event: Event) -> None:
         """Buffer an event, if the subscription includes its kind."""
         if _is_of(event, self._kinds):
-            self._add(event)
+            self._add(self._event_bus.copy_of(event))
 
     def _add(self, event: Any) -> None:
         if len(self._waiting) >= self._size:
@@ -113,6 +132,7 @@ class EventBus:
 
     Attributes:
         closed: Whether the node has shut down, so that no more events will come.
+        codec: Copies the values in events, if it is set.
         record: Gets each event, also without a subscriber.
         subscription: The class of the subscriptions.
     """
@@ -121,6 +141,7 @@ class EventBus:
 
     def __init__(self, size: int) -> None:
         self.closed = False
+        self.codec: Codec | None = None
         self.record: Callable[[Event], None] = lambda _: None
         self._size = size
         self._subscribers: dict[Events[Event], None] = {}
@@ -143,6 +164,17 @@ class EventBus:
         self.record(event)
         for subscriber in list(self._subscribers):
             subscriber.put(event)
+
+    def copy_of(self, event: Event) -> Event:
+        """Return an event for one subscriber, which may change the value in it."""
+        field = _VALUE_FIELDS.get(type(event))
+        if field is None or self.codec is None:
+            return event
+        try:
+            data = encode_value(self.codec, getattr(event, field))
+        except ClusterError:  # a peer's value that this node could not send
+            return event
+        return replace(event, **{field: decode_value(self.codec, data)})
 
     def close(self) -> None:
         """End each subscription after the events in its buffer."""

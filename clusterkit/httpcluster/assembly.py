@@ -66,6 +66,7 @@ class Assembly:
         self.refused: Counter[str] = Counter()
         self.background = Background()
         self.event_bus = EventBus(config.event_buffer)
+        self.event_bus.codec = identity.codec
         self.thread = ThreadGuard.here()
         self.rng = platform.rng
         self.wall_clock = platform.wall_clock

@@ -134,7 +134,8 @@ class Coordination:
         The store's clock says when it is due. A new job first runs at its next due time.
         After missed due times it runs once, for the latest; see `JobRun.missed`. A
         shutdown gives a run a quarter of its time, and then cancels it. A changed
-        schedule counts from this call. An offline node begins no runs.
+        schedule counts from this call. An offline node begins no runs. If the task is an
+        actor's method, the end of that instance cancels the job on this node.
 
         **Failures.** If the node of a run crashes, another node begins it again after up
         to `ttl`, with the same `JobRun.due`. A failed or interrupted run is not begun again

@@ -86,6 +86,7 @@ class Features:
         self._runtime = runtime
         neighbourhood = ring_sync.neighbourhood
         config = runtime.config
+        event_bus.codec = kernel.codec
         store = StateStore(
             name,
             kernel.me.incarnation,

@@ -61,7 +61,7 @@ async def expect_answers(sim, asker, peers):
         asker.channels.leave(channel)
 
 
-@pytest.mark.parametrize("full_mesh", [2, 50])
+@pytest.mark.parametrize("full_mesh", [pytest.param(2, marks=pytest.mark.long), 50])
 def test_a_node_gets_the_answer_to_a_request_after_its_join(sim_seed, full_mesh):
     async def main(sim):
         config = Config(full_mesh=full_mesh, idle_close=1)

@@ -328,7 +328,7 @@ class GossipRing(GenServer):
         Further commands wait until it has finished, unless they are forced. Commands of
         the hook itself do not wait, nor those of tasks that it has started. But a hook
         must not ask another actor to change the ring and wait for that: the actor's
-        command waits for the hook.
+        command waits for the hook. A hook that is an actor's method ends with its instance.
 
         Raises:
             ConfigError: The hook cannot be called.

@@ -9,6 +9,8 @@ from __future__ import annotations
 import logging
 from collections import deque
 from contextvars import ContextVar
+from functools import partial
+from itertools import count
 from typing import TYPE_CHECKING
 
 import trio
@@ -16,6 +18,7 @@ import trio
 from clusterkit.actors.callables import result_of
 from clusterkit.logs import log
 from clusterkit.runtime.crash_barrier import is_crash
+from clusterkit.runtime.process.instance_end import on_instance_end
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -35,11 +38,15 @@ class ProcessHooks:
     """The hooks of one ring, and the changes that they have not processed yet."""
 
     def __init__(self) -> None:
-        self._hooks: list[Hook] = []
+        self._hooks: dict[int, Hook] = {}
         self._changes: deque[tuple[HashRing, HashRing]] = deque()
         self._changed = trio.lowlevel.ParkingLot()
         self._running = False
         self._current_run: object = None
+        self._scopes: dict[
+            int, trio.CancelScope
+        ] = {}  # of the running hook, by its key
+        self._keys = count()
 
     def __repr__(self) -> str:
         return f"<ProcessHooks {len(self._hooks)} busy={self.busy}>"
@@ -51,7 +58,13 @@ class ProcessHooks:
 
     def add(self, hook: Hook) -> None:
         """Run `hook(old, new)` after each later change."""
-        self._hooks.append(hook)
+        self._hooks[key := next(self._keys)] = hook
+        on_instance_end(hook, partial(self._remove, key))
+
+    def _remove(self, key: int) -> None:
+        del self._hooks[key]
+        if key in self._scopes:
+            self._scopes[key].cancel()
 
     def put(self, old: HashRing, new: HashRing) -> None:
         """Queue a change for the hooks; drop it if there are none."""
@@ -78,8 +91,11 @@ class ProcessHooks:
                 await self._changed.park()
             self._running = True
             old, new = self._changes.popleft()
-            for hook in list(self._hooks):
-                await self._run(hook, old, new)
+            for key in list(self._hooks):
+                if key in self._hooks:
+                    with trio.CancelScope() as self._scopes[key]:
+                        await self._run(self._hooks[key], old, new)
+                    del self._scopes[key]
 
     async def _run(self, hook: Hook, old: HashRing, new: HashRing) -> None:
         self._current_run = object()

@@ -104,6 +104,10 @@ class Announcements:
         """End an announcement of this node; return whether there was one."""
         return self._store.delete(key)
 
+    def encoded(self, node: str, key: str) -> bytes:
+        """Return the encoded value of an announcement that exists."""
+        return self._announced[node][key]
+
     def is_live(self, node: str) -> bool:
         """Return whether a node is a member and alive or suspect."""
         known = self._liveness

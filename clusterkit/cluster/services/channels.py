@@ -137,7 +137,8 @@ class Channels(GenServer):
         Args:
             pattern: A channel such as `orders.new`, or a pattern such as `orders.*`.
             handler: An async function, called with each `ChannelMessage`. If it raises,
-                the error is logged and the next message is handled.
+                the error is logged and the next message is handled. If it is an
+                actor's method, the node leaves the pattern when that instance ends.
             kept: Whether the handler first gets the messages that senders have kept
                 (`send(keep=True)`): the last one of each sender, oldest first.
 
@@ -153,6 +154,7 @@ class Channels(GenServer):
         self._subscriptions[pattern] = subscription
         self._runtime.spawn(subscription.run, handler, self._arrived)
         self._kept.replay(subscription)
+        subscription.end_with_owner(handler, self.leave)
 
     async def serve_client(
         self, client: str, pattern: str, send: Handler, *, kept: bool

@@ -17,6 +17,7 @@ from clusterkit.frozen import frozen
 from clusterkit.logs import log
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.faults import text_of
+from clusterkit.wire.values.stream_values import decode_value
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -42,12 +43,18 @@ class Service:
     Attributes:
         name: The service's name.
         node: The node that provides it.
-        info: What the node advertises about it.
+        info: A copy of what the node advertises about it.
     """
 
     name: str
     node: str
     info: Any
+
+
+def decoded(runtime: Runtime, stored: Service) -> Service:
+    """Return a service for one reader. A stored one has its encoded announcement as info."""
+    info, *_ = decode_value(runtime.kernel.codec, stored.info)
+    return Service(stored.name, stored.node, info)
 
 
 class SetupRun:
@@ -130,6 +137,17 @@ class Provider:
             run.scope = trio.CancelScope()
             self._runtime.spawn(self._run_in_turn, run, run.scope)
 
+    def skip_hook(self, index: int) -> None:
+        """Go on without a hook that was removed; cancel it if it runs."""
+        run = self._run
+        if run is not None and index < run.done:
+            run.done -= 1
+        elif run is not None and index == run.done:
+            self._stop()
+            self._run = SetupRun(run.service)
+            self._run.done = run.done
+            self.run_pending_hooks()
+
     def end(self) -> None:
         """Stop the hooks: the node no longer provides the service."""
         self._stop()
@@ -173,7 +191,7 @@ class Provider:
     async def _run_hook(self, hook: SetUp, service: Service) -> bool:
         """Run one hook; return whether it succeeded."""
         try:
-            await result_of(hook(service))
+            await result_of(hook(decoded(self._runtime, service)))
         except BaseException as error:  # the application's code must not stop the node
             if not is_crash(error):
                 raise

@@ -8,12 +8,13 @@ says how to use the provider: it may be a ref, an address or a URL.
 from __future__ import annotations
 
 import logging
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakValueDictionary
 
 import trio
 
-from clusterkit.cluster.services.providers import Provider, Service
+from clusterkit.cluster.services.providers import Provider, Service, decoded
 from clusterkit.errors import ConfigError, NodeDown
 from clusterkit.events import (
     ServiceChanged,
@@ -24,6 +25,7 @@ from clusterkit.events import (
 )
 from clusterkit.logs import log
 from clusterkit.names import check_name
+from clusterkit.runtime.process.instance_end import on_instance_end
 
 if TYPE_CHECKING:
     from clusterkit.cluster.readiness import Readiness
@@ -164,7 +166,8 @@ class Services:
 
         Args:
             name: The service's name.
-            hook: An async function, called with the `Service`.
+            hook: An async function, called with the `Service`. If it is an actor's
+                method, it ends with that instance; the service stays needed.
 
         Raises:
             ConfigError: The name is not valid, or the hook cannot be called.
@@ -181,6 +184,13 @@ class Services:
         for provider in self._providers.get(name, {}).values():
             provider.run_pending_hooks()
         self._check_ready()
+        on_instance_end(hook, partial(self._remove_hook, name, hook))
+
+    def _remove_hook(self, name: str, hook: SetUp) -> None:
+        index = self._hooks[name].index(hook)
+        del self._hooks[name][index]
+        for provider in self._providers.get(name, {}).values():
+            provider.skip_hook(index)
 
     @property
     def missing(self) -> tuple[str, ...]:
@@ -242,7 +252,7 @@ class Services:
         """
         providers = self._providers.get(checked(name), {})
         services = (provider.active for _, provider in sorted(providers.items()))
-        return tuple(service for service in services if service is not None)
+        return tuple(decoded(self._runtime, s) for s in services if s is not None)
 
     def _is_available(self, name: str) -> bool:
         providers = tuple(self._providers.get(name, {}).values())
@@ -254,15 +264,12 @@ class Services:
         """Follow an announcement; a restarted node's provider is set up anew."""
         if not _is_name(name):
             return  # written by a later version of clusterkit
-        announced = _read_announcement(value)
+        incarnation = _read_incarnation(value)
         provider = self._providers.get(name, {}).get(node)
-        if provider is not None and (
-            announced is None or announced[1] != provider.incarnation
-        ):
+        if provider is not None and incarnation != provider.incarnation:
             self._remove_provider(name, node)
             provider = None
-        if announced is not None:
-            info, incarnation = announced
+        if incarnation is not None:
             if provider is None:
                 lock = self._locks.setdefault((name, node), trio.Lock())
                 provider = Provider(
@@ -273,7 +280,8 @@ class Services:
                     lock,
                 )
                 self._providers.setdefault(name, {})[node] = provider
-            provider.set_up(Service(name, node, info))
+            data = self._announcements.encoded(node, PREFIX + name)
+            provider.set_up(Service(name, node, data))
         self._check_ready()
 
     def _remove_provider(self, name: str, node: str) -> None:
@@ -290,11 +298,13 @@ class Services:
     ) -> None:
         """Publish that a provider appeared, disappeared, or changed its info."""
         if before is None and after is not None:
-            self._publish("service_up", ServiceUp(after.name, after.node, after.info))
+            info = decoded(self._runtime, after).info
+            self._publish("service_up", ServiceUp(after.name, after.node, info))
         elif before is not None and after is None:
             self._publish("service_down", ServiceDown(before.name, before.node))
         elif after is not None and before is not after:
-            event = ServiceChanged(after.name, after.node, after.info)
+            info = decoded(self._runtime, after).info
+            event = ServiceChanged(after.name, after.node, info)
             self._publish("service_changed", event)
         self._check_ready()
 
@@ -342,11 +352,11 @@ def _is_name(name: str) -> bool:
     return True
 
 
-def _read_announcement(value: Any) -> tuple[Any, int] | None:
-    """Return the info and the incarnation in an announcement; None if it is not valid.
+def _read_incarnation(value: Any) -> int | None:
+    """Return the incarnation in an announcement; None if it is not valid.
 
     A later version may have appended fields.
     """
     if isinstance(value, list) and len(value) >= FIELDS and type(value[1]) is int:
-        return value[0], value[1]
+        return value[1]
     return None

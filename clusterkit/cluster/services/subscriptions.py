@@ -16,6 +16,7 @@ from clusterkit.errors import ConfigError
 from clusterkit.frozen import frozen
 from clusterkit.logs import log
 from clusterkit.runtime.crash_barrier import is_crash
+from clusterkit.runtime.process.instance_end import on_instance_end
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Container, Iterable
@@ -106,6 +107,7 @@ class Subscription:
         self._lot = trio.lowlevel.ParkingLot()
         self._scope = trio.CancelScope()
         self._ended = False
+        self._withdraw: Callable[[], object] = lambda: None
         self._current_run = object()
 
     def __repr__(self) -> str:
@@ -167,9 +169,19 @@ class Subscription:
         if len(self._stamps) > MAX_STAMPS:
             self._stamps.popitem(last=False)
 
+    def end_with_owner(self, handler: Handler, leave: Callable[[str], object]) -> None:
+        """Call `leave` when the instance ends, if the handler is an actor's method."""
+
+        def end() -> None:
+            self.report_unhandled("its actor has ended")
+            leave(self.pattern)
+
+        self._withdraw = on_instance_end(handler, end)
+
     def end(self) -> None:
         """Drop the queue, and cancel the handler unless it is the caller."""
         self._ended = True
+        self._withdraw()
         self._queue.clear()
         self._lot.unpark_all()
         if _handler_run.get() is not self._current_run:

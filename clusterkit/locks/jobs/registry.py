@@ -15,6 +15,7 @@ from clusterkit.introspection import signature_of
 from clusterkit.locks.jobs.runner import JobOptions, JobRunner
 from clusterkit.locks.schedule import parse_schedule
 from clusterkit.locks.terms import job_lock_options
+from clusterkit.runtime.process.instance_end import on_instance_end
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container
@@ -108,7 +109,8 @@ class Jobs:
         options = JobOptions(lock, schedule, attempts, limit, self._stuck_after)
         runner = JobRunner(self._store, self._locks, task, options, self._is_online)
         self._runners[runner] = None
-        database.spawn_awaited(self._run, runner)
+        withdraw = on_instance_end(task, lambda: runner.cancel("its actor has ended"))
+        database.spawn_awaited(self._run, runner, withdraw)
         return Job(runner)
 
     def among(self, names: Container[str], *, wake: bool) -> list[str]:
@@ -139,10 +141,11 @@ class Jobs:
         for runner in runners:
             runner.cancel(_ENDING)
 
-    async def _run(self, runner: JobRunner) -> None:
+    async def _run(self, runner: JobRunner, withdraw: Callable[[], object]) -> None:
         try:
             await runner.run()
         finally:
+            withdraw()
             del self._runners[runner]
 
 

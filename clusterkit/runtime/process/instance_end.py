@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from inspect import ismethod
+from inspect import ismethod, unwrap
 from typing import TYPE_CHECKING
 
 from clusterkit.actors.runner import class_of
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def on_instance_end(
-    method: object, callback: Callable[[], object]
+    method: Callable[..., object], callback: Callable[[], object]
 ) -> Callable[[], object]:
     """Call a function when the instance that owns a method has ended.
 
@@ -24,13 +24,13 @@ def on_instance_end(
     actor of this thread owns the method.
 
     Args:
-        method: Any callable. A `partial` counts as its function.
+        method: Any callable. A wrapper or a `partial` counts as its function.
         callback: It must not raise.
 
     Returns:
         A function that withdraws the callback.
     """
-    function = class_of(method)
+    function = class_of(unwrap(method, stop=ismethod))
     server = function.__self__ if ismethod(function) else function
     callbacks: dict[object, Callable[[], object]] = {}
     if isinstance(server, GenServer):
