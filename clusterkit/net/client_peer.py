@@ -13,6 +13,8 @@ import trio
 
 from clusterkit.net.connection import Connection
 from clusterkit.net.peer import Peer
+from clusterkit.wire.messages import REFUSED
+from clusterkit.wire.resume import FailedRecords
 
 if TYPE_CHECKING:
     from clusterkit.net.kernel import Kernel
@@ -75,5 +77,8 @@ class ClientPeer(Peer):
         if connection.error is not None:
             self._kernel.refusals.reject(connection.error.reason, self.name, None)
         self.conversations.assembly.clear()
+        unacked = *self.conversations.outgoing.unfinished(), *self.outbox
+        returned = FailedRecords(entry for entry in unacked if entry.kind == REFUSED)
+        self.handle_failed(returned, self._kernel.observer)
         self._kernel.observer.peer_down(self, reason)
         self.wake_senders()

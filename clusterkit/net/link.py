@@ -138,6 +138,11 @@ class Link(Peer):
         return len(self.outbox) > 0 or self.conversations.outgoing.unacked > 0
 
     @property
+    def _is_sending(self) -> bool:
+        unacked = len(self.outbox) + self.conversations.outgoing.unacked
+        return self.connection is not None and unacked > self.outbox.held_count
+
+    @property
     def is_requested(self) -> bool:
         """Whether a program or the ring has asked for a connection to be kept."""
         return self.pinned or self.waiters > 0
@@ -447,7 +452,7 @@ class Link(Peer):
 
     async def drain(self) -> None:
         """Wait until the peer has acknowledged all queued messages, then say Bye."""
-        await self.wait_sent()
+        await self.wait_sent(is_final=True)
         if self.connection is not None:
             await self.connection.finish()
 
@@ -464,16 +469,18 @@ class Link(Peer):
             self._kernel.observer.peer_down(self, reason)
             await self.connection.finish()
 
-    async def wait_sent(self) -> None:
+    async def wait_sent(self, *, is_final: bool = False) -> None:
         """Wait until the peer has acknowledged all queued messages.
 
         Do not wait for a peer that is away if `messages_to_deliver` counts no message
-        for it.
+        for it. If the wait `is_final`, do not wait for the next run of one that `leaves`.
         """
         while self._has_messages:
             if self.gone or self.given_up is not None:
                 return
             if self.connection is None and not self.messages_to_deliver():
+                return
+            if is_final and self.leaves and not self._is_sending:
                 return
             self.release_held()  # a full mailbox takes one outbox more
             self.wake()
@@ -498,6 +505,8 @@ class Link(Peer):
             return False
         if entry.kind == m.CAST:
             return not str(entry.about).startswith("_")
+        if entry.kind in CONTROL:  # only a returned cast is about an actor
+            return entry.about is not None and not self.down
         if entry.kind in m.OF_ANSWERERS:
             return not (self.down or self.said_bye or self._is_resting)
         return entry.kind not in m.OF_ASKERS or self.dependents > 0

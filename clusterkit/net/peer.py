@@ -16,9 +16,10 @@ import trio
 from clusterkit.errors import OutboxFull
 from clusterkit.frozen import frozen
 from clusterkit.wire.bulk import MAX_WHOLE
-from clusterkit.wire.messages import ASKS, CALL, CAST, DOWN
+from clusterkit.wire.messages import ASKS, CALL, CAST, DOWN, REFUSED
 from clusterkit.wire.outbox import CONTROL
 from clusterkit.wire.outbox_entry import Entry
+from clusterkit.wire.peer_ending import ALL, PeerEnding
 from clusterkit.wire.resume import Conversations, FailedRecords
 from clusterkit.wire.stream_flow_control import WindowExcess
 
@@ -55,6 +56,11 @@ With one frame for all, each node would wait for the other."""
 REFUSALS: Final = 10
 """Refused calls whose answers may wait for a peer, as a multiple of the calls it may
 have open. More can only wait if the peer does not read, and then it is disconnected."""
+
+
+RETURNED_SHARE: Final = 4
+"""Multiple of its limits up to which an outbox takes casts back. They were accepted
+already, and a mailbox can hold more of them than an outbox."""
 
 
 class SendLimit(Enum):
@@ -167,6 +173,9 @@ class Peer:
             may be a new object for the same node.
         choked: Actors at the peer whose mailboxes are full, and their policy: `wait` or
             `raise`. Casts to them are held in the outbox.
+        ending: Which actors of the peer have ended in its shutdown; None if none has.
+            Casts to them are held, too, but their senders do not wait.
+        leaves: Whether the peer has said that it ends and leaves the ring.
         progress: When the peer last repeated the Choke of such an actor, which says that
             it is working off a surplus of casts.
         max_message: Largest message that the peer accepts, in bytes.
@@ -192,9 +201,11 @@ class Peer:
         "connection",
         "conversations",
         "dependents",
+        "ending",
         "fast_path_bytes",
         "fast_path_messages",
         "gone",
+        "leaves",
         "max_message",
         "max_waiting",
         "name",
@@ -215,6 +226,8 @@ class Peer:
         self.connection: Connection | None = None
         self.gone = False
         self.choked: dict[str, Policy] = {}
+        self.ending: PeerEnding | None = None
+        self.leaves = False
         self.progress: dict[str, float] = {}
         self.max_message = self.outbox.most_under_way = config.max_message
         self.open_calls: dict[int, Record] = {}
@@ -274,7 +287,7 @@ class Peer:
 
     def _must_hold(self, kind: int, actor: str) -> bool:
         if kind == CAST:
-            return self.choke_on(actor) is not None
+            return self.has_ended(actor) or self.choke_on(actor) is not None
         return kind == DOWN and actor in self.outbox.held
 
     def unchoke(self, actor: str) -> None:
@@ -282,15 +295,56 @@ class Peer:
         self.choked.pop(actor, None)
         self.progress.pop(actor, None)
         for name in list(self.outbox.held) if actor.endswith("/") else [actor]:
-            if name in self.outbox.held and self.choke_on(name) is None:
+            if name in self.outbox.held and not self._must_hold(CAST, name):
                 self.outbox.release(name)
                 self.wake()
         self.wake_senders()
 
     def choke_on(self, actor: str) -> Policy | None:
         """Return the policy of the Choke that stops casts to an actor, if there is one."""
+        if self.has_ended(actor):
+            return None
         kind, slash, _ = actor.partition("/")
         return self.choked.get(actor) or self.choked.get(kind + slash)
+
+    def has_ended(self, actor: str) -> bool:
+        """Return whether an actor has ended in the peer's shutdown."""
+        return self.ending is not None and self.ending.has_ended(actor)
+
+    def note_ending(self) -> PeerEnding:
+        """Return `ending`, to add to it. `hold_casts` has to follow."""
+        if self.ending is None:
+            self.ending = PeerEnding()
+            self.choked[ALL] = "wait"  # keeps senders off the shortcuts
+            self.outbox.end_burst()
+        self.wake_senders()
+        return self.ending
+
+    def take_back(self, actor: str, piece: bytes, *, is_last: bool) -> bool:
+        """Hold a cast that the peer returns, ahead of the unsent ones.
+
+        Returns:
+            False if the cast is lost, because it is too large or there is no room.
+        """
+        ending, outbox = self.note_ending(), self.outbox
+        if len(ending.pieces) <= self.max_message:
+            ending.pieces += piece
+        if not is_last:
+            return True
+        data, ending.pieces = bytes(ending.pieces), bytearray()
+        if len(data) > self.max_message or self._share_used() >= RETURNED_SHARE:
+            return False
+        outbox.hold(Entry(data, CAST, actor), index=ending.returned[actor])
+        ending.returned[actor] += 1
+        return True
+
+    def forget_chokes(self) -> None:
+        """Queue all held casts, since the run or conversation that stopped them is over."""
+        self.ending = None
+        self.choked.clear()
+        self.progress.clear()
+        self.release_held()
+        self.wake_senders()
 
     def refuses_calls(self, actor: str) -> bool:
         """Return whether an actor is full, or a call would overtake casts held for it."""
@@ -309,22 +363,29 @@ class Peer:
 
         def is_stopped(entry: RawEntry) -> bool:
             _, kind, about = entry
-            if kind == CAST and about not in stopped and self.choke_on(str(about)):
+            if (
+                kind == CAST
+                and about not in stopped
+                and self._must_hold(CAST, str(about))
+            ):
                 stopped.add(str(about))
             if kind in ASKS:
                 return callee(about) in stopped
             return kind in (CAST, DOWN) and about in stopped
 
         removed = self.outbox.remove_from_lanes(is_stopped)
-        for entry in reversed(removed):  # what is held already was queued later
+        returned: dict[str, int] = {} if self.ending is None else self.ending.returned
+        # What is held already was queued later, unless it has come back.
+        for entry in reversed(removed):
             if entry.kind not in ASKS:
-                self.outbox.hold(entry, first=True)
+                self.outbox.hold(entry, index=returned.get(str(entry.about), 0))
         return [entry for entry in removed if entry.kind in ASKS]
 
     def release_held(self) -> None:
-        """Queue all held casts, whether their actors are choked or not."""
+        """Queue the held casts of all actors that have not ended, choked or not."""
         for actor in list(self.outbox.held):
-            self.outbox.release(actor)
+            if not self.has_ended(actor):
+                self.outbox.release(actor)
 
     def begin_burst(self, burst: BurstWriter) -> bool:
         """Try to make a burst of the queued casts, within the limits of the fast path."""
@@ -481,11 +542,8 @@ class Peer:
             observer: Is informed if there is anything to report.
         """
         if failed.peer_is_new:
-            # A new conversation begins without chokes.
-            self.choked.clear()
-            self.progress.clear()
-            self.release_held()
-            self.wake_senders()
+            self.leaves = False
+            self.forget_chokes()
         if failed.peer_is_new or failed.lost or failed.dropped or failed.too_large:
             observer.records_failed(self, failed)
 
@@ -499,6 +557,7 @@ def count_casts(failed: FailedRecords) -> dict[str, int]:
     counts: dict[str, int] = {}
     for entry in [*failed.lost, *failed.dropped, *failed.too_large]:
         actor = str(entry.about)
-        if entry.kind == CAST and not actor.startswith("_"):
+        is_returned = entry.kind == REFUSED and entry.about is not None
+        if (entry.kind == CAST or is_returned) and not actor.startswith("_"):
             counts[actor] = counts.get(actor, 0) + 1
     return counts

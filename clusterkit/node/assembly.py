@@ -156,6 +156,9 @@ class Assembly:
                     # They are shielded, so it would otherwise wait for them for ever.
                     with trio.CancelScope(shield=True):
                         scope = await nursery.start(self._run_parts)
+                    # Without a state file, it cannot tell a restart from a first start.
+                    if not plan.leaves and (saved is not None or self._file is None):
+                        self._runtime.spawn(self._runtime.restart_casts.keep)
                     try:
                         yield
                     finally:
@@ -227,6 +230,7 @@ class Assembly:
     def _publish(self, event: Event) -> None:
         self._event_bus.publish(event)
         if isinstance(event, LinkUp):
+            self._runtime.restart_casts.announce_end(self.node.kernel.peers[event.peer])
             ring = self._runtime.registry.get(RING)
             if ring is not None:
                 ring.tell(event)

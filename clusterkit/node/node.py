@@ -13,7 +13,7 @@ import trio
 
 from clusterkit.actors.server import GenServer
 from clusterkit.cluster.reserved_names import IN_BACKGROUND, OWN
-from clusterkit.errors import ClusterError, ConfigError, RingError
+from clusterkit.errors import ConfigError, RingError
 from clusterkit.events import Event
 from clusterkit.logs import log
 from clusterkit.names import Duration, NodeInfo, check_timeout, key_text
@@ -456,8 +456,8 @@ class ClusterNode(Messaging, Coordination):
         The end of the `create_cluster` block does the same. The node gives up being a
         master, is no longer ready, and sets `_status` in its state to `"ending"`. Its jobs
         and tasks finish, its entities move to other hosts, and its actors stop. Last it
-        sends what is queued. The manual's page "How a node shuts down" has each step with
-        its share of the time.
+        leaves the ring if `on_exit` says so, and sends what is queued. The manual's page
+        "How a node shuts down" has each step with its share of the time.
 
         An actor that has not stopped in time is cut off: its callers get `ActorDown`,
         its monitors fire, and its `terminate` is not called.
@@ -534,16 +534,10 @@ class ClusterNode(Messaging, Coordination):
             self.discovery,
             self._jobs,
             self._grace,
-            self._end_membership,
+            self.gossip,
             timeout,
             leaves=self._leaves,
         )
-
-    async def _end_membership(self) -> None:
-        try:
-            await self.gossip.end(leave=self._leaves)
-        except ClusterError as error:  # a full disk must not stop the shutdown
-            log(logger, logging.ERROR, "not_left", error=error)
 
 
 def cut_off(node: ClusterNode) -> None:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from clusterkit.errors import ClusterError
 from clusterkit.logs import log
 from clusterkit.node import early_signals
 from clusterkit.node.early_signals import REPEAT_TIME, Hangups, restored_in_children
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
 
     from clusterkit.cluster.joining.auto_join import AutoJoin
+    from clusterkit.cluster.ring.gossip_ring import GossipRing
     from clusterkit.cluster.shutdown_once import Shutdown
     from clusterkit.locks.jobs.registry import Jobs
     from clusterkit.net.kernel import Kernel
@@ -49,7 +51,7 @@ HANDED_OVER_BY: Final = 0.5
 are then of the time that is left."""
 
 LEFT_BY: Final = 0.25
-"""Share of a shutdown's time after which the node no longer tries to leave the ring."""
+"""Share of a shutdown's time for finishing meetings, and again for leaving the ring."""
 
 ACTORS_ENDED_BY: Final = 0.75
 """Share of a shutdown's time after which actors are cut. The rest is for sending what
@@ -69,7 +71,7 @@ async def shut_down(
     discovery: AutoJoin,
     jobs: Jobs,
     grace: Grace,
-    end_membership: Callable[[], Awaitable[object]],
+    gossip: GossipRing,
     timeout: float,
     *,
     leaves: bool,
@@ -83,7 +85,7 @@ async def shut_down(
         discovery: Finds and meets other nodes.
         jobs: Its jobs, which may need its actors to finish.
         grace: Waits for its tasks.
-        end_membership: Finishes its meetings, and leaves the ring if it is to.
+        gossip: Its ring.
         timeout: Seconds for all steps together, apart from the wait for tasks.
         leaves: Whether it leaves the ring.
 
@@ -112,15 +114,20 @@ async def shut_down(
         now = trio.current_time()
         began, timeout = now, max(0.0, began + timeout - now)
     await discovery.end(timeout * LEFT_BY / 2)
-    with trio.move_on_at(began + timeout * LEFT_BY) as scope:
-        await end_membership()
-    if scope.cancelled_caught and leaves:
-        log(logger, logging.ERROR, "not_left", error="no time is left for it")
-    kernel.stop_accepting()
+    with trio.move_on_at(began + timeout * LEFT_BY):
+        await gossip.end(leave=False)
+    if not leaves:
+        kernel.stop_accepting()
     features.end()
+    runtime.restart_casts.begin_returning()
     await runtime.stop_all(began + timeout * ACTORS_ENDED_BY)
     if entities is not None:
         await entities.drain.finish(began + timeout * ENTITIES_ENDED_BY)
+    runtime.restart_casts.finish(gossip.ring.weights() if leaves else ())
+    if leaves:  # only now, since a node outside of the ring reaches nobody
+        left = max(0.0, began + timeout - trio.current_time())
+        await _leave(gossip, min(timeout * LEFT_BY, left / 2))
+        kernel.stop_accepting()
     await kernel.drain(max(0.0, began + timeout - trio.current_time()))
     for process in runtime.registry.table.values():
         runtime.drop_counts.drop_waiting(process)
@@ -129,6 +136,17 @@ async def shut_down(
         # Its LinkDown, or the Undelivered of its casts, is the last event for listeners.
         if link.connection is not None or link.messages_to_deliver():
             link.close("this node has ended")
+
+
+async def _leave(gossip: GossipRing, timeout: float) -> None:
+    """Leave the ring; log it if that fails."""
+    try:
+        with trio.fail_after(timeout):
+            await gossip.end(leave=True)
+    except trio.TooSlowError:
+        log(logger, logging.ERROR, "not_left", error="no time is left for it")
+    except ClusterError as error:  # a full disk must not stop the shutdown
+        log(logger, logging.ERROR, "not_left", error=error)
 
 
 async def in_foreground(

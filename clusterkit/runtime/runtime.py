@@ -41,6 +41,7 @@ from clusterkit.runtime.process.time_slices import TIME_SLICES
 from clusterkit.runtime.process.timers import Timers
 from clusterkit.runtime.receive.inbound import Inbound
 from clusterkit.runtime.receive.open_calls import InboundCalls
+from clusterkit.runtime.receive.restart_casts import RestartCasts
 from clusterkit.runtime.registry import Registry
 from clusterkit.runtime.seams import NoEntities
 from clusterkit.runtime.send.call_cycles import Cycles
@@ -122,6 +123,7 @@ class Runtime:
         cycles: Explains the timeouts of calls that wait for each other.
         awaited: The actor whose start or stop a task waits for, by that task.
         inbound_calls: The calls that actors of this node have not answered yet.
+        restart_casts: Saves the casts that find no actor while the node restarts.
         crashes: The latest crashes of actors.
         stuck: The handlers that await for too long.
         timers: The timers of all actors.
@@ -180,6 +182,7 @@ class Runtime:
         self.link_room = LinkRoom(self)
         self.inbound = Inbound(self)
         self.inbound_calls = InboundCalls(self)
+        self.restart_casts = RestartCasts(self)
         self.monitors = Monitors(self)
         self.cycles = Cycles(self)
         self.awaited: dict[trio.lowlevel.Task, Process] = {}
@@ -322,6 +325,7 @@ class Runtime:
             process.name = self.registry.claim(name, process, reserved=reserved)
             if siblings is not None:
                 siblings.add(supervised)
+        self.restart_casts.deliver_to(process)
         self.crashes.given_up.pop(process.name, None)
         if self.ending is not None:
             self.ending.add(process)

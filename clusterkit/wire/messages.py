@@ -68,6 +68,7 @@ UNCHOKE: Final = 10
 REFUSED: Final = 11
 POLICY: Final = 2
 COUNT: Final = 2
+RETURNED: Final = 3
 
 JOINS: Final = "_joins"
 """In place of the actor of an Unchoke: the further fields are a channel's join notice."""

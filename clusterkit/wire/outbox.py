@@ -189,10 +189,10 @@ class Outbox:
             self.queue.extend(burst.close())
             self.bytes += burst.size
 
-    def append_control(self, data: bytes, kind: int) -> None:
+    def append_control(self, data: bytes, kind: int, about: str | None = None) -> None:
         """Queue an entry in the control lane."""
         self.end_burst()
-        self.control.append((data, kind, None))
+        self.control.append((data, kind, about))
         self.bytes += len(data)
 
     def append_bulk(
@@ -235,10 +235,10 @@ class Outbox:
         self.bulk_bytes += len(entry.data)
         return -number
 
-    def hold(self, entry: Entry, *, first: bool = False) -> None:
-        """Keep a Cast or Down out of the lanes, as the last or `first` for its actor."""
+    def hold(self, entry: Entry, *, index: int | None = None) -> None:
+        """Keep a Cast or Down out of the lanes, at `index` or last for its actor."""
         entries = self.held.setdefault(str(entry.about), deque())
-        entries.insert(0 if first else len(entries), entry)
+        entries.insert(len(entries) if index is None else index, entry)
         self.held_count += 1
         self.held_bytes += len(entry.data)
 

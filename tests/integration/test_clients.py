@@ -30,7 +30,8 @@ class Tool:
 
     def deliver(self, _, records):
         for record in records:
-            self.answers[record[m.ANSWERS]] = record
+            if record[m.KIND] != m.CHOKE:
+                self.answers[record[m.ANSWERS]] = record
 
     def post(self, number, actor, event, *args):
         record = [m.CALL, actor, event, list(args), None, number, 0]

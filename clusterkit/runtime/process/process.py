@@ -268,9 +268,8 @@ class Process(Loop):
         self._enter_task()
         try:
             while True:
-                # While an actor is idle, it only has this frame and that of
-                # `handle_messages`. Each further frame would take a quarter of a
-                # kilobyte.
+                # An idle actor only has this frame and that of `handle_messages`. Each
+                # further frame would take a quarter of a kilobyte.
                 try:
                     if self.awaits_message:  # the run goes on after `IDLE`
                         await trio.lowlevel.checkpoint_if_cancelled()
@@ -295,6 +294,7 @@ class Process(Loop):
                 self._clean_up(reason)
                 if not await self._renew(reason):
                     if self.mailbox.queue:  # there is no next run to handle them
+                        self.runtime.restart_casts.return_queued(self)
                         self._lose(self.mailbox.clear(), reason)
                     break
         except BaseException:  # the node shuts down without waiting for the actor
@@ -434,11 +434,11 @@ class Process(Loop):
         end_instance(self)
         if self.runtime.feeds is not None:
             self.runtime.feeds.ended(self, reason)
-        self.current = self.current_caller = None
-        self.exit_reason = None
+        self.current = self.current_caller = self.exit_reason = None
         self.draining = self.drain_aborted = False
         while self.timers is not None:
             self.timers.cancel()
+        self.runtime.restart_casts.return_queued(self)
         ended, self.ended = self.ended or (), None
         self.mailbox.reset()
         self._lose(count(ended), reason)

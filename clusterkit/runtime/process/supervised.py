@@ -248,6 +248,7 @@ class SupervisedProcess(Process):
             if children.have_ended():
                 return
         self.end_run()
+        self.runtime.restart_casts.return_queued(self)
         self._lose(count(self.ended or ()), self._reason(reason))
         self.ended = []
         await self._wait(lambda: 0.0 if children.have_ended() else inf)

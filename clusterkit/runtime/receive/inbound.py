@@ -29,6 +29,7 @@ from clusterkit.runtime.receive.streams import InboundStreams
 from clusterkit.runtime.send.outbound import no_actor
 from clusterkit.wire import messages as m
 from clusterkit.wire.codec import too_large
+from clusterkit.wire.peer_ending import ALL, LEAVE
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -156,7 +157,8 @@ class Inbound:
                 runtime.post_control(peer, [m.REFUSED, actor, 1])
             return process
         if process is None and is_cast:
-            self.drop_unknown(record, peer.name)
+            if not runtime.restart_casts.take(peer, record, size):
+                self.drop_unknown(record, peer.name)
         elif process is None:
             missing = NoSuchActor(no_actor(runtime, actor))
             runtime.inbound_calls.refuse(peer, record, missing)
@@ -168,7 +170,7 @@ class Inbound:
         runtime, pending = self._runtime, self._runtime.calls.pending
         for entry in peer.hold_casts(lambda n: getattr(pending.get(n), "actor", None)):
             call = pending[typed("int", entry.about)]
-            error = runtime.backpressure.full(peer.name, call.actor, call.event)
+            error = runtime.link_room.refusal(peer, call.actor, call.event)
             self._fail(peer, call.id, error)
 
     def drop_unknown(self, record: Record, peer: str) -> None:
@@ -237,6 +239,8 @@ class Inbound:
 
     def peer_left(self, peer: Peer) -> None:
         """Cancel the peer's calls: after its Bye it waits for no answers."""
+        if peer.ending is not None and peer.ending.is_complete:
+            peer.forget_chokes()  # its casts wait as for any node that is away
         self.on_peer_gone(peer.name)
         self._runtime.inbound_calls.cancel_all_of(peer)
 
@@ -291,7 +295,10 @@ class Inbound:
 
     def _on_choke(self, peer: Peer, record: Record) -> None:
         actor = record[m.ACTOR]
-        if len(peer.choked) < MAX_CHOKED and len(actor) <= MAX_ACTOR_NAME:
+        if actor == ALL:
+            peer.note_ending().is_complete = self._has_chokes = True
+            peer.leaves = record[m.POLICY : m.POLICY + 1] == [LEAVE]
+        elif len(peer.choked) < MAX_CHOKED and len(actor) <= MAX_ACTOR_NAME:
             if actor in peer.choked:
                 peer.progress[actor] = self._runtime.now()
             self._has_chokes = True
@@ -308,6 +315,11 @@ class Inbound:
 
     def _on_refused(self, peer: Peer, record: Record) -> None:
         actor, n = text_of(record[m.ACTOR], MAX_TEXT), record[m.COUNT]
+        piece = record[m.RETURNED] if len(record) > m.RETURNED else None
+        if type(piece) is bytes and len(record[m.ACTOR]) <= MAX_ACTOR_NAME:
+            self._has_chokes = True
+            if peer.take_back(record[m.ACTOR], piece, is_last=n > 0):
+                return
         if n <= 0:
             return
         self.refused[peer.name] += n

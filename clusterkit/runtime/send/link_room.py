@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from clusterkit.errors import CallTimeout, NodeDown, OutboxFull
-from clusterkit.net.peer import SendLimit
+from clusterkit.errors import CallTimeout, ClusterError, NodeDown, OutboxFull
+from clusterkit.net.peer import Peer, SendLimit
 from clusterkit.wire import messages as m
 from clusterkit.wire.bulk import MAX_WHOLE
 
@@ -38,7 +38,7 @@ class LinkRoom:
         all small messages.
 
         Raises:
-            NodeDown: The peer is down.
+            NodeDown: The peer is down, or has stopped the actor in its shutdown.
             MailboxFull: The actor has choked this node.
             OutboxFull: The outbox is full, and its policy is not to wait.
         """
@@ -47,14 +47,21 @@ class LinkRoom:
             self.expect_up(link, actor)
         if not is_busy:
             return None
-        if link.refuses_calls(actor):
-            raise self._runtime.backpressure.full(link.name, actor, envelope.event)
+        has_ended = link.connection is not None and link.has_ended(actor)
+        if has_ended or link.refuses_calls(actor):
+            raise self.refusal(link, actor, envelope.event)
         limit: SendLimit | None = None
         if not self._make_room(envelope, link):
             limit = SendLimit.OUTBOX
         elif envelope.kind == m.CALL and _is_large(envelope):
             limit = link.reached_limit(actor, large=True)
         return None if limit is None else partial(self._wait, envelope, link, limit)
+
+    def refusal(self, peer: Peer, actor: str, event: str) -> ClusterError:
+        """Return the error for a call to an actor whose casts are held."""
+        if peer.has_ended(actor):
+            return NodeDown(f"{peer.name} is shutting down", outcome="not sent")
+        return self._runtime.backpressure.full(peer.name, actor, event)
 
     def admit_cast(self, envelope: Envelope, link: Link) -> Wait | None:
         """Return what an encoded cast has to wait for; None if it may be queued.

@@ -1,0 +1,227 @@
+"""An ending node talks until its last actor has ended, and a restart loses no cast."""
+
+from __future__ import annotations
+
+from contextlib import AsyncExitStack
+from itertools import count
+
+import pytest
+import trio
+
+from clusterkit import Config, GenServer, Supervisor, call, cast, create_client
+from clusterkit.errors import NodeDown
+from clusterkit.runtime.receive.restart_casts import START_TIME
+from clusterkit.testing import simulated
+from tests.waiting import eventually
+
+once = simulated(seeds=[0])
+each_exit = pytest.mark.parametrize("on_exit", ["stay", "leave"])
+
+
+def sink(seen, work=0.0, ending=0.0):
+    class Sink(GenServer):
+        @cast
+        async def put(self, item, padding=b""):
+            seen.append(item)
+            await trio.sleep(work)
+
+        @call
+        def echo(self, item):
+            return item
+
+        @cast
+        async def answer(self, to):
+            await self.node.cast(to, "put", "answer")
+
+        async def terminate(self, reason):
+            await trio.sleep(ending)
+
+    return Sink
+
+
+async def pair(sim, actors, **options):
+    a = await sim.start("a")
+    b = await sim.start("b", actors=actors, seeds=[a.address], **options)
+    await sim.converged()
+    return a, b
+
+
+@each_exit
+@once
+async def test_a_long_mailbox_reaches_members_without_an_open_link(sim, on_exit):
+    seen, names = [], [f"n{i}" for i in range(8)]
+
+    class Worker(GenServer):
+        @cast
+        async def job(self, name):
+            await trio.sleep(0.6)
+            echo = await self.node.call(f"sink@{name}", "echo", name)
+            await self.node.cast(f"sink@{name}", "put", echo)
+
+    config = Config(full_mesh=2)
+    w = await sim.start("w", actors={"w": Worker}, on_exit=on_exit, config=config)
+    for name in names:
+        actors = {"sink": sink(seen)}
+        await sim.start(name, actors=actors, seeds=[w.address], config=config)
+    await sim.converged()
+    for name in names:
+        await w.kernel.disconnect(name)
+    assert not all(map(w.kernel.is_connected, names))
+    for name in names:
+        await w.cast("w", "job", name)
+    await sim.stop("w")
+    assert seen == names
+    await eventually(
+        lambda: sim.nodes["n0"].gossip.is_member("w") == (on_exit == "stay")
+    )
+
+
+@each_exit
+@once
+async def test_terminate_gets_an_answer_by_cast_and_monitors_get_the_reason(
+    sim, on_exit
+):
+    seen, downs = [], []
+
+    class Asker(GenServer):
+        async def terminate(self, reason):
+            await self.node.cast("sink@a", "answer", "sink@b")
+            await eventually(lambda: seen)
+
+    class Watcher(GenServer):
+        def init(self):
+            self.monitor("asker@b")
+
+        def handle_info(self, down):
+            downs.append(down.reason)
+
+    a, _ = await pair(sim, {"sink": sink(seen), "asker": Asker}, on_exit=on_exit)
+    await a.start("sink", sink([]))
+    await a.start("watcher", Watcher)
+    await trio.sleep(0.1)
+    with trio.fail_after(Config().drain_timeout / 2):
+        await sim.stop("b")
+        await sim.stop("a")
+    assert (seen, downs) == (["answer"], ["shutdown"])
+
+
+@pytest.mark.parametrize("sender", ["node", "client"])
+@pytest.mark.parametrize("start", ["option", "supervised", "later"])
+@simulated()
+async def test_each_cast_is_handled_once_and_in_order(sim, sender, start):
+    rng, seen, sent = sim.generator("load"), [], []
+    server = sink(seen, rng.choice([0, 0.01]), rng.choice([0, 0.2]))
+
+    class Parent(Supervisor):
+        async def init(self):
+            await self.start_child("sink", server)
+
+    actors = {"option": {"sink": server}, "supervised": {"parent": Parent}, "later": {}}
+    a, b = await pair(sim, actors[start], disk=True)
+    sim.network.everywhere(delay=rng.choice([0.001, 0.03]))
+    if start == "later":
+        await b.start("sink", server)
+
+    async def load():
+        for n in count():
+            await a.cast("sink@b", "put", n, bytes(150_000 * (rng.random() < 0.03)))
+            sent.append(n)
+            await trio.sleep(rng.uniform(0, 0.02))
+
+    async with AsyncExitStack() as stack:
+        if sender == "client":
+            options = {"cookie": "simulated", "platform": sim.platform("c")}
+            client = create_client("c", nodes=[a.address], **options)
+            a = await stack.enter_async_context(client)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(load)
+            for _ in range(2):
+                await trio.sleep(rng.uniform(0.3, 0.6))
+                with trio.fail_after(5):
+                    await sim.stop("b")
+                await trio.sleep(rng.choice([0, 0.3, 2.5]))
+                b = await sim.restart("b")
+                if start == "later":
+                    await trio.sleep(0.5)
+                    await b.start("sink", server)
+            nursery.cancel_scope.cancel()
+        await eventually(lambda: sent[-1] in seen)
+    assert seen == sent
+
+
+@once
+async def test_a_mailbox_that_outlasts_the_shutdown_goes_to_the_next_run(sim):
+    seen = []
+    a, _ = await pair(sim, {"sink": sink(seen, 0.5)}, disk=True)
+    for n in range(30):
+        await a.cast("sink@b", "put", n)
+    await sim.stop("b")
+    assert 0 < len(seen) < 30
+    await sim.restart("b")
+    await eventually(lambda: 29 in seen)
+    assert seen == list(range(30))
+
+
+async def with_a_returned_cast(sim, seen, on_exit):
+    """Return a node that holds a cast for b, which needs a second more to end."""
+    actors = {"slow": sink([], ending=1.2), "sink": sink(seen)}
+    a, b = await pair(sim, actors, on_exit=on_exit)
+    b.drain()
+    await trio.sleep(0.1)
+    await a.cast("sink@b", "put", 1)
+    await trio.sleep(0.1)
+    return a
+
+
+@once
+async def test_a_call_does_not_overtake_a_returned_cast(sim):
+    a = await with_a_returned_cast(sim, [], "stay")
+    with pytest.raises(NodeDown, match="b is shutting down") as caught:
+        await a.call("sink@b", "echo", 1)
+    assert caught.value.outcome == "not sent"
+
+
+@once
+async def test_a_sender_that_ends_too_waits_for_the_next_run(sim):
+    seen = []
+    a = await with_a_returned_cast(sim, seen, "stay")
+    a.drain()
+    await sim.stop("b")
+    await sim.restart("b")
+    await sim.stop("a")
+    assert seen == [1]
+
+
+@once
+async def test_a_sender_does_not_wait_for_a_node_that_has_left(sim):
+    a = await with_a_returned_cast(sim, [], "leave")
+    await sim.stop("b")
+    with trio.fail_after(Config().drain_timeout / 2):
+        await sim.stop("a")
+    assert a.statistics().undelivered == {"b": 1}
+
+
+@once
+async def test_a_kept_cast_survives_a_second_restart_and_expires(sim):
+    a, _ = await pair(sim, {}, on_exit="stay")
+    await a.cast("never@b", "put", 1)
+    await trio.sleep(1)
+    await sim.stop("b")
+    b = await sim.restart("b")
+    await trio.sleep(START_TIME - 1)
+    assert b.statistics().dropped == {}
+    await trio.sleep(2)
+    assert b.statistics().dropped == {"no_actor": 1}
+
+
+@once
+async def test_returned_casts_keep_their_order_across_a_broken_connection(sim):
+    seen = []
+    a = await with_a_returned_cast(sim, seen, "stay")
+    sim.network.abort("a", "b")
+    await a.cast("sink@b", "put", 2)
+    await sim.stop("b")
+    await a.cast("sink@b", "put", 3)
+    await sim.restart("b")
+    await eventually(lambda: 3 in seen)
+    assert seen == [1, 2, 3]
