@@ -75,6 +75,7 @@ class Request:
     ended: float = inf
     outcome: str = UNKNOWN
     view: View | None = None
+    shows_only_init: bool = False
     page: list[tuple[int, str]] | None = None
     """What a read of the statement from outside has given."""
     error: str = ""
@@ -342,7 +343,11 @@ class Audit:
     def _shown_at(self, operation, answer):
         """Return the places at which the account looked as an answer shows it."""
         if answer.page is None:
-            return self.views[operation.account, answer.view]
+            places = self.views[operation.account, answer.view]
+            if answer.shows_only_init and operation.handler == "page":
+                # A read-only call creates no key, so it does not store what `init` did.
+                return sorted([*places, *self.views[operation.account, View(0, 0)]])
+            return places
         return [
             place
             for place, journal in enumerate(self._journals(operation.account))

@@ -344,6 +344,7 @@ class Bank:
                 text = f"{operation}\n  {bounds} gave {page} instead of {expected}"
                 self.violations.append(Violation("pages", operation.account, text))
         request.view = View.of(journal)
+        request.shows_only_init = [line.split()[0] for line in journal] == ["init"]
         self._lengths[operation.account] = len(journal)
 
     def _draw_bounds(self, account, rng):
