@@ -109,6 +109,9 @@ async def shut_down(
         now = trio.current_time()
         began, timeout = now, max(0.0, began + timeout - now)
     began += await grace.wait(timeout)
+    await features.channels.drain(timeout)  # while their handlers' actors still run
+    now = trio.current_time()
+    began, timeout = now, max(0.0, began + timeout - now)
     if entities is not None:
         await entities.drain.hand_over(began + timeout * HANDED_OVER_BY)
         now = trio.current_time()

@@ -40,6 +40,28 @@ async def test_leave_cancels_a_handler_unless_it_is_the_caller(is_client):
             assert await steps.get() == end
 
 
+@in_thread_and_loop
+@pytest.mark.parametrize("is_client", [False, True])
+@on_asyncio
+async def test_the_end_of_the_block_waits_for_queued_messages(is_client):
+    began, handled = [], []
+
+    async def handle(message):
+        began.append(message.value)
+        await asyncio.sleep(0.05)
+        handled.append(await channels.send("y", 1))
+
+    async with (
+        aio.create_cluster("a", **HERE) as node,
+        aio.create_client("web", nodes=[node.address], cookie=COOKIE) as client,
+    ):
+        channels = (client if is_client else node).channels
+        await channels.join("x", handle)
+        await channels.send("x", 1)
+        await until(lambda: began)
+    assert handled == [0]
+
+
 @on_asyncio
 async def test_the_methods_of_a_crashed_instance_are_not_called(tmp_path):
     instances, calls = [], []

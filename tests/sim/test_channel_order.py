@@ -141,10 +141,12 @@ def test_a_kept_message_stays_behind_earlier_ones(sim_seed, receiver):
         await a.channels.send("job", "running")
         await a.channels.send("job", "done", keep=True)
         await trio.sleep(10)
+        late = join(sim.nodes[receiver], "*", kept=True)
         for node in (a, b):
             node._runtime.local("_channels").resume()
         await trio.sleep(10)
         assert values == ["running", "done"]
+        assert late[-1] == "done"
 
     simulate(main, seed=sim_seed)
 
@@ -176,3 +178,25 @@ def test_late_handlers_get_the_kept_messages_of_all_senders_oldest_first(sim_see
         assert logs == [[3, 4, 5]] * 5
 
     simulate(main, seed=sim_seed)
+
+
+@pytest.mark.parametrize("is_client", [False, True])
+@pytest.mark.parametrize(("seconds", "handled"), [(0.1, 5), (1000, 0)])
+def test_a_shutdown_handles_the_queue_or_logs_it(caplog, is_client, seconds, handled):
+    async def handle(message):
+        await trio.sleep(seconds)
+        values.append(message.value)
+
+    async def main(sim):
+        a = await sim.start("a")
+        async with client_of(sim, a) as client:
+            (client if is_client else a).channels.join("x", handle)
+            for number in range(5):
+                await client.channels.send("x", number)
+            await trio.sleep(0.05)
+        await sim.stop("a")
+
+    values = []
+    simulate(main)
+    assert values == list(range(handled))
+    assert ("dropped=5" in caplog.text) == ("dropped" in caplog.text) == (not handled)

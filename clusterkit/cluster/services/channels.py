@@ -393,7 +393,7 @@ class Channels(GenServer):
             self.ignored["old_epoch"] += 1
             return
         if stamp is not None:
-            self._kept.observe(stamp)
+            self._kept.received(node, channel, stamp)
         for subscription in self._all_subscriptions():
             if matches(subscription.pattern, channel):
                 self._put(subscription, node, channel, data, stamp)

@@ -69,6 +69,8 @@ class KeptMessages:
         self._count = 0
         # The stamp and the encoded value, by node and channel.
         self._kept: dict[tuple[str, str], tuple[list[int], bytes]] = {}
+        # Announced messages whose direct copy is on its way, perhaps behind others.
+        self._awaited: set[tuple[str, str]] = set()
         self._epochs = KeptEpochs(runtime.name, announcements, masters)
         # What was not delivered because of its epoch.
         self._overruled: dict[tuple[str, str], None] = {}
@@ -96,7 +98,13 @@ class KeptMessages:
         self._epochs.remove_all(channel)
         return was_kept
 
-    def observe(self, stamp: list[int]) -> None:
+    def received(self, node: str, channel: str, stamp: list[int]) -> None:
+        """Note that a message has arrived in its sender's order."""
+        self._observe(stamp)
+        if (node, channel) in self._awaited and stamp >= self._kept[node, channel][0]:
+            self._awaited.remove((node, channel))
+
+    def _observe(self, stamp: list[int]) -> None:
         """Make this node's next stamp later than one that it has received."""
         self._count = max(self._count, min(stamp[1], MAX_COUNT))
 
@@ -111,7 +119,11 @@ class KeptMessages:
     def replay(self, subscription: Subscription) -> None:
         """Deliver the messages that a new subscription asks for."""
         for node, channel in self._oldest_first() if subscription.wants_kept else ():
-            self.deliver_announced(node, channel, [subscription])
+            if (node, channel) not in self._awaited:
+                self.deliver_announced(node, channel, [subscription])
+            elif matches(subscription.pattern, channel):
+                stamp, _ = self._kept[node, channel]
+                self._runtime.spawn(self._fetch, node, channel, stamp, 0)
 
     def deliver_announced(
         self, node: str, channel: str, to: Iterable[Subscription] = ()
@@ -133,9 +145,9 @@ class KeptMessages:
         to: Iterable[Subscription] = (),
     ) -> None:
         """Deliver a message to the subscriptions that lack it, among `to` or all."""
-        self.observe(stamp)
+        self.received(node, channel, stamp)
         for subscription in to or self._subscriptions():
-            if subscription.wants_kept_message(node, channel, stamp):
+            if subscription.wants_kept and subscription.lacks(node, channel, stamp):
                 if epoch is None or self._masters.accepts(epoch):
                     self._put(subscription, node, channel, data, stamp)
                 else:
@@ -147,20 +159,21 @@ class KeptMessages:
     def _follow(self, node: str, channel: str, value: Any) -> None:
         """Remember an announced message, and fetch it if a subscription lacks it."""
         is_first = self._kept.pop((node, channel), None) is None
+        self._awaited.discard((node, channel))
         if not _is_kept(value) or not is_pattern(channel) or ANY in channel:
             return
         stamp, kept = value
-        self.observe(stamp)
+        self._observe(stamp)
         self._kept[node, channel] = (
             stamp,
             encode_value(self._runtime.kernel.codec, kept),
         )
-        if node != self._runtime.name and any(
-            s.wants_kept_message(node, channel, stamp) for s in self._subscriptions()
-        ):
-            self._runtime.spawn(
-                self._fetch, node, channel, stamp, 0 if is_first else LATE
-            )
+        lacking = [s for s in self._subscriptions() if s.lacks(node, channel, stamp)]
+        if lacking and node != self._runtime.name:
+            self._awaited.add((node, channel))
+            if any(s.wants_kept for s in lacking):
+                wait = 0 if is_first else LATE
+                self._runtime.spawn(self._fetch, node, channel, stamp, wait)
 
     async def _fetch(
         self, node: str, channel: str, stamp: list[int], wait: float

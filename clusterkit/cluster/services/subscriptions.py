@@ -151,13 +151,9 @@ class Subscription:
         """The number of queued messages."""
         return len(self._queue)
 
-    def wants_kept_message(self, node: str, channel: str, stamp: Any) -> bool:
-        """Return whether it wants a kept message, and has not had it or a later one."""
-        return (
-            self.wants_kept
-            and matches(self.pattern, channel)
-            and self._is_later((node, channel), stamp)
-        )
+    def lacks(self, node: str, channel: str, stamp: Any) -> bool:
+        """Return whether a kept message matches, and it has not had it or a later one."""
+        return matches(self.pattern, channel) and self._is_later((node, channel), stamp)
 
     def _is_later(self, place: tuple[str, str], stamp: Any) -> bool:
         return place not in self._stamps or stamp > self._stamps[place]
