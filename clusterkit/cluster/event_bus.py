@@ -17,16 +17,13 @@ from typing import (
 
 import trio
 
-from clusterkit.errors import ClusterError, ConfigError
+from clusterkit.errors import ConfigError
 from clusterkit.events import Event, EventsLost, ServiceChanged, ServiceUp, StateUpdated
-from clusterkit.wire.values.stream_values import decode_value, encode_value
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from types import TracebackType
     from typing import Self
-
-    from clusterkit.wire.codec import Codec
 
 E = TypeVar("E", bound=Event)
 E_co = TypeVar("E_co", bound=Event, covariant=True)
@@ -132,7 +129,7 @@ class EventBus:
 
     Attributes:
         closed: Whether the node has shut down, so that no more events will come.
-        codec: Copies the values in events, if it is set.
+        copy_value: Returns a copy of a value in an event.
         record: Gets each event, also without a subscriber.
         subscription: The class of the subscriptions.
     """
@@ -141,7 +138,7 @@ class EventBus:
 
     def __init__(self, size: int) -> None:
         self.closed = False
-        self.codec: Codec | None = None
+        self.copy_value: Callable[[Any], Any] = lambda value: value
         self.record: Callable[[Event], None] = lambda _: None
         self._size = size
         self._subscribers: dict[Events[Event], None] = {}
@@ -168,13 +165,9 @@ class EventBus:
     def copy_of(self, event: Event) -> Event:
         """Return an event for one subscriber, which may change the value in it."""
         field = _VALUE_FIELDS.get(type(event))
-        if field is None or self.codec is None:
+        if field is None:
             return event
-        try:
-            data = encode_value(self.codec, getattr(event, field))
-        except ClusterError:  # a peer's value that this node could not send
-            return event
-        return replace(event, **{field: decode_value(self.codec, data)})
+        return replace(event, **{field: self.copy_value(getattr(event, field))})
 
     def close(self) -> None:
         """End each subscription after the events in its buffer."""

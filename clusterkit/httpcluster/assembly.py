@@ -66,7 +66,6 @@ class Assembly:
         self.refused: Counter[str] = Counter()
         self.background = Background()
         self.event_bus = EventBus(config.event_buffer)
-        self.event_bus.codec = identity.codec
         self.thread = ThreadGuard.here()
         self.rng = platform.rng
         self.wall_clock = platform.wall_clock
@@ -86,6 +85,7 @@ class Assembly:
             config.state_tombstone_ttl,
             self._latest,
         )
+        self.event_bus.copy_value = self.store.copy_value
         self.members = HttpMembers(
             self.heartbeats,
             self.store,

@@ -86,7 +86,6 @@ class Features:
         self._runtime = runtime
         neighbourhood = ring_sync.neighbourhood
         config = runtime.config
-        event_bus.codec = kernel.codec
         store = StateStore(
             name,
             kernel.me.incarnation,
@@ -96,6 +95,7 @@ class Features:
             runtime.now,
             config.state_tombstone_ttl,
         )
+        event_bus.copy_value = store.copy_value
         self._liveness = SwimState(name, kernel.me.incarnation, runtime.now())
         runtime.absent = self._liveness.absent
         self._reasons = Reasons()

@@ -17,7 +17,6 @@ from clusterkit.frozen import frozen
 from clusterkit.logs import log
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.faults import text_of
-from clusterkit.wire.values.stream_values import decode_value
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -51,12 +50,6 @@ class Service:
     info: Any
 
 
-def decoded(runtime: Runtime, stored: Service) -> Service:
-    """Return a service for one reader. A stored one has its encoded announcement as info."""
-    info, *_ = decode_value(runtime.kernel.codec, stored.info)
-    return Service(stored.name, stored.node, info)
-
-
 class SetupRun:
     """The hooks' progress with one announcement of a provider.
 
@@ -80,6 +73,7 @@ class Provider:
 
     Args:
         hooks: Returns the hooks of a service.
+        decoded: Returns a stored service as a hook gets it.
         on_change: Called with the previous and the present `active` service, when that
             may have changed or a hook has run.
         incarnation: The node's incarnation.
@@ -94,6 +88,7 @@ class Provider:
         self,
         runtime: Runtime,
         hooks: Callable[[str], list[SetUp]],
+        decoded: Callable[[Service], Service],
         on_change: Callable[[Service | None, Service | None], None],
         incarnation: int,
         lock: trio.Lock,
@@ -102,6 +97,7 @@ class Provider:
         self.incarnation = incarnation
         self._runtime = runtime
         self._hooks = hooks
+        self._decoded = decoded
         self._on_change = on_change
         self._lock = lock
         self._run: SetupRun | None = None
@@ -191,7 +187,7 @@ class Provider:
     async def _run_hook(self, hook: SetUp, service: Service) -> bool:
         """Run one hook; return whether it succeeded."""
         try:
-            await result_of(hook(decoded(self._runtime, service)))
+            await result_of(hook(self._decoded(service)))
         except BaseException as error:  # the application's code must not stop the node
             if not is_crash(error):
                 raise

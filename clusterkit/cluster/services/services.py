@@ -14,7 +14,7 @@ from weakref import WeakValueDictionary
 
 import trio
 
-from clusterkit.cluster.services.providers import Provider, Service, decoded
+from clusterkit.cluster.services.providers import Provider, Service
 from clusterkit.errors import ConfigError, NodeDown
 from clusterkit.events import (
     ServiceChanged,
@@ -26,6 +26,7 @@ from clusterkit.events import (
 from clusterkit.logs import log
 from clusterkit.names import check_name
 from clusterkit.runtime.process.instance_end import on_instance_end
+from clusterkit.wire.values.stream_values import decode_value
 
 if TYPE_CHECKING:
     from clusterkit.cluster.readiness import Readiness
@@ -252,7 +253,12 @@ class Services:
         """
         providers = self._providers.get(checked(name), {})
         services = (provider.active for _, provider in sorted(providers.items()))
-        return tuple(decoded(self._runtime, s) for s in services if s is not None)
+        return tuple(self._decoded(s) for s in services if s is not None)
+
+    def _decoded(self, stored: Service) -> Service:
+        """Return a service for one reader. A stored one's info is its encoded announcement."""
+        info, *_ = decode_value(self._runtime.kernel.codec, stored.info)
+        return Service(stored.name, stored.node, info)
 
     def _is_available(self, name: str) -> bool:
         providers = tuple(self._providers.get(name, {}).values())
@@ -275,6 +281,7 @@ class Services:
                 provider = Provider(
                     self._runtime,
                     self._hooks_of,
+                    self._decoded,
                     self._on_provider_change,
                     incarnation,
                     lock,
@@ -298,12 +305,12 @@ class Services:
     ) -> None:
         """Publish that a provider appeared, disappeared, or changed its info."""
         if before is None and after is not None:
-            info = decoded(self._runtime, after).info
+            info = self._decoded(after).info
             self._publish("service_up", ServiceUp(after.name, after.node, info))
         elif before is not None and after is None:
             self._publish("service_down", ServiceDown(before.name, before.node))
         elif after is not None and before is not after:
-            info = decoded(self._runtime, after).info
+            info = self._decoded(after).info
             event = ServiceChanged(after.name, after.node, info)
             self._publish("service_changed", event)
         self._check_ready()

@@ -21,7 +21,7 @@ from clusterkit.core.state_validation import (
     size_of,
 )
 from clusterkit.core.validation import MAX_INCARNATION
-from clusterkit.errors import ConfigError, DecodeError, MessageTooLarge
+from clusterkit.errors import ClusterError, ConfigError, DecodeError, MessageTooLarge
 from clusterkit.events import StateDeleted, StateUpdated
 from clusterkit.logs import LogThrottle, log
 from clusterkit.wire.validation import Undecodable
@@ -206,6 +206,13 @@ class StateStore:
                 f"cannot decode the value of {key!r} of {name}: {value.reason}"
             )
         return value
+
+    def copy_value(self, value: Any) -> Any:
+        """Return a copy of a value that was read from a key."""
+        try:
+            return decode_value(self._codec, encode_value(self._codec, value))
+        except ClusterError:  # a peer's value that this node could not send
+            return value
 
     # Exchange changes with peers.
 
