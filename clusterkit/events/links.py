@@ -93,6 +93,8 @@ class Refused(Event):
 
     The allowance follows the receiver's `Config`. So raise the limits of outboxes and
     windows on all nodes alike.
+
+    It also counts casts that a peer returns in its shutdown, if they exceed five outboxes.
     """
 
     peer: str

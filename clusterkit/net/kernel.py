@@ -91,6 +91,8 @@ class Kernel:
         ended: Whether `run` has ended.
         remembered_incarnation: Returns the latest incarnation of a node that the ring
             remembers, 0 for none.
+        find_member: Returns a member of the ring, None for other names. The ring lists
+            a member before `set_address`, at a restart and while a change is saved.
         piggyback: Adds fields to the Pings and Pongs of links. Set it before they are up.
         cookie_source: Updates the cookies of a client that has a cookie file.
         assembly: Memory that all peers share for incomplete large messages.
@@ -129,6 +131,7 @@ class Kernel:
         self.last_session_number = 0
         self.ended = False
         self.remembered_incarnation: Callable[[str], int] = lambda _: 0
+        self.find_member: Callable[[str], NodeInfo | None] = lambda _: None
         self.piggyback: Piggyback | None = None
         self.cookie_source: CookieSource | None = None
         self.acceptor = Acceptor(self)
@@ -320,6 +323,8 @@ class Kernel:
             return link
         # A node that has dialled this one leaves a hint, which outlasts its link.
         addresses = self.addresses.candidates(name)
+        if not addresses and (member := self.find_member(name)) is not None:
+            addresses = [member.address]
         if not addresses:
             raise NodeUnknown(
                 f"no address is known for node {name!r}; meet it, or use name@host:port"

@@ -59,8 +59,8 @@ have open. More can only wait if the peer does not read, and then it is disconne
 
 
 RETURNED_SHARE: Final = 4
-"""Multiple of its limits up to which an outbox takes casts back. They were accepted
-already, and a mailbox can hold more of them than an outbox."""
+"""Multiple of its limits up to which an outbox takes casts back, beside the room for held
+casts. They were accepted already, and a mailbox can hold more of them than an outbox."""
 
 
 class SendLimit(Enum):

@@ -280,6 +280,7 @@ class Assembly:
             notify=self._event_bus.publish,
             wall_clock=plan.platform.wall_clock,
         )
+        kernel.find_member = lambda name: self._work.current_ring().get(name)
         self._hooks = hooks
         self._gossip = GossipRing(
             membership, self._work, hooks, self._runtime, plan.platform

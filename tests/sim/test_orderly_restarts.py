@@ -3,12 +3,21 @@
 from __future__ import annotations
 
 from contextlib import AsyncExitStack
+from decimal import Decimal
 from itertools import count
 
 import pytest
 import trio
 
-from clusterkit import Config, GenServer, Supervisor, call, cast, create_client
+from clusterkit import (
+    Config,
+    GenServer,
+    Middleware,
+    Supervisor,
+    call,
+    cast,
+    create_client,
+)
 from clusterkit.errors import NodeDown
 from clusterkit.runtime.receive.restart_casts import START_TIME
 from clusterkit.testing import simulated
@@ -46,6 +55,7 @@ async def pair(sim, actors, **options):
     return a, b
 
 
+@pytest.mark.long
 @each_exit
 @once
 async def test_a_long_mailbox_reaches_members_without_an_open_link(sim, on_exit):
@@ -105,6 +115,7 @@ async def test_terminate_gets_an_answer_by_cast_and_monitors_get_the_reason(
     assert (seen, downs) == (["answer"], ["shutdown"])
 
 
+@pytest.mark.long_cases
 @pytest.mark.parametrize("sender", ["node", "client"])
 @pytest.mark.parametrize("start", ["option", "supervised", "later"])
 @simulated()
@@ -225,3 +236,83 @@ async def test_returned_casts_keep_their_order_across_a_broken_connection(sim):
     await sim.restart("b")
     await eventually(lambda: 3 in seen)
     assert seen == [1, 2, 3]
+
+
+@once
+async def test_a_returned_cast_keeps_its_values_and_metadata(sim):
+    seen, tenants, value = [], [], {"price": Decimal("1.10"), "at": (1, {2})}
+
+    class Tenant(Middleware):
+        def outgoing(self, message):
+            message.metadata["tenant"] = "acme"
+            yield
+
+        def incoming(self, message):
+            tenants.append(message.metadata["tenant"])
+            yield
+
+    a = await sim.start("a", middleware=[Tenant()])
+    actors = {"sink": sink(seen, ending=1)}
+    b = await sim.start("b", actors=actors, middleware=[Tenant()], disk=True)
+    await a.meet(b.address)
+    b.drain()
+    await trio.sleep(0.5)
+    await a.cast("sink@b", "put", item=value)
+    await sim.stop("b")
+    await sim.restart("b")
+    assert await eventually(lambda: seen) == [value]
+    assert tenants == ["acme"]
+
+
+@each_exit
+@simulated()
+async def test_two_nodes_that_end_at_once_handle_or_count_each_cast(sim, on_exit):
+    rng, seen = sim.generator("load"), []
+
+    class Sender(GenServer):
+        async def terminate(self, reason):
+            other = "b" if self.node.name == "a" else "a"
+            for n in range(20):
+                await self.node.cast(f"sink@{other}", "put", (other, n))
+                await trio.sleep(rng.uniform(0, 0.02))
+
+    order = [("sink", sink(seen)), ("sender", Sender)]
+    a = await sim.start("a", actors=dict(rng.sample(order, 2)), on_exit=on_exit)
+    b = await sim.start("b", actors=dict(rng.sample(order, 2)), on_exit=on_exit)
+    await a.meet(b.address)
+    await sim.converged()
+    a.drain()
+    await sim.stop("b")
+    await sim.stop("a")
+    counts = a.statistics(), b.statistics()
+    lost = sum(sum(c.undelivered.values()) + sum(c.dropped.values()) for c in counts)
+    assert len(set(seen)) == len(seen) == 40 - lost
+
+
+@once
+async def test_a_sender_takes_back_a_bounded_number_of_casts(sim):
+    a = await sim.start("a", config=Config(outbox_messages=16))
+    b = await sim.start("b", actors={"sink": sink([], work=60)}, disk=True)
+    await a.meet(b.address)
+    for n in range(101):
+        await a.cast("sink@b", "put", n)
+    await sim.stop("b")
+    assert a.kernel.peers["b"].messages_to_deliver() == 5 * 16
+    assert a.statistics().refused == {"b": 20}
+
+
+@once
+async def test_init_reaches_the_members_of_the_state_file(sim):
+    seen = []
+
+    class Greeter(GenServer):
+        async def init(self):
+            if self.node.gossip.is_member("a"):
+                await self.node.cast("sink@a", "put", "back")
+
+    a = await sim.start("a", actors={"sink": sink(seen)})
+    b = await sim.start("b", actors={"greeter": Greeter}, disk=True)
+    await a.meet(b.address)
+    await sim.stop("b")
+    await sim.restart("b")
+    assert await eventually(lambda: seen) == ["back"]

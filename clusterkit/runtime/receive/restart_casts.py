@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
+from clusterkit.actors.metadata import Metadata
 from clusterkit.errors import EncodeError, MessageTooLarge
 from clusterkit.names import MAX_ACTOR_NAME
 from clusterkit.runtime.local_peer import LocalPeer
@@ -138,8 +139,9 @@ class RestartCasts:
             return False
         if peer.connection is None and peer.name in runtime.absent:
             return False
+        plain = [dict(f) if isinstance(f, Metadata) else f for f in record]
         try:
-            data = bytes(runtime.encode(record, peer.max_message))
+            data = bytes(runtime.encode(plain, peer.max_message))
         except (EncodeError, MessageTooLarge):  # the caller counts it as dropped
             return False
         step = min(PIECE, peer.max_message // 2)
