@@ -110,6 +110,7 @@ def test_a_join_precedes_the_reply_of_its_handler(sim_seed):
 
         got = []
         a, _ = await form(sim, "ab", actors={"cache": Cache})
+        await trio.sleep(6)  # the first send of a new node fetches all announcements
         await a.call("cache@b", "watch")
         assert await a.channels.send("changed", 1) == 1
         await until(lambda: got)
