@@ -119,6 +119,24 @@ def test_a_removed_node_does_not_expel_members_through_its_neighbour(sim_seed):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.long
+@pytest.mark.parametrize(("seconds", "seed"), [(3, 0), (10, 2)])
+def test_gossip_that_was_queued_in_a_partition_dissolves_no_ring(seconds, seed):
+    async def main(sim):
+        *_, d = await form(sim, "abced")
+        await trio.sleep(3)
+        sim.partition(set("abce"), {"d"})
+        await trio.sleep(seconds)
+        for name in "abc":
+            await d.gossip.remove(name)
+        await trio.sleep(1)
+        sim.heal()
+        await trio.sleep(12)
+        assert all(set(members(sim.nodes[name])) >= set("abce") for name in "abce")
+
+    simulate(main, seed=seed)
+
+
 def test_a_removal_warns_only_on_the_smaller_side(caplog):
     async def main(sim):
         a, _, c = await form(sim, "abc")

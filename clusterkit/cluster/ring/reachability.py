@@ -3,53 +3,64 @@
 from __future__ import annotations
 
 from math import inf
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
 
-from clusterkit.core.swim import ALIVE, DEAD, LEFT, STATES
+from clusterkit.core.swim import ALIVE, LEFT, STATES
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from clusterkit.core.swim import Turn
 
+REFUTING: Final = 0.5
+"""Seconds that an accused member has until it counts as cut off. At a heal the other
+side's old accusations arrive, and the members on this side refute them at once."""
+
 HEALING: Final = 5.0
-"""Seconds for which a member that was dead still counts as cut off. The news that it is
+"""Seconds for which a member that is back still counts as cut off. The news that it is
 alive can arrive some rounds of gossip before its ring's state."""
 
 
-_REACHED: Final = (ALIVE, -inf)
+class _Finding(NamedTuple):
+    """A member's state, and the time in which it counts as cut off."""
+
+    state: int = ALIVE
+    start: float = inf
+    end: float = inf
 
 
 class Reachability:
     """The failure detector's findings, as the ring of the node `name` needs them."""
 
     def __init__(self, name: str) -> None:
-        # The state of each member that was heard of, and until when it is cut off.
-        self._known: dict[str, tuple[int, float]] = {name: _REACHED}
+        self._known = {name: _Finding()}
 
     def __repr__(self) -> str:
         return f"<Reachability of {len(self._known)} members>"
 
     def follow(self, turn: Turn) -> None:
         """Take note that a member has changed its state, or was removed."""
-        _, healed_at = self._known.pop(turn.name, _REACHED)
-        if turn.before.state == DEAD:
-            healed_at = trio.current_time() + HEALING
-        if turn.after.state != LEFT:
-            self._known[turn.name] = turn.after.state, healed_at
+        now, state = trio.current_time(), turn.after.state
+        _, start, end = self._known.pop(turn.name, _Finding())
+        if end <= now or (state == ALIVE and now < start):
+            start = end = inf
+        if state == ALIVE:
+            self._known[turn.name] = _Finding(state, start, min(end, now + HEALING))
+        elif state != LEFT:
+            self._known[turn.name] = _Finding(state, min(start, now + REFUTING))
 
     def reaches(self, name: str) -> bool | None:
         """Return whether a member is on this side; None if it is stopped or unheard of."""
-        if name not in self._known:
+        found = self._known.get(name)
+        if found is None:
             return None
-        state, healed_at = self._known[name]
-        return state == ALIVE and healed_at <= trio.current_time()
+        return not found.start <= trio.current_time() < found.end
 
     def states(self) -> list[str]:
         """Return the states of the members that were heard of and have not stopped."""
-        return [STATES[state] for state, _ in self._known.values()]
+        return [STATES[found.state] for found in self._known.values()]
 
 
 def minority_warning(states: Iterable[str]) -> str | None:

@@ -245,6 +245,9 @@ def receive(
         for name in split.seceded(known, message.state.entries, sender, reaches):
             local.remove_dead(name)
             step.spread(known)
+        if split.is_late_removal(known, message, sender, reaches):
+            step.send_digest(sender, Kind.ASK)
+            return
         if message.kind is not Kind.ANSWER and known.is_member(sender):
             local.meeting.discard(sender)
     if local.state.fits(message.state, sender):

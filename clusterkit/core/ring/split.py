@@ -10,11 +10,13 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from clusterkit.core.ring.state import Kind
+
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.core.ring.registers import Registers
-    from clusterkit.core.ring.state import RingState
+    from clusterkit.core.ring.state import Message, RingState
 
 
 def void_removals(mine: Registers, theirs: Registers, sender: str) -> frozenset[str]:
@@ -80,6 +82,23 @@ def seceded(
     return sorted(filter(mine.is_member, side))
 
 
+def is_late_removal(
+    mine: Registers,
+    message: Message,
+    sender: str,
+    reaches: Callable[[str], bool | None],
+) -> bool:
+    """Return whether a rumour removes a running member, and has waited in a partition.
+
+    Only the sender's whole state shows whether it has removed more, or has retracted.
+    """
+    theirs = message.state
+    if message.kind is not Kind.DELTA or not mine.is_member(sender):
+        return False
+    is_late = reaches(sender) is False or theirs.lamport < mine[sender].member.lamport
+    return is_late and any(map(reaches, _removed(mine, theirs.entries)))
+
+
 def kept_in_meeting(mine: RingState, theirs: RingState, peer: str) -> frozenset[str]:
     """Return the members of `mine` that stay although the ring of `peer` removed them."""
     own, other = mine.entries, theirs.entries
@@ -99,6 +118,7 @@ def _lost(mine: Registers, theirs: Registers) -> frozenset[str]:
 
 
 def _removed(mine: Registers, theirs: Registers) -> frozenset[str]:
+    """Return the members that `theirs` removes, and that have not left by themselves."""
     return frozenset(n for n in _lost(mine, theirs) if not _has_left(n, theirs))
 
 
