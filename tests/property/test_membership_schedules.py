@@ -14,7 +14,7 @@ from random import Random
 import pytest
 
 from clusterkit.core.ring.membership import Membership
-from tests.marks import some_long
+from tests.marks import schedule_seeds, some_long
 
 from .membership_model import ModelNode, Rules
 from .membership_split import SplitWorld
@@ -50,16 +50,16 @@ def check(seed, world):
 @pytest.mark.full_cases
 @pytest.mark.long
 @pytest.mark.parametrize("kind", some_long(KINDS, "model"))
-def test_views_agree_and_no_write_is_lost_under_faults(kind):
+def test_views_agree_and_no_write_is_lost_under_faults(sim_seed, kind):
     make, times = KINDS[kind]
-    for seed in range(SCHEDULES * times):
+    for seed in schedule_seeds(sim_seed, SCHEDULES * times):
         assert_faultless(seed, make)
 
 
 @pytest.mark.long_cases
 @pytest.mark.parametrize("part", range(4))
-def test_mutual_removals_dissolve_no_ring_and_a_meeting_keeps_both(part):
-    for seed in range(part, SCHEDULES, 4):
+def test_mutual_removals_dissolve_no_ring_and_a_meeting_keeps_both(sim_seed, part):
+    for seed in schedule_seeds(sim_seed, SCHEDULES)[part::4]:
         check(seed, SplitWorld(seed))
 
 
@@ -91,9 +91,9 @@ def test_a_farewell_is_confirmed_only_when_it_is_saved():
 @pytest.mark.long_cases
 @pytest.mark.parametrize("ops", MILD)
 @pytest.mark.parametrize("kind", KINDS)
-def test_leaves_and_meetings_succeed_without_faults(kind, ops):
+def test_leaves_and_meetings_succeed_without_faults(sim_seed, kind, ops):
     make, times = KINDS[kind]
-    for seed in range(SCHEDULES * times // 4):
+    for seed in schedule_seeds(sim_seed, SCHEDULES * times // 4):
         assert_faultless(seed, make, ops)
 
 
