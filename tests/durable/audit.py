@@ -17,7 +17,7 @@ Each line ends in a random word, so that no two runs of a handler write the same
 | `init` | the account has started |
 | `due NAME` | the reminder was handled |
 | `got ID.N` | the operation's post number `N` was handled |
-| `saw ACCOUNT LENGTH CHECKSUM` | a direct call from a turn has shown this journal |
+| `saw ACCOUNT LENGTH CHECKSUM ONLY_INIT` | a direct call from a turn has shown this journal |
 """
 
 from __future__ import annotations
@@ -48,6 +48,10 @@ class View(NamedTuple):
         return cls(
             len(journal), zlib.crc32("".join(f"{x}\n" for x in journal).encode())
         )
+
+
+def has_only_init(journal):
+    return [line.split()[0] for line in journal] == ["init"]
 
 
 class Bounds(NamedTuple):
@@ -217,6 +221,10 @@ class Audit:
     def _places(self, operation):
         return self.places[operation.account, operation.handler, str(operation.id)]
 
+    def _deletions(self, account):
+        """Return the places after which what `init` does counts only with a change."""
+        return self.views[account, View(0, 0)][1:]
+
     def _total(self):
         erased = sum(
             operation.cents
@@ -318,8 +326,9 @@ class Audit:
         """They show only committed turns, and `message_id` makes them count once."""
         for line in self.books.journals[WITNESS]:
             if line.startswith("saw "):
-                _, account, *view, _ = line.split()
-                if not self.views[account, View(*map(int, view))]:
+                _, account, *view, only_init, _ = line.split()
+                is_unstored = only_init == "True" and self._deletions(account)
+                if not is_unstored and not self.views[account, View(*map(int, view))]:
                     text = f"a direct call showed {view[0]} lines that never counted"
                     yield Violation("direct-calls", account, text)
         for operation in self.operations:
@@ -344,10 +353,11 @@ class Audit:
         """Return the places at which the account looked as an answer shows it."""
         if answer.page is None:
             places = self.views[operation.account, answer.view]
-            if answer.shows_only_init and operation.handler == "page":
+            if answer.shows_only_init:
                 # A read-only call creates no key, so it does not store what `init` did.
-                return sorted([*places, *self.views[operation.account, View(0, 0)]])
-            return places
+                is_new = operation.handler == "page"
+                places = [*places, *[0] * is_new, *self._deletions(operation.account)]
+            return sorted(places)
         return [
             place
             for place, journal in enumerate(self._journals(operation.account))

@@ -47,6 +47,7 @@ from .audit import (
     Request,
     View,
     Violation,
+    has_only_init,
 )
 
 CREDIT = 60
@@ -252,7 +253,8 @@ def release(version, *, on_asyncio=False, has_init=False):
 
         @call
         async def report(self, number):
-            witness, view = self.account(WITNESS).within(5), View.of(self.state.journal)
+            witness, journal = self.account(WITNESS).within(5), self.state.journal
+            view = *View.of(journal), has_only_init(journal)
             if number % 2:
                 await self.node.cast(witness.name, "told", self.key, *view)
             else:
@@ -261,8 +263,8 @@ def release(version, *, on_asyncio=False, has_init=False):
             return self.write(f"report {number}")
 
         @call
-        def saw(self, account, length, checksum):
-            self.write(f"saw {account} {length} {checksum}")
+        def saw(self, account, length, checksum, only_init):
+            self.write(f"saw {account} {length} {checksum} {only_init}")
 
         @cast
         def told(self, *view):
@@ -344,7 +346,7 @@ class Bank:
                 text = f"{operation}\n  {bounds} gave {page} instead of {expected}"
                 self.violations.append(Violation("pages", operation.account, text))
         request.view = View.of(journal)
-        request.shows_only_init = [line.split()[0] for line in journal] == ["init"]
+        request.shows_only_init = has_only_init(journal)
         self._lengths[operation.account] = len(journal)
 
     def _draw_bounds(self, account, rng):
@@ -403,6 +405,8 @@ class Bank:
             found, books.statements[key] = await _books_and_statement(node, key)
             books.cents[key], journal, kept = found
             archive |= kept
+            if key in archive and has_only_init(journal) and not books.statements[key]:
+                journal = []  # no read brings a deleted key back
             books.journals[key] = [*archive.get(key, ()), *journal]
         audit = Audit(self.operations, books)
         audit.violations += self.violations

@@ -23,6 +23,7 @@ from clusterkit.testing import simulate
 
 from .audit import Violation
 from .bank import HIDDEN, MIX, RUNS, SET_ASIDE, UNFINISHED, Bank, release
+from .newer_rows import Refusals
 from .world import CLIENTS, FAULTS, LATE, World, play_seeds
 
 DEADLINE = Config().durable_timeout
@@ -33,6 +34,9 @@ RECOVERY = 20.0
 CLEANING = 10.0
 """Seconds after which a host removes the entries that another has hidden. The usual
 minutes would take most of the time of a schedule."""
+
+HIDING = {"crash", "cut", "isolate", "partition", "pause", "slow"}
+"""Faults that can keep the news of a host from another."""
 
 TIGHT = {
     "answers.deduplication_cache.PRUNE_INTERVAL": 1_000_000,
@@ -113,6 +117,7 @@ class BankWorld(World):
     def __init__(self, sim, schedule):
         super().__init__(sim, schedule)
         self.bank = Bank(schedule.accounts, schedule.mix)
+        self.refusals = Refusals(lambda: sim.now)
 
     def options(self):
         schedule = self.schedule
@@ -153,11 +158,22 @@ class BankWorld(World):
                 if request.is_given_up and request.caller in CLIENTS:
                     is_early = request.ended - request.began < DEADLINE - 0.01
                     is_late = request.ended > self.calm_since + RECOVERY
-                    if is_late or (is_early and not self.is_excused(request)):
+                    if is_late or (
+                        is_early and not self.is_excused(operation, request)
+                    ):
                         yield Violation("pause", "", str(operation))
 
-    def is_excused(self, request):
-        """A call must not be repeated after its end, nor kill one host after the other."""
+    def is_excused(self, operation, request):
+        """A call must not be repeated after its end, nor kill one host after the other.
+
+        Nor does it wait for a newer host that a fault has hidden from an old one.
+        """
+        if "no host can read it" in request.error:
+            began, ended = request.began, request.ended
+            is_hidden = any(f.name in HIDING and f.began < ended for f in self.faults)
+            return is_hidden and self.refusals.are_allowed(
+                operation.account, began, ended
+            )
         jumps = {"clock", "store_clock"}.intersection(self.schedule.faults)
         return (
             jumps and "WrongTime" in request.error
@@ -177,7 +193,7 @@ def play(schedule):
 
     async def main(sim):
         world = BankWorld(sim, schedule)
-        with world.telling():
+        with world.telling(), world.refusals.recording():
             audit = await world.run()
         repeat = f"repeat it: python -m {__spec__.name} {schedule.seed}"
         lines = [str(schedule), *world.story, audit.report(), repeat]

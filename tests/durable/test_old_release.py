@@ -9,6 +9,7 @@ from clusterkit.entities.host_directory import RESTART, VERSIONS
 from clusterkit.errors import NewerState, NodeDown
 from clusterkit.metrics import Metrics
 from tests.durable.diaries import STORE, after, in_order, once
+from tests.durable.newer_rows import Refusals
 from tests.durable.posts.test_posts_through_clients import client_of
 from tests.metrics.samples import total
 
@@ -205,3 +206,17 @@ async def test_a_commit_leaves_a_pointer_for_a_store_with_many_rows(sim):
     fill(sim)
     _, alert = await start(sim, "old", Old)
     assert alert() == 1
+
+
+@pytest.mark.parametrize("patience", [RESTART, RESTART / 2])
+@once
+async def test_the_banks_audit_notices_an_early_refusal(sim, monkeypatch, patience):
+    monkeypatch.setattr("clusterkit.entities.host_directory.RESTART", patience)
+    refusals = Refusals(lambda: sim.now)
+    with refusals.recording():
+        old, _, _, name = await mid_deploy(sim)
+        await sim.stop("new")
+        with pytest.raises(NewerState):
+            await old.call(name, "add", 1)
+    key = name.removeprefix("till/")
+    assert refusals.are_allowed(key, 0, sim.now) == (patience == RESTART)

@@ -1,5 +1,7 @@
 """Durable entities keep their promises through random schedules of faults."""
 
+from dataclasses import replace
+
 import pytest
 
 from tests.marks import some_long
@@ -26,3 +28,11 @@ def test_slow_work_runs_once_and_gets_done_through_random_faults(sim_seed, numbe
     violations, counts, story = workshop_world.play(schedule)
     assert not violations, story
     assert counts["runs"], story
+
+
+@pytest.mark.full
+def test_the_audit_knows_that_no_read_stores_the_init_of_a_deleted_key(sim_seed):
+    mix = {"close": 3, "read": 3, "refuse": 1, "report": 1, "browse": 1}
+    options = {"faults": ("crash",), "accounts": 6, "has_init": True, "seconds": 4}
+    audit, story = play(replace(Schedule.draw(sim_seed), mix=mix, **options))
+    assert not audit.violations, story

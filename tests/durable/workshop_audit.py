@@ -284,6 +284,9 @@ class Audit:
             if other.began < run.began
             and (other.number == run.number or not other.part.startswith("step"))
         ]
+        # A relayed post exists only after its order, which waits at another workshop.
+        orders = self._of(self.customers.works[run.number], "order")
+        ends += [order.ended for order in orders if order.began < run.began]
         ends += [f.ended for f in self.faults if f.began < run.began]
         return run.began - max([ordered, *ends])
 
