@@ -147,7 +147,7 @@ class Publisher(Generic[E]):
         runtime = process.runtime
         runtime.thread.require()
         data = runtime.encode_value(event)
-        if runtime.feeds is not None and process.server is self._server:
+        if runtime.feeds is not None and process.instance is self._server:
             runtime.feeds.publish(process, self._feed.name, data)
 
     @property

@@ -204,7 +204,8 @@ class GenServer:
 
     A handler that raises anything but `Rejected` crashes the actor. Its caller gets
     `RemoteFault`. Calls that were queued get `ActorDown`, and queued casts are counted as
-    dropped. Messages that arrive after the crash wait for the restarted actor.
+    dropped. Messages that arrive after the crash wait for the restarted actor. On an
+    instance that has ended, `exit`, `send_after` and the monitors do nothing.
 
     Class attributes:
         restart: When the actor restarts: `permanent` after a crash and after `exit`,
@@ -220,7 +221,8 @@ class GenServer:
             from `cluster-cli`, and an argument did not fit the handler's annotations.
         mailbox: Number of queued messages at which senders have to wait. At twice that
             number calls are refused. Running concurrent handlers count, too. Timers and
-            `Down` messages do not.
+            `Down` messages do not. Casts of the actor to itself may exceed the number, by
+            `outbox_messages` and twice `window_records`; then they raise `MailboxFull`.
         mailbox_policy: What happens to a cast when the mailbox is full. `wait`: its
             sender waits. `raise`: it raises `MailboxFull` at once. `drop_oldest`: the
             oldest queued cast is dropped. None: as `Config.mailbox_policy` says.
@@ -287,15 +289,36 @@ class GenServer:
 
     @property
     def caller(self) -> Caller:
-        """The sender of the message that is being handled."""
+        """The sender of the message that is being handled.
+
+        In a task, callback or thread it is the caller of the handler that began it, or it
+        raises `RuntimeError`. So read it in the handler, and pass it to code that runs later.
+        """
         if current_run.get() is not None:
             raise RuntimeError(
                 "a task has no caller; pass it self.caller as an argument of start"
             )
-        return concurrent_caller.get() or self._clusterkit_process.caller()
+        if (caller := concurrent_caller.get()) is not None:
+            return caller
+        process = self._clusterkit_process
+        message = process.current
+        if process.instance is self and process.is_in_handler():
+            caller = process.caller()
+            if (
+                process.current is message
+            ):  # beside a thread, the actor may have gone on
+                return caller
+        raise RuntimeError(
+            "no call or cast is being handled by this code; read self.caller in the "
+            "handler, and pass it to the task, callback or thread as an argument"
+        )
 
     async def init(self) -> None:
         """Prepare the actor; `start` returns when this has, or raises its error.
+
+        On trio it may leave a nursery open, such as that of a client: keep it in an
+        `AsyncExitStack`, and close that in `terminate`. If one of its tasks fails, the actor
+        crashes. What is still open when the instance ends is cancelled.
 
         Cancellation:
             Cancelled when `start` is, and when the node shuts down meanwhile.
@@ -371,8 +394,8 @@ class GenServer:
         are refused. Answers promised with `later()` are not waited for: their callers
         get `ActorDown`.
         """
-        self._clusterkit_process.runtime.thread.require()
-        self._clusterkit_process.exit()
+        if process := _process_of(self):
+            process.exit()
 
     def send_after(self, seconds: Duration, message: Any) -> Callable[[], None]:
         """Call `handle_info(message)` after a delay.
@@ -384,7 +407,8 @@ class GenServer:
         Returns:
             A function that cancels the timer, if it has not fired.
         """
-        process = self._clusterkit_process
+        if (process := _process_of(self)) is None:
+            return lambda: None
         return process.runtime.timers.send_after(process, seconds, message).cancel
 
     def monitor(self, target: str | ActorRef[Any]) -> int:
@@ -408,10 +432,8 @@ class GenServer:
             sent to this node, except with `noconnection`. The monitor is removed when
             the actor that set it stops or restarts.
         """
-        self._clusterkit_process.runtime.thread.require()
-        return self._clusterkit_process.runtime.monitors.add(
-            self._clusterkit_process, str(target)
-        )
+        process = _process_of(self)
+        return process.runtime.monitors.add(process, str(target)) if process else 0
 
     def monitor_node(self, name: str) -> int:
         """Monitor a node: when it goes down, `handle_info` receives a `Down`.
@@ -437,10 +459,8 @@ class GenServer:
             the former process and before anything from the new one. The monitor is
             removed when the actor that set it stops or restarts.
         """
-        self._clusterkit_process.runtime.thread.require()
-        return self._clusterkit_process.runtime.monitors.add_node(
-            self._clusterkit_process, name
-        )
+        process = _process_of(self)
+        return process.runtime.monitors.add_node(process, name) if process else 0
 
     def demonitor(self, monitor: int) -> None:
         """Remove a monitor of this actor; do nothing if it has fired.
@@ -449,10 +469,8 @@ class GenServer:
             monitor: Its number. A `Down` that is already in the mailbox is still
                 handled.
         """
-        self._clusterkit_process.runtime.thread.require()
-        self._clusterkit_process.runtime.monitors.remove(
-            self._clusterkit_process, monitor
-        )
+        if process := _process_of(self):
+            process.runtime.monitors.remove(process, monitor)
 
     def on_call(self, event: str, /) -> Callable[[H], H]:
         """Mark a function as the handler of a call to this instance only.
@@ -482,6 +500,13 @@ class GenServer:
             ConfigError: The name is private, or `GenServer` uses it.
         """
         return _adding(self, event, is_call=False)
+
+
+def _process_of(server: GenServer) -> Process | None:
+    """Return the process of an instance, in its thread; None if the instance has ended."""
+    process = server._clusterkit_process  # noqa: SLF001
+    process.runtime.thread.require()
+    return process if process.instance is server else None
 
 
 def _register_annotations(member: object, owner: type) -> None:

@@ -27,7 +27,7 @@ from typing import (
 
 from clusterkit.actors.class_keywords import check_bool, take_keyword
 from clusterkit.actors.server import GenServer
-from clusterkit.errors import ConfigError
+from clusterkit.errors import ActorDown, ConfigError
 from clusterkit.names import check_seconds
 
 if TYPE_CHECKING:
@@ -156,6 +156,10 @@ class Supervisor(GenServer):
             Stops the child, and frees its name.
         """
         process = typed("SupervisedProcess", self._clusterkit_process)
+        if process.instance is not self:
+            raise ActorDown(
+                f"this instance of {process.name} has ended, so it starts no child"
+            )
         return await self._clusterkit_runner.ask(
             self, process.start_child, name, server, args, kwargs
         )

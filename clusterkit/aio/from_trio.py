@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from contextvars import copy_context
 from functools import partial, wraps
 from inspect import isawaitable
 from threading import Thread, get_ident
@@ -19,6 +20,7 @@ import trio
 from clusterkit.bridge.simulation import simulated_loop
 from clusterkit.bridge.thread import current
 from clusterkit.errors import ClusterError
+from clusterkit.runtime.process.handler_code import waiting_task
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -136,8 +138,13 @@ class _AsyncioCall:
     async def outcome(self) -> Any:
         """Run the coroutine; return its result or raise its error."""
         await trio.lowlevel.checkpoint_if_cancelled()
-        self._loop.call_soon_threadsafe(self._start)
-        await trio.lowlevel.wait_task_rescheduled(self._abort)
+        context, waiting = copy_context(), [self._waiting]
+        context.run(waiting_task.set, waiting)
+        self._loop.call_soon_threadsafe(self._start, context=context)
+        try:
+            await trio.lowlevel.wait_task_rescheduled(self._abort)
+        finally:
+            waiting.clear()
         task = self._task
         if task is None or task.cancelled():
             if self._raise_cancel is not None:

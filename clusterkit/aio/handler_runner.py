@@ -42,6 +42,7 @@ from clusterkit.aio.inner_loop import start_loop
 from clusterkit.aio.loop_binding import binding_of
 from clusterkit.errors import ConfigError
 from clusterkit.runtime.crash_barrier import leaves
+from clusterkit.runtime.process.handler_code import waiting_task
 from clusterkit.trio_internals import (
     Interrupted,
     can_hide_task,
@@ -307,7 +308,7 @@ class MethodTask(AsyncioWait):
         if self._is_over:
             del self._waiting
         for variable, value in (self._context or {}).items():
-            if variable.get(_UNSET) is not value:
+            if variable is not waiting_task and variable.get(_UNSET) is not value:
                 variable.set(value)
         error, self._error = self._error, None
         if error is None:
@@ -365,6 +366,7 @@ class MethodTask(AsyncioWait):
         if self._is_cancelled:  # as on trio, it runs up to its first wait
             task.cancel()
         binding.handler_tasks[task] = self._waiting
+        waiting_task.set(waiting := [self._waiting])
         try:
             self._value = await function(*args)
         except BaseException as error:  # `outcome` raises it in the actor's trio task
@@ -373,6 +375,7 @@ class MethodTask(AsyncioWait):
             self._error = error
         finally:
             del binding.handler_tasks[task]
+            waiting.clear()
         self._context = copy_context()
         self._end()
         binding.bridge.run_trio_now()

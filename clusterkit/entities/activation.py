@@ -273,7 +273,8 @@ class Activation(EntityProcess):
             return False
         # First, or `ties_of` would count the mailbox's reference to the task.
         mailbox.leave_to(self)  # the next message calls `wake`
-        if self.task and self._ties is not None and self._ties == ties_of(self.task):
+        may_end = self.scopes is None and self._ties is not None
+        if self.task and may_end and self._ties == ties_of(self.task):
             self._context = self.host.hibernation.admit(self)
         if self._context is None:
             self._keep_task()
@@ -289,7 +290,6 @@ class Activation(EntityProcess):
         """Start a run here if the key belongs here; return the reason if none starts."""
         if await self._acquire_or_hand_over():
             self._must_start, self.exit_reason = False, None
-            self.open_nurseries = 0
             self.is_in_init = True
             failure = await super()._begin()
             self.is_in_init = False

@@ -45,6 +45,7 @@ from clusterkit.runtime.process.crash_hints import hint_for, with_hint
 from clusterkit.runtime.process.crash_log import log_node_ended
 from clusterkit.runtime.process.loop import BETWEEN
 from clusterkit.runtime.process.mailbox import abandoned
+from clusterkit.runtime.process.open_scopes import in_scopes
 from clusterkit.runtime.process.process import Process
 from clusterkit.wire import messages as m
 
@@ -179,7 +180,8 @@ class EntityProcess(Process):
         is_loaded = self.kind.is_stored and await self._load_stored()
         if values and not is_loaded:
             self._load(values[0])
-        await run_method(self.server, self.server.init)
+        with in_scopes(self):
+            await run_method(self.server, self.server.init)
         if self.stored is not None and self.stored.is_fenced:
             raise NotSaved("init could not save")
         if values and not is_loaded:

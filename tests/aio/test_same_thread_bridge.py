@@ -305,13 +305,14 @@ async def test_the_requests_of_a_handler_act_for_its_actor():
         assert isinstance(answer.error, CallingSelf)
         await me.cast(Tiny.note, 1)
         await me.cast(Tiny.note, 2)
-        with pytest.raises(MailboxFull):  # at once, since only it could make room
-            await me.cast(Tiny.note, 3)
+        await me.cast(Tiny.note, 3)  # at once, since only it could make room
         await self.node.stop("tiny")
         return "done"
 
-    async with aio.create_cluster("a", **GUEST, actors={"tiny": Tiny(work)}) as node:
+    tiny = Tiny(work)
+    async with aio.create_cluster("a", **GUEST, actors={"tiny": tiny}) as node:
         assert await node.call("tiny", "run") == "done"
+    assert tiny.items == [1, 2, 3]
 
 
 @on_asyncio

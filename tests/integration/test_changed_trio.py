@@ -50,7 +50,7 @@ CHANGES = {
     "sleep data stays": ({r"task\.custom_sleep_data = None": "pass"}, SLEEP, True),
     "renamed attributes": (
         {r"\b_cancel_status\b": "_status", r"\b_runner\b": "_loop", r"runner=self,": "loop=self,"},
-        TASK,
+        ["open_scopes", *TASK],
         True,
     ),
     "renamed context": ({"GLOBAL_RUN_CONTEXT": "THREAD_STATE"}, TASK, False),

@@ -11,7 +11,12 @@ import clusterkit
 
 ROOT = Path(clusterkit.__file__).parent
 TASK = {"RUNNING", "_runner", "_cancel_status", "effectively_cancelled"}
-ANYTHING = {"trio_internals.py", "testing/virtual_clock.py", "aio/driver.py"}
+ANYTHING = {
+    "trio_internals.py",
+    "testing/virtual_clock.py",
+    "aio/driver.py",
+    "runtime/process/open_scopes.py",
+}
 INLINED = {"runtime/fastpath/send.py": TASK}
 
 CLASSES = (

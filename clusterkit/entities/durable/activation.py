@@ -40,6 +40,7 @@ from clusterkit.errors import BadArguments, DecodeError, NewerState, NotSaved
 from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.runtime.process.dispatch import is_wanted
 from clusterkit.runtime.process.loop import INFO
+from clusterkit.runtime.process.open_scopes import in_scopes
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
@@ -159,7 +160,8 @@ class DurableActivation(Activation):
             if recovery is not None and (records := loaded.rows[TASK_RECORDS]):
                 tasks = typed("DurableTasks", self.tasks_of(self.server))
                 tasks.resume(turn, records, loaded.rows[STEPS])
-            await run_method(self.server, self.server.init)
+            with in_scopes(self):
+                await run_method(self.server, self.server.init)
             await outcome.finish(turn)
         except BaseException:
             turn.drop_effects()

@@ -14,6 +14,10 @@ Casts that were on their way before the Choke have been accepted by their sender
 mailbox takes an *allowance* of them from each peer, whatever its mark. Only a peer that
 ignores the Choke can exceed that, and has its casts refused. Working off such a surplus
 can take longer than `busy_wait`, so the Choke is repeated as a sign of progress.
+
+The actor has an allowance, too, for casts to itself: a handler cannot wait for room, and an
+error would crash it and lose the mailbox. Its tasks and concurrent handlers wait first, if
+that can help.
 """
 
 from __future__ import annotations
@@ -34,6 +38,7 @@ if TYPE_CHECKING:
     from clusterkit.net.peer import Peer
     from clusterkit.runtime.process.process import Process
     from clusterkit.runtime.runtime import Runtime
+    from clusterkit.runtime.send.envelope import Envelope
     from clusterkit.wire.messages import Record
 
 _FULL: Final = "the mailbox is full"
@@ -171,22 +176,51 @@ class Backpressure:
         if not self.make_room(process):
             raise self.full(self._runtime.name, process.name, event)
 
-    async def wait_for_room(self, process: Process, event: str) -> None:
+    def takes_cast(self, process: Process, envelope: Envelope) -> bool:
+        """Return whether a mailbox takes a cast from this node now, or it has to wait.
+
+        Raises:
+            MailboxFull: There is no room, and the cast cannot wait for it.
+        """
+        if self.make_room(process) or (envelope.is_admitted and envelope.may_wait):
+            return True
+        is_handler = process.is_in_handler() or process.waits_for(
+            self._runtime.thread.task()
+        )
+        waits = (
+            envelope.may_wait
+            and not is_handler
+            and self.policy(process.server) == "wait"
+        )
+        if waits and process.mailbox.can_drain:
+            return False
+        if self._allows_own(process, is_handler=is_handler):
+            return True
+        if waits:
+            return False
+        raise self.full(self._runtime.name, process.name, envelope.event)
+
+    def _allows_own(self, process: Process, *, is_handler: bool = False) -> bool:
+        """Return whether the sender is the actor itself, and within its allowance."""
+        if not (is_handler or process.owns(self._runtime.thread.task())):
+            return False
+        mailbox = process.mailbox
+        of_peers = sum(excess.casts for excess in (mailbox.choked or {}).values())
+        return len(mailbox.queue) - mailbox.mark - of_peers < self._casts
+
+    async def wait_for_room(self, process: Process, envelope: Envelope) -> None:
         """Wait until a cast from this node fits into a mailbox.
 
         Raises:
-            MailboxFull: The policy is not to wait, there was no room within
-                `busy_wait`, or the actor waits for the sender, and so cannot make room.
+            MailboxFull: There was no room within `busy_wait`.
         """
-        if self.make_room(process):
+        with trio.move_on_after(self._runtime.config.busy_wait):
+            while process.mailbox.full:
+                await process.mailbox.wait_for_room()
             return
-        mine = process.waits_for(self._runtime.thread.task())
-        if self.policy(process.server) == "wait" and not mine:
-            with trio.move_on_after(self._runtime.config.busy_wait):
-                while process.mailbox.full:
-                    await process.mailbox.wait_for_room()
-                return
-        raise self.full(self._runtime.name, process.name, event)
+        if not self._allows_own(process):
+            raise self.full(self._runtime.name, process.name, envelope.event)
+        envelope.is_admitted = True
 
     def full(self, node: str, actor: str, event: str) -> MailboxFull:
         """Count a message refused by a full mailbox; return the error to raise."""

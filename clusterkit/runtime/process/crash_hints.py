@@ -30,6 +30,12 @@ _NEEDS_TRIO: Final = re.compile(
     r"|Task got bad yield: .*(trio|WaitTaskRescheduled)"
 )
 
+WHERE_TO_OPEN: Final = (
+    "open it in init, keep it in an AsyncExitStack and close that in terminate, or hold it "
+    "with `async with` in a @task"
+)
+"""The remedy for a nursery or cancel scope that ends in the wrong place."""
+
 
 def hint_for(error: BaseException, cls: type) -> str | None:
     """Return what may have caused an error of an actor of a class, and the remedy."""
@@ -48,6 +54,17 @@ def hint_for(error: BaseException, cls: type) -> str | None:
             f"this needs trio, but {name} is an {twin} and runs on asyncio: use what "
             f"asyncio has for it, or derive {name} from clusterkit.{base.__name__}"
         )
+    return _hint_by_text(error)
+
+
+def _hint_by_text(error: BaseException) -> str | None:
+    if isinstance(error, RuntimeError):
+        if "Cancel scope stack corrupted" in text_of(error):
+            return f"a nursery or cancel scope ends in the wrong place: {WHERE_TO_OPEN}"
+        if "exit cancel scope in a different task" in text_of(error):  # anyio
+            return (
+                "each method is a task of its own: hold it with `async with` in a @task"
+            )
     if isinstance(error, (TypeError, AttributeError)) and "'coroutine'" in text_of(
         error
     ):

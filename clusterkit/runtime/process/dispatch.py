@@ -12,6 +12,8 @@ from math import inf
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any
 
+from trio.lowlevel import current_task
+
 from clusterkit.actors.callables import not_awaited, result_of
 from clusterkit.actors.handler_errors import MAX_TEXT, unknown_handler
 from clusterkit.actors.handlers import LATER, LIFECYCLE
@@ -25,6 +27,7 @@ from clusterkit.runtime.middleware.chain import KIND_NAMES
 from clusterkit.runtime.middleware.sampler import NO_PASS
 from clusterkit.runtime.process import crash_log
 from clusterkit.runtime.process.mailbox import abandoned
+from clusterkit.runtime.process.open_scopes import innermost, take_off
 from clusterkit.runtime.streams.server import SERVER_END
 from clusterkit.trio_internals import DONE
 from clusterkit.wire.messages import ARGS, ASKS, CAST, EVENT, KIND, KWARGS, OPEN
@@ -102,12 +105,18 @@ async def run_turn(
     """Run a handler in the current task, inside the node's middleware, and `complete`."""
     around = middleware_for(loop, handler, record, origin)
     value: Any = LATER  # if the caller cancels the handler, there is nothing to answer
+    task = current_task() if handler is not None and handler.concurrent else None
+    outer = task and innermost(task)
     try:
-        if handler is not None and handler.cancellable and handler.is_call:
-            with loop.runtime.inbound_calls.cancellable(record) as scope, scope:
+        try:
+            if handler is not None and handler.cancellable and handler.is_call:
+                with loop.runtime.inbound_calls.cancellable(record) as scope, scope:
+                    value = await _run(loop, handler, record, origin, around)
+            else:
                 value = await _run(loop, handler, record, origin, around)
-        else:
-            value = await _run(loop, handler, record, origin, around)
+        finally:
+            if task and (left := take_off(task, outer)):  # its task ends with it
+                raise await left.close()
     except BaseException as error:  # the crash barrier
         if not is_crash(error):
             raise

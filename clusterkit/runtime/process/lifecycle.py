@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import sys
 from typing import TYPE_CHECKING
 
 import trio
 
 from clusterkit.errors import NodeDown
+from clusterkit.runtime.crash_barrier import leaves
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -50,8 +52,17 @@ class Startup:
             if self._process.startup is None:  # `init` returned at the same time
                 self._process.disown()
             raise
-        if self.failure is not None:
-            raise self.failure
+        if self.failure is None:
+            return
+        # Here it would pass for a cancellation of this task, which may be running the node.
+        on_asyncio = getattr(sys.modules.get("asyncio"), "CancelledError", ())
+        if any(
+            isinstance(e, (trio.Cancelled, on_asyncio)) for e in leaves(self.failure)
+        ):
+            raise RuntimeError(
+                f"init of {self._process.name} has awaited something that was cancelled"
+            ) from self.failure
+        raise self.failure
 
 
 class StopRequest:

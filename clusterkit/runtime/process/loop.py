@@ -34,6 +34,12 @@ from clusterkit.runtime.process import crash_log
 from clusterkit.runtime.process.crash_hints import hint_for, with_hint
 from clusterkit.runtime.process.dispatch import complete, dispatch
 from clusterkit.runtime.process.mailbox import Item, Mailbox
+from clusterkit.runtime.process.open_scopes import (
+    OpenScopes,
+    enter_scopes,
+    nurseries_of,
+    take_off,
+)
 from clusterkit.runtime.start_gate import StartRefused
 from clusterkit.wire import messages as m
 from clusterkit.wire.messages import CALL, CAST
@@ -98,6 +104,7 @@ class Loop:
             that arrive later are for the next run.
         open_nurseries: Number of nurseries that the actor's task keeps open between two
             messages.
+        scopes: The nurseries and cancel scopes that it keeps open; see `open_scopes`.
         draining: Whether the actor is stopping and waits for concurrent handlers and
             promised answers. Meanwhile it refuses calls.
         current: The item from the mailbox that is being handled.
@@ -125,6 +132,7 @@ class Loop:
         "open_nurseries",
         "paused",
         "runtime",
+        "scopes",
         "server",
         "window",
     )
@@ -160,6 +168,7 @@ class Loop:
         self.exit_reason: str | None = None
         self.ended: list[Item] | None = None
         self.open_nurseries = 0
+        self.scopes: OpenScopes | None = None
         self.draining = False
 
     def caller(self) -> Caller:
@@ -168,12 +177,13 @@ class Loop:
         Raises:
             RuntimeError: The loop is not handling a call or a cast.
         """
-        if self.current_caller is None:
-            item = self.current
-            if item is None or item[0][m.KIND] not in (m.CALL, m.CAST):
-                raise RuntimeError("no call or cast is being handled")
-            self.current_caller = Caller(self.runtime, item[1], item[0])
-        return self.current_caller
+        item, caller = self.current, self.current_caller
+        if item is None or item[0][m.KIND] not in (m.CALL, m.CAST):
+            raise RuntimeError("no call or cast is being handled")
+        # A thread may have stored the caller of an earlier message.
+        if caller is None or caller._record is not item[0]:  # noqa: SLF001
+            caller = self.current_caller = Caller(self.runtime, item[1], item[0])
+        return caller
 
     def concurrent_tasks(self) -> list[tuple[trio.lowlevel.Task, list[Any]]]:
         """Return the tasks of its concurrent handlers, each with its message."""
@@ -295,7 +305,6 @@ class Loop:
         server, mailbox, me = self.server, self.mailbox, trio.lowlevel.current_task()
         time, chain = self.runtime.now, self.runtime.middleware
         value: Any
-        self.open_nurseries = len(me.child_nurseries)
         queue = mailbox.queue
         passes = chain.passes_for(self) if chain.is_active else None
         inlines = self.runtime.inlines and not self.needs_dispatch
@@ -304,98 +313,126 @@ class Loop:
         slice_began = read_at = time()
         if self.runtime.inbound_calls.batch.peers:
             self.runtime.inbound_calls.batch.before_slice(self, slice_began)
-        while self.exit_reason is None:
-            if not queue or self.paused:
-                self.handled += since
-                if mailbox.waited_for:
-                    self.release_senders()
-                # An idle actor must not keep its last message in memory.
-                self.current = self.current_caller = None
-                record = args = value = NOTHING
-                del queue
-                self.open_nurseries = len(me.child_nurseries)
-                self.awaits_message = True
-                if self.hibernates and not (
-                    mailbox.queue or self.draining or self.has_concurrent_turns()
-                ):
-                    return IDLE
-                try:
-                    await mailbox.park(me)
-                finally:
-                    self.awaits_message = False
-                queue = mailbox.queue
-                passes = chain.passes_for(self) if chain.is_active else None
-                in_slice, since, stride = 0, 0, 1
-                slice_began = read_at = time()
-                if self.runtime.inbound_calls.batch.peers:
-                    self.runtime.inbound_calls.batch.before_slice(self, slice_began)
-                continue
-            self.current = record, origin, size, deadline = queue.popleft()
-            mailbox.bytes -= size
-            kind = record[0]
-            self.current_caller = None
-            try:
-                if (
-                    kind == cast
-                    and (handler := server._clusterkit_handlers.get(record[2]))  # noqa: SLF001
-                    and (n := len(args := record[3])) in handler.casts
-                    and not record[4]
-                    and (passes is None or next(passes.get(record[2], NO_PASS), False))
-                ):
-                    run = handler.function  # `*args` doubles the time of a call
-                    value = run(server, args[0]) if n == 1 else run(server, *args)
-                    if not handler.is_plain:
-                        value = await value
-                    if value is not None:
-                        complete(self, handler, record, origin, value)
-                elif (
-                    kind == call
-                    and (handler := server._clusterkit_handlers.get(record[2]))  # noqa: SLF001
-                    and (n := len(args := record[3])) in handler.calls
-                    and not record[4]
-                    and origin.open_calls.get(record[5]) is record  # not `abandoned`
-                    and (deadline == inf or time() < deadline)
-                    and not self.draining
-                    and (passes is None or next(passes.get(record[2], NO_PASS), False))
-                ):
-                    run = handler.function
-                    value = run(server, args[0]) if n == 1 else run(server, *args)
-                    if not handler.is_plain:
-                        value = await value
-                    complete(self, handler, record, origin, value)
-                elif kind > INFO:
-                    handler = None
-                    await self.dispatch(record, origin, deadline)
-                else:
-                    handler = None
-                    since -= kind == BETWEEN  # it does not count as a message
-                    await self._handle_internal(record)
-            except BaseException as error:  # the crash barrier
-                if not is_crash(error):
-                    crash_log.log_node_ended(self, record, error)
-                    raise
-                complete(self, handler, record, origin, None, error)
-            since += 1
-            if mailbox.waited_for and 2 * len(queue) <= mailbox.mark:
-                self.release_senders()
-            if since >= stride and queue:
-                self.handled += since
-                in_slice, since, now = in_slice + since, 0, time()
-                shared = self.runtime.time_slices
-                limit = SLICE_SECONDS if shared is None else shared.seconds
-                stride = min(4 * stride, STRIDE) if now - read_at < limit / READS else 1
-                self.open_nurseries = len(me.child_nurseries)
-                # Time stands still during a time slice of a simulation: there only the
-                # number of messages ends it.
-                if in_slice >= SLICE_MESSAGES or now >= slice_began + limit:
-                    # What arrives after `exit` is for the next run.
-                    if self.exit_reason is not None:
-                        break  # type: ignore[unreachable]
-                    await (shared.give_way if shared else trio.lowlevel.checkpoint)()
+        outer, nurseries = enter_scopes(self, me), nurseries_of(me)
+        try:
+            while self.exit_reason is None:
+                if not queue or self.paused:
+                    self.handled += since
+                    if mailbox.waited_for:
+                        self.release_senders()
+                    # An idle actor must not keep its last message in memory.
+                    self.current = self.current_caller = None
+                    record = args = value = NOTHING
+                    del queue
+                    self.awaits_message = True
+                    if self.hibernates and not (
+                        mailbox.queue or self.draining or self.has_concurrent_turns()
+                    ):
+                        self.scopes = take_off(me, outer)
+                        return IDLE
+                    try:
+                        await mailbox.park(me)
+                    finally:
+                        self.awaits_message = False
+                    queue = mailbox.queue
                     passes = chain.passes_for(self) if chain.is_active else None
-                    in_slice, stride, slice_began = 0, 1, (now := time())
-                read_at = now
+                    in_slice, since, stride = 0, 0, 1
+                    slice_began = read_at = time()
+                    if self.runtime.inbound_calls.batch.peers:
+                        self.runtime.inbound_calls.batch.before_slice(self, slice_began)
+                    continue
+                self.current = record, origin, size, deadline = queue.popleft()
+                mailbox.bytes -= size
+                kind = record[0]
+                self.current_caller = None
+                try:
+                    if (
+                        kind == cast
+                        and (handler := server._clusterkit_handlers.get(record[2]))  # noqa: SLF001
+                        and (n := len(args := record[3])) in handler.casts
+                        and not record[4]
+                        and (
+                            passes is None
+                            or next(passes.get(record[2], NO_PASS), False)
+                        )
+                    ):
+                        run = handler.function  # `*args` doubles the time of a call
+                        value = run(server, args[0]) if n == 1 else run(server, *args)
+                        if not handler.is_plain:
+                            value = await value
+                        if value is not None:
+                            complete(self, handler, record, origin, value)
+                    elif (
+                        kind == call
+                        and (handler := server._clusterkit_handlers.get(record[2]))  # noqa: SLF001
+                        and (n := len(args := record[3])) in handler.calls
+                        and not record[4]
+                        and origin.open_calls.get(record[5])
+                        is record  # not `abandoned`
+                        and (deadline == inf or time() < deadline)
+                        and not self.draining
+                        and (
+                            passes is None
+                            or next(passes.get(record[2], NO_PASS), False)
+                        )
+                    ):
+                        run = handler.function
+                        value = run(server, args[0]) if n == 1 else run(server, *args)
+                        if not handler.is_plain:
+                            value = await value
+                        complete(self, handler, record, origin, value)
+                    elif kind > INFO:
+                        handler = None
+                        await self.dispatch(record, origin, deadline)
+                    else:
+                        handler = None
+                        since -= kind == BETWEEN  # it does not count as a message
+                        await self._handle_internal(record)
+                except BaseException as error:  # the crash barrier
+                    if not is_crash(error):
+                        crash_log.log_node_ended(self, record, error)
+                        raise
+                    complete(self, handler, record, origin, None, error)
+                since += 1
+                if len(nurseries) != self.open_nurseries:
+                    self.scopes = take_off(me, outer)  # which guards the new ones
+                    enter_scopes(self, me)
+                if mailbox.waited_for and 2 * len(queue) <= mailbox.mark:
+                    self.release_senders()
+                if since >= stride and queue:
+                    self.handled += since
+                    in_slice, since, now = in_slice + since, 0, time()
+                    shared = self.runtime.time_slices
+                    limit = SLICE_SECONDS if shared is None else shared.seconds
+                    stride = (
+                        min(4 * stride, STRIDE) if now - read_at < limit / READS else 1
+                    )
+                    # Time stands still during a time slice of a simulation: there only the
+                    # number of messages ends it.
+                    if in_slice >= SLICE_MESSAGES or now >= slice_began + limit:
+                        # What arrives after `exit` is for the next run.
+                        if self.exit_reason is not None:
+                            break  # type: ignore[unreachable]
+                        await (
+                            shared.give_way if shared else trio.lowlevel.checkpoint
+                        )()
+                        passes = chain.passes_for(self) if chain.is_active else None
+                        in_slice, stride, slice_began = 0, 1, (now := time())
+                    read_at = now
+        except BaseException as error:  # one of its own scopes may be cancelled
+            self.scopes = take_off(me, outer)
+            if self.scopes is None or not is_crash(error):
+                raise
+            return self._crash_with(self.scopes.cause_of(error))
+        self.scopes = take_off(me, outer)
         self.handled += since
+        return self.exit_reason
+
+    def _crash_with(self, error: BaseException) -> str:
+        """End this run for an error that no handler has raised; return the reason."""
+        self.end_run()
+        record, origin = self.current[:2] if self.current else _NONE
+        self.exit_reason = self.report_crash(error, record, origin)
         return self.exit_reason
 
     async def _handle_internal(self, record: list[Any]) -> None:

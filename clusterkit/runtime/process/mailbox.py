@@ -131,6 +131,11 @@ class Mailbox:
         return 2 * messages <= self._messages and 2 * self.bytes <= self.byte_mark
 
     @property
+    def can_drain(self) -> bool:
+        """Whether it surely gets `half_empty` even if no concurrent handler ends."""
+        return 2 * self.mark >= self._messages and 2 * self.bytes <= self.byte_mark
+
+    @property
     def is_parked(self) -> bool:
         """Whether the actor's task waits in `park`."""
         task = self.task

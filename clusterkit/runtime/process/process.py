@@ -12,18 +12,13 @@ from typing import TYPE_CHECKING, Any
 
 import trio
 
-from clusterkit.actors.class_options import (
-    check_settings,
-    has_settings,
-    setting,
-    settings_of,
-)
+from clusterkit.actors.class_options import setting
 from clusterkit.actors.handler_errors import unknown_handler
 from clusterkit.actors.handlers import own_handlers
-from clusterkit.actors.runner import ON_TRIO, run_method
+from clusterkit.actors.runner import run_method
 from clusterkit.actors.server import GenServer, concurrent_caller
 from clusterkit.actors.statistics import ActorStatistics
-from clusterkit.actors.tasks import check_durable_tasks, current_run
+from clusterkit.actors.tasks import current_run
 from clusterkit.actors.time_limits import waiting_line
 from clusterkit.actors.turn import current_turn
 from clusterkit.errors import ActorDown, CallError, ConfigError, NodeDown
@@ -35,10 +30,13 @@ from clusterkit.runtime.process.concurrent_handlers import ConcurrentHandlers
 from clusterkit.runtime.process.crash_hints import note_hint
 from clusterkit.runtime.process.crash_log import handler_of, log_node_ended
 from clusterkit.runtime.process.dispatch import handler_for
+from clusterkit.runtime.process.handler_code import is_in_handler, waiting_task
+from clusterkit.runtime.process.instance_check import check_instance
 from clusterkit.runtime.process.instance_end import end_instance
 from clusterkit.runtime.process.lifecycle import StopRequest
 from clusterkit.runtime.process.loop import IDLE, STOP, Loop
 from clusterkit.runtime.process.mailbox import abandoned, count
+from clusterkit.runtime.process.open_scopes import close_scopes, in_scopes
 from clusterkit.trio_internals import is_directly_in
 from clusterkit.wire.messages import CAST
 
@@ -51,8 +49,6 @@ if TYPE_CHECKING:
     from clusterkit.runtime.runtime import Runtime
 
 logger = logging.getLogger("clusterkit.actors")
-
-_DEFAULTS = settings_of(GenServer)  # taken before a program can change them
 
 
 class Process(Loop):
@@ -240,6 +236,8 @@ class Process(Loop):
             task = nursery.parent_task
         return False
 
+    is_in_handler = is_in_handler
+
     def expect_cast(self, event: str, args: list[Any]) -> None:
         """Check whether a handler takes a cast, before it is sent.
 
@@ -254,12 +252,9 @@ class Process(Loop):
         """Make the context variables of the current task those of an actor."""
         if self.runtime.binding is not None:
             self.runtime.binding.enter_actor()
-        if concurrent_caller.get() is not None:  # inherited from a concurrent handler
-            concurrent_caller.set(None)
-        if current_turn.get() is not None:  # a durable entity has started it
-            current_turn.set(None)
-        if current_run.get() is not None:  # a task has started it
-            current_run.set(None)
+        for inherited in (concurrent_caller, current_turn, current_run, waiting_task):
+            if inherited.get() is not None:
+                inherited.set(None)
 
     async def run(self) -> None:  # noqa: C901, PLR0912 - one frame, see below
         """Run the actor, and restart it as often as it is allowed."""
@@ -291,6 +286,8 @@ class Process(Loop):
                 if self.server._clusterkit_tasks:  # noqa: SLF001 - also after `init`
                     await self.tasks_of(self.server).close(reason)
                     self.runtime.registry.tasks.pop(self, None)
+                if self.scopes is not None:
+                    await close_scopes(self, report=self.crash is None)
                 self._clean_up(reason)
                 if not await self._renew(reason):
                     if self.mailbox.queue:  # there is no next run to handle them
@@ -299,7 +296,12 @@ class Process(Loop):
                     break
         except BaseException:  # the node shuts down without waiting for the actor
             self.cut()
+            await close_scopes(self, report=False)
             raise
+        # Monitors that were set while it waited for a restart.
+        self.runtime.monitors.ended(
+            self.name, "shutdown" if self.stop_request else reason
+        )
         self.runtime.release(self)
         if self.stop_request is not None:
             self.stop_request.done.set()
@@ -321,10 +323,11 @@ class Process(Loop):
         server, startup = self.server, self.startup
         try:
             if startup is not None:
-                with startup.scope:
+                with startup.scope, in_scopes(self):
                     await run_method(server, server.init)
             elif type(server).init is not GenServer.init:
-                await run_method(server, server.init)
+                with in_scopes(self):
+                    await run_method(server, server.init)
         except BaseException as error:  # the crash barrier
             if not is_crash(error):
                 log_node_ended(self, "init", error)
@@ -407,7 +410,8 @@ class Process(Loop):
         if self.server._clusterkit_tasks:  # noqa: SLF001
             reason = await self.tasks_of(self.server).close(reason)
         try:
-            await run_method(self.server, self.server.terminate, reason)
+            with in_scopes(self):
+                await run_method(self.server, self.server.terminate, reason)
         except BaseException as error:  # the crash barrier
             if not is_crash(error):
                 log_node_ended(self, "terminate", error)
@@ -442,8 +446,8 @@ class Process(Loop):
         ended, self.ended = self.ended or (), None
         self.mailbox.reset()
         self._lose(count(ended), reason)
+        self.runtime.monitors.release(self)  # first, since it may monitor itself
         self.runtime.monitors.ended(self.name, reason)
-        self.runtime.monitors.release(self)
 
     def _lose(self, lost: tuple[int, int], reason: str) -> None:
         """Count lost casts and abandoned calls; fail all calls that are not queued."""
@@ -557,7 +561,9 @@ class Process(Loop):
         """Return what keeps the actor from another restart."""
         if self._factory is None:
             return "it was started from an instance, not from its class"
-        if self.stop_request is None and setting(self.server, "restart") != "temporary":
+        if self.stop_request is not None:
+            return "it was being stopped"
+        if setting(self.server, "restart") != "temporary":
             most, seconds, *_ = setting(self.server, "intensity")
             return f"more than {most} restarts in {seconds:g} s, its intensity"
         return f"its restart is {setting(self.server, 'restart')}"
@@ -566,20 +572,9 @@ class Process(Loop):
         """Return a new instance, which now belongs to this process.
 
         Raises:
-            ConfigError: It is no `GenServer`, one of its class attributes is not valid,
-                it is running already, or it needs another kind of node.
+            ConfigError: It is running already, or `check_instance` refuses it.
         """
-        if not isinstance(server, GenServer):
-            raise ConfigError(
-                f"a {type(server).__name__} is not a GenServer, so it cannot be an "
-                "actor; let its class inherit from clusterkit.GenServer"
-            )
-        if not has_settings(server, _DEFAULTS):
-            check_settings(server, type(server))
-        if type(server)._clusterkit_tasks:  # noqa: SLF001
-            check_durable_tasks(type(server))
-        if type(server)._clusterkit_runner is not ON_TRIO:  # noqa: SLF001
-            type(server)._clusterkit_runner.check(type(server), runtime)  # noqa: SLF001
+        check_instance(server, runtime)
         # Read and written without the attribute methods that its class may define, and
         # without `vars`, which would take more memory for as long as the actor lives.
         former = object.__getattribute__(server, "_clusterkit_process")

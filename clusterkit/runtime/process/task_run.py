@@ -28,6 +28,7 @@ from clusterkit.runtime.crash_barrier import is_crash, leaves, split_crash
 from clusterkit.runtime.faults import describe
 from clusterkit.runtime.process.crash_hints import hint_for
 from clusterkit.runtime.process.crash_log import log_node_ended, logger
+from clusterkit.runtime.process.open_scopes import innermost, take_off
 from clusterkit.trio_internals import Interrupted
 
 if TYPE_CHECKING:
@@ -187,8 +188,13 @@ class Run(TaskRun):
 
         try:
             with self._scope:
+                outer = innermost(self.task)
                 try:
-                    self.result = await run_method(server, method)
+                    try:
+                        self.result = await run_method(server, method)
+                    finally:
+                        if left := take_off(self.task, outer):
+                            raise await left.close()
                     self.outcome = "done"
                 except BaseException as error:  # noqa: BLE001 - the crash barrier
                     crash, rest = split_crash(error)

@@ -339,10 +339,8 @@ class Outbound:
         process, backpressure = runtime.registry.get(actor), runtime.backpressure
         if process is None:
             process = runtime.entities.activate_for_cast(actor)
-        elif not envelope.may_wait:
-            backpressure.require_room(process, event)
-        elif not backpressure.make_room(process) and not envelope.is_admitted:
-            return partial(backpressure.wait_for_room, process, event)
+        elif process.mailbox.full and not backpressure.takes_cast(process, envelope):
+            return partial(backpressure.wait_for_room, process, envelope)
         record = envelope.record()
         if process is None:
             runtime.inbound.drop_unknown(record, runtime.name)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
-from clusterkit import GenServer, call, cast
+from clusterkit import Config, GenServer, call, cast
 from clusterkit.errors import (
     CallTimeout,
     MailboxFull,
@@ -102,22 +102,56 @@ async def test_queued_calls_whose_callers_gave_up_make_room():
         assert await ref.call(SmallSink.read) == []
 
 
+@pytest.mark.parametrize("policy", ["wait", "raise"])
+@pytest.mark.parametrize("event", ["serial", "plain", "beside"])
 @virtual
-async def test_a_cast_to_the_actors_own_full_mailbox_raises():
+async def test_casts_to_oneself_pass_a_full_mailbox_in_order(event, policy):
+    taken = []
+
+    class Talking(GenServer):
+        mailbox = 1
+        mailbox_policy = policy
+
+        @cast
+        def take(self, n):
+            taken.append(n)
+
+        @call
+        async def serial(self):
+            for n in range(9):
+                await self.ref.cast(Talking.take, n)
+
+        @call
+        def plain(self):
+            for n in range(9):
+                self.ref.cast_nowait(Talking.take, n)
+
+        @call(concurrent=True)
+        async def beside(self):
+            await self.serial()
+
+    async with alone(actors={"x": Talking}) as node:
+        await node.call("x", event)
+    assert taken == [*range(9)]
+
+
+@pytest.mark.long
+@virtual
+async def test_casts_to_oneself_are_bounded():
     class Talking(GenServer):
         mailbox = 4
 
         @call
-        async def talk(self):
-            for _ in range(4):
-                await self.node.cast(self.name, "nothing")
+        def talk(self):
+            for _ in range(4 + Config().outbox_messages + 2 * Config().window_records):
+                self.node.cast_nowait("x", "nothing")
             with pytest.raises(MailboxFull):
-                await self.node.cast(self.name, "nothing")
+                self.node.cast_nowait("x", "nothing")
+            self.exit()
             return "alive"
 
-    async with alone() as node:
-        ref = await node.start("x", Talking)
-        assert await ref.call(Talking.talk) == "alive"
+    async with alone(actors={"x": Talking}) as node:
+        assert await node.call("x", "talk") == "alive"
 
 
 @virtual

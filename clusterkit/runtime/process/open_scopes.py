@@ -1,0 +1,183 @@
+"""The nurseries and cancel scopes that an actor keeps open from one method to the next.
+
+trio wants a task to close its scopes in the reverse order of their opening. But the node has
+scopes of its own around `init`, the message loop and `terminate`. So after each of these it
+takes the actor's scopes off the task, and puts them back inside the next one. Their tasks
+run on meanwhile. Their cancellation thus reaches only the actor's code, as a crash.
+
+trio has no public way to do that. If the private one fails its probe at import, the
+scopes stay where they are, and `FAILED` says so.
+"""
+
+# ruff: noqa: SLF001
+
+from __future__ import annotations
+
+from contextlib import contextmanager
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+from weakref import ref
+
+import trio
+from trio.lowlevel import Task, current_task
+
+from clusterkit.runtime.crash_barrier import is_crash, leaves
+from clusterkit.runtime.process.crash_hints import WHERE_TO_OPEN
+from clusterkit.trio_internals import FAILED, expect, failure_of
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sized
+
+    from clusterkit.runtime.process.loop import Loop
+
+
+class OpenScopes:
+    """Takes the scopes off a task that it has opened since `innermost` returned `outer`."""
+
+    def __init__(self, task: Any, outer: Any) -> None:
+        self._task = task
+        self._nurseries = _nurseries_in(task, outer)
+        for nursery in self._nurseries:
+            task._child_nurseries.remove(nursery)
+            # A cycle would hold the task, and keep an entity from hibernating.
+            nursery._nested_child_finished = partial(_leave, ref(nursery))
+        self._statuses: list[Any] = []  # trio's record of each scope, innermost first
+        status = task._cancel_status
+        while status is not outer and status is not None:
+            self._statuses.append(status)
+            status = status.parent
+        task._activate_cancel_status(outer)
+        if self._statuses:
+            self._statuses[-1].parent = task.parent_nursery._cancel_status
+
+    def put_back(self) -> None:
+        """Make them the innermost scopes of the task."""
+        self._task._child_nurseries.extend(self._nurseries)
+        if self._statuses:
+            self._statuses[-1].parent = self._task._cancel_status
+            self._task._activate_cancel_status(self._statuses[0])
+
+    def cause_of(self, crash: BaseException) -> BaseException:
+        """Return a crash, or what has cancelled the scopes if it is their cancellation."""
+        if not any(isinstance(one, trio.Cancelled) for one in leaves(crash)):
+            return crash
+        raised = [e for nursery in self._nurseries for e in nursery._pending_excs]
+        for error in (one for each in (*raised, crash) for one in leaves(each)):
+            if not isinstance(error, trio.Cancelled):
+                return error
+        text = "a nursery or cancel scope that the actor keeps open was cancelled"
+        return RuntimeError(f"{text}; {WHERE_TO_OPEN}")
+
+    async def close(self) -> RuntimeError:
+        """Cancel the scopes and wait for their tasks; return the error to report."""
+        error = RuntimeError(
+            f"a nursery or cancel scope was left open; {WHERE_TO_OPEN}"
+        )
+        self.put_back()
+        for status in self._statuses:
+            status._scope.cancel()
+        for nursery in reversed(self._nurseries):
+            if group := await nursery._nested_child_finished(None):
+                error.__cause__ = group.split(trio.Cancelled)[1] or error.__cause__
+        for status in self._statuses:
+            status._scope.__exit__(None, None, None)
+        return error
+
+
+def _nurseries_in(task: Any, outer: object) -> list[Any]:
+    return [n for n in task._child_nurseries if not n._cancel_status.encloses(outer)]
+
+
+async def _leave(reference: ref[Any], error: BaseException | None) -> Any:
+    """End the block of a nursery, but only in its task and its turn.
+
+    Anything else would corrupt trio's scheduler. The garbage collector tries it when it
+    closes the generator of a forgotten context manager.
+    """
+    nursery: Any = reference()
+    if current_task().child_nurseries[-1:] != [nursery]:
+        nursery.cancel_scope.cancel()
+        raise error or RuntimeError(
+            f"this nursery cannot be closed here; {WHERE_TO_OPEN}"
+        )
+    return await type(nursery)._nested_child_finished(nursery, error)
+
+
+def innermost(task: Task) -> object:
+    """Return the innermost scope of a task, for `take_off`."""
+    return task._cancel_status if _WORKS else None
+
+
+def take_off(task: Task, outer: object) -> OpenScopes | None:
+    """Take the scopes inside `outer` off the current task; None if there are none."""
+    if outer is None or (
+        task._cancel_status is outer
+        and not (task._child_nurseries and _nurseries_in(task, outer))
+    ):
+        return None
+    return OpenScopes(task, outer)
+
+
+def enter_scopes(loop: Loop, task: Task) -> object:
+    """Put the scopes of an actor back on its task; return `outer` for `take_off`."""
+    outer = innermost(task)
+    if loop.scopes is not None:
+        loop.scopes.put_back()
+    loop.open_nurseries = len(nurseries_of(task))
+    return outer
+
+
+@contextmanager
+def in_scopes(loop: Loop) -> Iterator[None]:
+    """Run `init` or `terminate` inside the scopes of the actor."""
+    task = current_task()
+    outer = enter_scopes(loop, task)
+    try:
+        yield
+    except BaseException as error:
+        loop.scopes = take_off(task, outer)
+        if loop.scopes is None or not is_crash(error):
+            raise
+        raise loop.scopes.cause_of(error)  # noqa: B904 - it keeps its own cause
+    loop.scopes = take_off(task, outer)
+
+
+async def close_scopes(loop: Loop, *, report: bool) -> None:
+    """Close what an instance has left open; with `report`, log that as its fault."""
+    scopes, loop.scopes = loop.scopes, None
+    if scopes is not None:
+        error = await scopes.close()
+        if report:
+            loop.log_crash(error, "terminate")
+
+
+class _Nurseries:
+    def __init__(self, task: Task) -> None:
+        self._task = task
+
+    def __len__(self) -> int:
+        return len(self._task.child_nurseries)
+
+
+def nurseries_of(task: Task) -> Sized:
+    """Return a live view of the open nurseries of a task."""
+    return task._child_nurseries if _WORKS else _Nurseries(task)
+
+
+async def _probe() -> None:
+    task = current_task()
+    before = task._cancel_status
+    with trio.CancelScope():
+        outer = task._cancel_status
+        nursery = await trio.open_nursery().__aenter__()
+        nursery.start_soon(trio.sleep_forever)
+        scopes = OpenScopes(task, outer)
+    expect("no task has failed", holds=not nursery._pending_excs)
+    await scopes.close()
+    expect("its tasks have ended", holds=not nursery.child_tasks)
+    expect("no scope is left", holds=task._cancel_status is before)
+
+
+if (_failure := failure_of(partial(trio.run, _probe))) is not None:
+    FAILED["open_scopes"] = _failure
+_WORKS: Final = _failure is None
