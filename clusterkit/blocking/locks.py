@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import sys
 from contextlib import AbstractContextManager, contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import replace
 from functools import partial, wraps
-from inspect import CO_GENERATOR, iscoroutine, iscoroutinefunction
+from inspect import CO_GENERATOR, currentframe, iscoroutine, iscoroutinefunction
 from math import inf
 from threading import current_thread
 from typing import TYPE_CHECKING, Any, Final
@@ -67,9 +66,16 @@ def _holder_of(key: str) -> _Holder:
     return holder
 
 
-def _block_owner(frame: FrameType) -> object:
-    """Return what will leave a block: a generator may go on in another thread."""
-    return frame if frame.f_code.co_flags & CO_GENERATOR else current_thread()
+def _running_generator() -> FrameType | None:
+    """Return the innermost generator on the caller's stack.
+
+    FastAPI resumes a dependency in another thread and another context. So only its frame
+    tells which permit of a shared semaphore it gives back.
+    """
+    frame = currentframe()
+    while frame is not None and not frame.f_code.co_flags & CO_GENERATOR:
+        frame = frame.f_back
+    return frame
 
 
 class BlockingLock:
@@ -93,11 +99,11 @@ class BlockingLock:
     def __enter__(self) -> Grant:
         block = self._block()
         grant = block.__enter__()
-        self._open.push(_block_owner(sys._getframe(1)), block)  # noqa: SLF001
+        self._open.push(current_thread(), block, _running_generator())
         return grant
 
     def __exit__(self, *error: Any) -> None:  # noqa: PYI036 - passed on
-        self._open.pop(_block_owner(sys._getframe(1))).__exit__(*error)  # noqa: SLF001
+        self._open.pop(current_thread(), _running_generator()).__exit__(*error)
 
     def status(self) -> LockStatus:
         """Return who holds it and who waits for it; see `Lock.status`."""

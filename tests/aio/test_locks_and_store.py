@@ -3,7 +3,7 @@
 import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import ExitStack, contextmanager, suppress
 from contextvars import copy_context
 
 import pytest
@@ -192,10 +192,32 @@ def test_a_context_made_inside_a_block_holds_the_lock_in_that_thread_only(node):
             pool.submit(copy_context().run, token_of, lock).result()
 
 
+def with_stack(lock):
+    with ExitStack() as stack:
+        yield stack.enter_context(lock)
+
+
+def with_wrapper(lock):
+    with contextmanager(dependency)(lock) as grant:
+        yield grant
+
+
 @in_thread
-def test_a_request_gives_back_its_own_permit_in_any_thread(node):
+def test_a_thread_leaves_a_block_that_its_generator_has_entered(node):
     semaphore = node.semaphore("x", size=2)
-    requests = [dependency(semaphore), dependency(semaphore)]
+    with ThreadPoolExecutor(1) as pool:
+        other = pool.submit(semaphore.__enter__).result()
+        next(each.__enter__() for each in [semaphore])
+        semaphore.__exit__(None, None, None)
+        assert [holder.token for holder in semaphore.status().holders] == [other.token]
+        pool.submit(semaphore.__exit__, None, None, None).result()
+
+
+@in_thread
+@pytest.mark.parametrize("hold", [dependency, with_stack, with_wrapper])
+def test_a_request_gives_back_its_own_permit_in_any_thread(node, hold):
+    semaphore = node.semaphore("x", size=2)
+    requests = [hold(semaphore), hold(semaphore)]
     tokens = [copy_context().run(next, request).token for request in requests]
     with ThreadPoolExecutor(1) as pool:
         for request in requests:
