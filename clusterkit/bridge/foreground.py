@@ -32,8 +32,9 @@ def handling_signals(handler: Callable[[int, object], None]) -> Iterator[None]:
             yield
         finally:
             for number, previous in before.items():
-                # Python cannot restore a handler that C code has set.
-                signal.signal(number, previous or signal.SIG_DFL)
+                if signal.getsignal(number) is handler:  # else the program has set one
+                    # Python cannot restore a handler that C code has set.
+                    signal.signal(number, previous or signal.SIG_DFL)
 
 
 class Foreground:

@@ -53,6 +53,10 @@ async def on_asyncio(run_in):
         assert [signal.getsignal(n) for n in (SIGTERM, SIGINT, SIGHUP)] == before
         await reaches_program(SIGUSR1)
 
+        async with serving(a):
+            loop.add_signal_handler(SIGHUP, came.put_nowait, SIGHUP)
+        await reaches_program(SIGHUP)
+
         loop.add_signal_handler(SIGTERM, came.put_nowait, SIGTERM)  # as a web server does
         child = fork.Process(target=signal.raise_signal, args=(SIGTERM,))
         child.start()
