@@ -34,7 +34,7 @@ class AioStream(Generic[R]):
 
     def __init__(self, bridge: Bridge, make: Callable[[], OpenStream[R]]) -> None:
         self._bridge = bridge
-        self._handle = StreamHandle(make, bridge.copier)
+        self._handle = StreamHandle(make, bridge.copier, "async with")
 
     def __repr__(self) -> str:
         return f"<AioStream {self._handle!r}>"

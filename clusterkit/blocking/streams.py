@@ -28,7 +28,7 @@ class BlockingStream(Generic[R]):
 
     def __init__(self, bridge: Bridge, make: Callable[[], OpenStream[R]]) -> None:
         self._bridge = bridge
-        self._handle = StreamHandle(make, bridge.thread.copier)
+        self._handle = StreamHandle(make, bridge.thread.copier, "with")
 
     def __repr__(self) -> str:
         return f"<BlockingStream {self._handle!r}>"

@@ -19,11 +19,14 @@ class StreamHandle:
     """Opens and uses a stream; its async methods run in the node's thread.
 
     `make` returns the stream, not yet open. `copier` copies the messages to and from an
-    actor of this node.
+    actor of this node. `statement` opens the stream on the caller's front.
     """
 
-    def __init__(self, make: Callable[[], OpenStream[Any]], copier: Copier) -> None:
+    def __init__(
+        self, make: Callable[[], OpenStream[Any]], copier: Copier, statement: str
+    ) -> None:
         self._make = make
+        self._statement = statement
         self._copier = copier
         self._kept: deque[Any] = deque()
         self._stream: OpenStream[Any] | None = None
@@ -40,7 +43,9 @@ class StreamHandle:
             RuntimeError: It was not opened.
         """
         if self._stream is None:
-            raise RuntimeError("a stream is open only within its `with` block")
+            raise RuntimeError(
+                f"a stream is open only within its `{self._statement}` block"
+            )
         return self._stream
 
     async def open(self) -> None:

@@ -9,7 +9,7 @@ import pytest
 from clusterkit import aio, blocking, cast
 from clusterkit.events import ServiceUp, StateUpdated
 
-from .running import COOKIE, HERE, in_thread_and_loop, on_asyncio, until
+from .running import COOKIE, HERE, Store, in_thread_and_loop, on_asyncio, until
 
 
 @in_thread_and_loop
@@ -127,3 +127,10 @@ def test_blocking_events_outside_their_block_name_the_remedy():
         pytest.raises(RuntimeError, match=": with node"),
     ):
         next(node.events())
+
+
+@on_asyncio
+async def test_a_stream_outside_its_block_names_the_remedy():
+    async with aio.create_cluster("a", **HERE, actors={"store": Store}) as node:
+        with pytest.raises(RuntimeError, match="its `async with` block"):
+            await anext(node.stream("store", "double"))

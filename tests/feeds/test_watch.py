@@ -364,7 +364,7 @@ async def test_misuse_is_named(sim):
     with pytest.raises(ConfigError, match="since must be"):
         wall.subscribe(Wall.counts, since=7)
     updates = wall.subscribe(Wall.counts)
-    with pytest.raises(RuntimeError, match="only within its `with` block"):
+    with pytest.raises(RuntimeError, match=r"its `with` block \(`async with` on trio"):
         await anext(updates)
     async with trio.open_nursery() as nursery, updates:
         nursery.start_soon(read, updates, 1000)

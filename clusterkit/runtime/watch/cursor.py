@@ -97,7 +97,10 @@ class Cursor:
             RuntimeError: It was not opened.
         """
         if self._replica is None:
-            raise RuntimeError("a subscription is open only within its `with` block")
+            raise RuntimeError(
+                "a subscription is open only within its `with` block "
+                "(`async with` on trio and asyncio)"
+            )
         return self._is_closed or self._replica.watcher.has_ended
 
     def take(self) -> Update[Any] | None:
