@@ -135,7 +135,8 @@ class Coordination:
         After missed due times it runs once, for the latest; see `JobRun.missed`. A
         shutdown gives a run a quarter of its time, and then cancels it. A changed
         schedule counts from this call. An offline node begins no runs. If the task is an
-        actor's method, the end of that instance cancels the job on this node.
+        actor's method, the job outlives that instance until a call with its name
+        replaces it.
 
         **Failures.** If the node of a run crashes, another node begins it again after up
         to `ttl`, with the same `JobRun.due`. A failed or interrupted run is not begun again

@@ -1,4 +1,4 @@
-"""Handlers, hooks and jobs end with the instance whose methods they are."""
+"""Handlers and hooks end with their instance; its jobs run until they are replaced."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ from functools import partial
 import pytest
 import trio
 
-from clusterkit import GenServer, cast
+from clusterkit import GenServer, call, cast
+from clusterkit.errors import ConfigError
 from clusterkit.testing import simulate
 
 REGISTER = {
@@ -59,5 +60,35 @@ def test_only_the_current_instance_is_called(kind, first):
             assert a.services.is_ready
         await a.stop("owner")
         assert a.channels.members("x") == ()
+
+    simulate(main)
+
+
+@pytest.mark.parametrize("every", [None, 2])
+@pytest.mark.parametrize("end", ["stop", "crash"])
+def test_a_job_outlives_the_instance_that_began_it(end, every):
+    jobs, runs = [], []
+
+    class Reports(GenServer):
+        @call
+        async def begin(self):
+            jobs.append(self.node.once("report", self.write, every=every))
+            with pytest.raises(ConfigError, match="already"):
+                self.node.once("report", self.write, every=every)
+
+        async def write(self, run):
+            await trio.sleep(1)
+            runs.append(run)
+
+        @cast
+        async def crash(self):
+            raise ValueError("no")
+
+    async def main(sim):
+        a = await sim.start("a", actors={"reports": Reports}, store="app.db")
+        await a.call("reports", "begin")
+        await (a.stop("reports") if end == "stop" else a.cast("reports", "crash"))
+        await jobs[0].wait()
+        assert len(runs) == 1
 
     simulate(main)

@@ -78,6 +78,7 @@ class Jobs:
         self._store = store
         self._locks = locks
         self._runners: dict[JobRunner, None] = {}
+        self._orphans: set[JobRunner] = set()  # their task's actor instance has ended
         self._is_stopped = False
 
     def __repr__(self) -> str:
@@ -104,12 +105,18 @@ class Jobs:
             )
         if self._is_stopped or database.is_closed:
             raise NodeDown(f"{lock} was not started: {_ENDING}", "not sent")
-        if any(r.lock.key == lock.key and not r.stopped for r in self._runners):
-            raise ConfigError(f"this node has {lock} already; cancel that one first")
+        for old in [
+            r for r in self._runners if r.lock.key == lock.key and not r.stopped
+        ]:
+            if old not in self._orphans:
+                raise ConfigError(
+                    f"this node has {lock} already; cancel that one first"
+                )
+            old.cancel("it was replaced after its actor had ended")
         options = JobOptions(lock, schedule, attempts, limit, self._stuck_after)
         runner = JobRunner(self._store, self._locks, task, options, self._is_online)
         self._runners[runner] = None
-        withdraw = on_instance_end(task, lambda: runner.cancel("its actor has ended"))
+        withdraw = on_instance_end(task, lambda: self._orphans.add(runner))
         database.spawn_awaited(self._run, runner, withdraw)
         return Job(runner)
 
@@ -146,6 +153,7 @@ class Jobs:
             await runner.run()
         finally:
             withdraw()
+            self._orphans.discard(runner)
             del self._runners[runner]
 
 
