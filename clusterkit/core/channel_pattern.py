@@ -86,6 +86,8 @@ def matches(one: str, other: str) -> bool:
         one: A channel name or a pattern.
         other: Likewise.
     """
+    if ANY not in one and ANY not in other:
+        return one == other
     return _match(tuple(one.split(".")), tuple(other.split(".")))
 
 

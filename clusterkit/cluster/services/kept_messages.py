@@ -110,18 +110,20 @@ class KeptMessages:
 
     def own(self, pattern: str) -> Iterator[tuple[Any, ...]]:
         """Yield this node's matching messages, as the arguments of `Channels.kept`."""
-        for node, channel in self._oldest_first():
-            if node == self._runtime.name and matches(pattern, channel):
+        for node, channel in self._oldest_first(pattern):
+            if node == self._runtime.name:
                 stamp, data = self._kept[node, channel]
                 epoch = self._epochs.of(node, stamp[1])
                 yield channel, data, stamp, epoch and list(epoch)
 
     def replay(self, subscription: Subscription) -> None:
         """Deliver the messages that a new subscription asks for."""
-        for node, channel in self._oldest_first() if subscription.wants_kept else ():
+        if not subscription.wants_kept:
+            return
+        for node, channel in self._oldest_first(subscription.pattern):
             if (node, channel) not in self._awaited:
                 self.deliver_announced(node, channel, [subscription])
-            elif matches(subscription.pattern, channel):
+            else:
                 stamp, _ = self._kept[node, channel]
                 self._runtime.spawn(self._fetch, node, channel, stamp, 0)
 
@@ -153,8 +155,9 @@ class KeptMessages:
                 else:
                     self._overruled[node, channel] = None
 
-    def _oldest_first(self) -> list[tuple[str, str]]:
-        return sorted(self._kept, key=lambda place: (self._kept[place][0][1], place))
+    def _oldest_first(self, pattern: str) -> list[tuple[str, str]]:
+        places = [place for place in self._kept if matches(pattern, place[1])]
+        return sorted(places, key=lambda place: (self._kept[place][0][1], place))
 
     def _follow(self, node: str, channel: str, value: Any) -> None:
         """Remember an announced message, and fetch it if a subscription lacks it."""
