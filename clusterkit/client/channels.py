@@ -81,7 +81,7 @@ class ClientChannels:
         self._joined[pattern] = subscription, scope
         self._send_notices()
         self._runtime.spawn(subscription.run, handler)
-        self._runtime.spawn(self._keep, subscription, scope, (pattern, kept))
+        self._runtime.spawn(self._keep, subscription, scope)
         subscription.end_with_owner(handler, self.leave)
 
     def leave(self, pattern: str) -> bool:
@@ -136,19 +136,15 @@ class ClientChannels:
         )
         return sent
 
-    async def _keep(
-        self,
-        subscription: Subscription,
-        scope: trio.CancelScope,
-        asked: tuple[str, bool],
-    ) -> None:
+    async def _keep(self, subscription: Subscription, scope: trio.CancelScope) -> None:
         with scope:
-            receive = partial(self._receive_from, subscription, asked)
-            await self._runtime.contact.keep(receive)
+            await self._runtime.contact.keep(partial(self._receive_from, subscription))
 
-    async def _receive_from(
-        self, subscription: Subscription, asked: tuple[str, bool], node: str
-    ) -> None:
+    async def _receive_from(self, subscription: Subscription, node: str) -> None:
+        asked: tuple[object, ...] = (subscription.pattern, subscription.wants_kept)
+        # The number keeps this stream from taking the messages of a later join.
+        if self._runtime.contact.takes_notices:
+            asked += (self._notices.number_of(subscription.pattern),)
         ask = self._runtime.stream(node, CLIENTS, "join", asked, {}, inf)
         async with ask as messages:
             async for message in messages:

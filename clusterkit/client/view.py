@@ -49,6 +49,7 @@ class MemberSnapshot:
         states: The state of each member, by name.
         hosts: The members that take entities.
         durable: The hosts with durable kinds; None if the node's release does not send them.
+        takes_notices: Whether the node's release takes the join notices of channels.
     """
 
     name: str
@@ -56,6 +57,7 @@ class MemberSnapshot:
     states: dict[str, str]
     hosts: tuple[Host, ...] = ()
     durable: dict[str, DurableKinds] | None = None
+    takes_notices: bool = False
 
     @property
     def is_alone(self) -> bool:
@@ -96,7 +98,8 @@ def read_members(table: Any) -> MemberSnapshot:
         )
         durable = _durable_hosts(table[5]) if len(table) > 5 else None
         ring = HashRing.of(nodes, rfactor, pfactor)
-        return MemberSnapshot(str(name), ring, states, hosts, durable)
+        takes_notices = len(table) > 6 and table[6] is True
+        return MemberSnapshot(str(name), ring, states, hosts, durable, takes_notices)
     except (ValueError, TypeError, LookupError) as error:
         raise ProtocolError(f"the list of members is not valid: {error}") from error
 

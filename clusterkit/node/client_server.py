@@ -140,12 +140,20 @@ class ClientServer(GenServer):
                     await out.send(_as_message(EventsLost(1)))
 
     @stream
-    async def join(self, out: Stream, pattern: str, kept: bool) -> None:  # noqa: FBT001
+    async def join(
+        self,
+        out: Stream,
+        pattern: str,
+        kept: bool,  # noqa: FBT001
+        number: object = 0,
+    ) -> None:
         """Send the messages of a channel.
 
         Each has the channel, the sending node, the stamp, the encoded value, and
-        whether it was kept.
+        whether it was kept. `number` is that of the client's join notice.
         """
+        if not isinstance(number, int):
+            raise Rejected(f"{number!r:.100} is not the number of a join")
 
         async def send(message: ChannelMessage) -> None:
             stamp, data = message.value
@@ -154,7 +162,11 @@ class ClientServer(GenServer):
 
         try:
             await self._node.channels.serve_client(
-                self.caller.node, check_pattern(pattern), send, kept=kept is True
+                self.caller.node,
+                number,
+                check_pattern(pattern),
+                send,
+                kept=kept is True,
             )
         except (ConfigError, MessageTooLarge) as error:
             raise Rejected(str(error)) from error
@@ -194,7 +206,8 @@ class ClientServer(GenServer):
             name: [sorted(host.kinds), host.store]
             for name, host in (runtime.durable.hosts or {}).items()
         }
-        return [node.gossip.name, ring.rfactor, ring.pfactor, rows, kinds, durable]
+        table = [node.gossip.name, ring.rfactor, ring.pfactor, rows, kinds, durable]
+        return [*table, True]  # this node takes join notices
 
 
 def _as_message(event: Event) -> list[Any]:

@@ -86,6 +86,27 @@ def test_a_client_gets_the_answer_whichever_link_is_slow(sim_seed, slow):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.parametrize("peer", "ab")
+def test_a_client_gets_the_answer_after_a_quick_rejoin(sim_seed, peer):
+    async def main(sim):
+        a, _ = await form(sim, "ab", actors=DESK)
+        async with client_of(sim, a) as client:
+            await client.call(f"desk@{peer}", "ask", "other")
+            sim.delay("web", "a", 0.05)
+            for pause in (0, 1e-6, 0.01, 0.07):
+                join(client, "answer")
+                await trio.sleep(pause)
+                client.channels.leave("answer")
+                answers = join(client, "answer")
+                client.cast_nowait(f"desk@{peer}", "tell", "answer")
+                await trio.sleep(1)
+                assert answers == ["ok"]
+                client.channels.leave("answer")
+                await until(lambda: not a.channels.members("answer"))
+
+    simulate(main, seed=sim_seed)
+
+
 def test_a_node_that_has_just_started_gets_its_answer(sim_seed):
     async def main(sim):
         a = await sim.start("a", actors=DESK)

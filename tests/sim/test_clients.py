@@ -625,6 +625,7 @@ def test_invalid_requests_of_clients_are_refused(sim_seed):
                 ("events", 5),
                 ("events", ["LinkUp", None]),
                 ("join", 5, True),
+                ("join", "a", True, []),
                 ("join", "a..b", False),
             ):
                 async with client.stream("_clients", event, *args) as answer:

@@ -114,8 +114,8 @@ class Channels(GenServer):
         self._announced: dict[str, bool] = {}
         self._patterns: dict[str, tuple[str, ...]] = {}  # patterns by node
         self._members: dict[str, tuple[str, ...]] = {}  # nodes by channel
-        # The joins of clients whose streams have not begun, by client and pattern.
-        self._expected: dict[tuple[str, str], ClientSubscription] = {}
+        # The joins of clients whose streams have not begun, by client and number.
+        self._expected: dict[tuple[str, int], ClientSubscription] = {}
         self._noticed = NoticeTable(runtime, self._follow_notice)
         put = partial(self._put, is_kept=True)
         self._kept = KeptMessages(
@@ -157,9 +157,11 @@ class Channels(GenServer):
         subscription.end_with_owner(handler, self.leave)
 
     async def serve_client(
-        self, client: str, pattern: str, send: Handler, *, kept: bool
+        self, client: str, number: int, pattern: str, send: Handler, *, kept: bool
     ) -> None:
         """Pass the messages of a pattern to `send` for a client, until cancelled.
+
+        It begins with those that were queued since the client's notice of that `number`.
 
         Raises:
             ConfigError: The clients of this node have joined 500 patterns, or 1,000
@@ -167,7 +169,7 @@ class Channels(GenServer):
             MessageTooLarge: The joined patterns together are too long to announce.
             Exception: Whatever `send` raises.
         """
-        expected = self._expected.pop((client, pattern), None)
+        expected = self._expected.pop((client, number), None)
         subscription = expected or self._add_client(pattern, kept=kept)
         try:
             await subscription.run(send, self._arrived)
@@ -463,13 +465,13 @@ class Channels(GenServer):
         return tuple(sorted(nodes))
 
     def _follow_notice(self, notice: Notice) -> None:
-        owner, _, pattern, node, kept = notice
+        owner, number, pattern, node, kept = notice
         self._members.clear()
         if node == self._runtime.name:
             with suppress(ClusterError):  # `serve_client` tells the client
-                self._expected[owner, pattern] = self._add_client(pattern, kept=kept)
-        elif (owner, pattern) in self._expected:
-            self._remove_client(self._expected.pop((owner, pattern)))
+                self._expected[owner, number] = self._add_client(pattern, kept=kept)
+        elif (owner, number) in self._expected:
+            self._remove_client(self._expected.pop((owner, number)))
         elif kept and self._noticed.has_heard(node):
             self._send_kept(node, pattern)
 

@@ -4,7 +4,8 @@ Gossip announces a join some time later, so a peer would answer a request before
 the receiver. A notice travels in the link's control lane, and takes effect when it is
 read. Each new session begins with the notices of all joined patterns.
 
-A notice is an Unchoke with further fields, which earlier releases ignore.
+A notice is an Unchoke with further fields, which earlier releases ignore. A new kind of
+record would end their session, and a cast would wait in a mailbox.
 """
 
 from __future__ import annotations
@@ -75,6 +76,10 @@ class NoticeSender:
                 for notice in notices:
                     notice.post(self._runtime, link)
                 link.flush()  # a peer may pass a request on to this one
+
+    def number_of(self, pattern: str) -> int:
+        """Return the number of a pattern's notice; 0 without one."""
+        return self._joined[pattern].number if pattern in self._joined else 0
 
     def refresh(self) -> None:
         """Tell the peers that have entered or left the cluster."""
