@@ -19,8 +19,10 @@ from clusterkit import (
     create_client,
 )
 from clusterkit.errors import NodeDown
+from clusterkit.runtime.receive.inbound import Inbound
 from clusterkit.runtime.receive.restart_casts import START_TIME
 from clusterkit.testing import simulated
+from clusterkit.testing.sim import simulate
 from tests.waiting import eventually
 
 once = simulated(seeds=[0])
@@ -118,46 +120,52 @@ async def test_terminate_gets_an_answer_by_cast_and_monitors_get_the_reason(
 @pytest.mark.long_cases
 @pytest.mark.parametrize("sender", ["node", "client"])
 @pytest.mark.parametrize("start", ["option", "supervised", "later"])
-@simulated()
-async def test_each_cast_is_handled_once_and_in_order(sim, sender, start):
-    rng, seen, sent = sim.generator("load"), [], []
-    server = sink(seen, rng.choice([0, 0.01]), rng.choice([0, 0.2]))
+def test_each_cast_is_handled_once_and_in_order(sim_seed, sender, start):
+    async def main(sim):
+        rng, seen, sent = sim.generator("load"), [], []
+        server = sink(seen, rng.choice([0, 0.01]), rng.choice([0, 0.2]))
 
-    class Parent(Supervisor):
-        async def init(self):
-            await self.start_child("sink", server)
+        class Parent(Supervisor):
+            async def init(self):
+                await self.start_child("sink", server)
 
-    actors = {"option": {"sink": server}, "supervised": {"parent": Parent}, "later": {}}
-    a, b = await pair(sim, actors[start], disk=True)
-    sim.network.everywhere(delay=rng.choice([0.001, 0.03]))
-    if start == "later":
-        await b.start("sink", server)
+        actors = {
+            "option": {"sink": server},
+            "supervised": {"parent": Parent},
+            "later": {},
+        }
+        a, b = await pair(sim, actors[start], disk=True)
+        sim.network.everywhere(delay=rng.choice([0.001, 0.03]))
+        if start == "later":
+            await b.start("sink", server)
 
-    async def load():
-        for n in count():
-            await a.cast("sink@b", "put", n, bytes(150_000 * (rng.random() < 0.03)))
-            sent.append(n)
-            await trio.sleep(rng.uniform(0, 0.02))
+        async def load():
+            for n in count():
+                await a.cast("sink@b", "put", n, bytes(150_000 * (rng.random() < 0.03)))
+                sent.append(n)
+                await trio.sleep(rng.uniform(0, 0.02))
 
-    async with AsyncExitStack() as stack:
-        if sender == "client":
-            options = {"cookie": "simulated", "platform": sim.platform("c")}
-            client = create_client("c", nodes=[a.address], **options)
-            a = await stack.enter_async_context(client)
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(load)
-            for _ in range(2):
-                await trio.sleep(rng.uniform(0.3, 0.6))
-                with trio.fail_after(5):
-                    await sim.stop("b")
-                await trio.sleep(rng.choice([0, 0.3, 2.5]))
-                b = await sim.restart("b")
-                if start == "later":
-                    await trio.sleep(0.5)
-                    await b.start("sink", server)
-            nursery.cancel_scope.cancel()
-        await eventually(lambda: sent[-1] in seen)
-    assert seen == sent
+        async with AsyncExitStack() as stack:
+            if sender == "client":
+                options = {"cookie": "simulated", "platform": sim.platform("c")}
+                client = create_client("c", nodes=[a.address], **options)
+                a = await stack.enter_async_context(client)
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(load)
+                for _ in range(2):
+                    await trio.sleep(rng.uniform(0.3, 0.6))
+                    with trio.fail_after(5):
+                        await sim.stop("b")
+                    await trio.sleep(rng.choice([0, 0.3, 2.5]))
+                    b = await sim.restart("b")
+                    if start == "later":
+                        await trio.sleep(0.5)
+                        await b.start("sink", server)
+                nursery.cancel_scope.cancel()
+            await eventually(lambda: sent[-1] in seen)
+        assert seen == sent
+
+    simulate(main, seed=sim_seed)
 
 
 @once
@@ -265,28 +273,32 @@ async def test_a_returned_cast_keeps_its_values_and_metadata(sim):
 
 
 @each_exit
-@simulated()
-async def test_two_nodes_that_end_at_once_handle_or_count_each_cast(sim, on_exit):
-    rng, seen = sim.generator("load"), []
+def test_two_nodes_that_end_at_once_handle_or_count_each_cast(sim_seed, on_exit):
+    async def main(sim):
+        rng, seen = sim.generator("load"), []
 
-    class Sender(GenServer):
-        async def terminate(self, reason):
-            other = "b" if self.node.name == "a" else "a"
-            for n in range(20):
-                await self.node.cast(f"sink@{other}", "put", (other, n))
-                await trio.sleep(rng.uniform(0, 0.02))
+        class Sender(GenServer):
+            async def terminate(self, reason):
+                other = "b" if self.node.name == "a" else "a"
+                for n in range(20):
+                    await self.node.cast(f"sink@{other}", "put", (other, n))
+                    await trio.sleep(rng.uniform(0, 0.02))
 
-    order = [("sink", sink(seen)), ("sender", Sender)]
-    a = await sim.start("a", actors=dict(rng.sample(order, 2)), on_exit=on_exit)
-    b = await sim.start("b", actors=dict(rng.sample(order, 2)), on_exit=on_exit)
-    await a.meet(b.address)
-    await sim.converged()
-    a.drain()
-    await sim.stop("b")
-    await sim.stop("a")
-    counts = a.statistics(), b.statistics()
-    lost = sum(sum(c.undelivered.values()) + sum(c.dropped.values()) for c in counts)
-    assert len(set(seen)) == len(seen) == 40 - lost
+        order = [("sink", sink(seen)), ("sender", Sender)]
+        a = await sim.start("a", actors=dict(rng.sample(order, 2)), on_exit=on_exit)
+        b = await sim.start("b", actors=dict(rng.sample(order, 2)), on_exit=on_exit)
+        await a.meet(b.address)
+        await sim.converged()
+        a.drain()
+        await sim.stop("b")
+        await sim.stop("a")
+        counts = a.statistics(), b.statistics()
+        lost = sum(
+            sum(c.undelivered.values()) + sum(c.dropped.values()) for c in counts
+        )
+        assert len(set(seen)) == len(seen) == 40 - lost
+
+    simulate(main, seed=sim_seed)
 
 
 @once
@@ -316,3 +328,16 @@ async def test_init_reaches_the_members_of_the_state_file(sim):
     await sim.stop("b")
     await sim.restart("b")
     assert await eventually(lambda: seen) == ["back"]
+
+
+@once
+async def test_a_sender_that_holds_no_casts_does_not_delay_the_end(sim, monkeypatch):
+    for method in ("_on_choke", "_on_refused"):  # much as release 0.3.0 does
+        monkeypatch.setattr(Inbound, method, lambda *_: None)
+    a, b = await pair(sim, {"sink": sink([])}, disk=True)
+    sim.network.everywhere(delay=0.01)
+    b.drain()
+    with trio.fail_after(1):
+        while a.kernel.is_connected("b"):
+            await a.cast("sink@b", "put", 1)
+            await trio.sleep(0.002)

@@ -296,7 +296,8 @@ class Inbound:
     def _on_choke(self, peer: Peer, record: Record) -> None:
         actor = record[m.ACTOR]
         if actor == ALL:
-            peer.note_ending().is_complete = self._has_chokes = True
+            peer.note_ending().is_complete = True
+            self._hold_casts(peer)  # at once: no cast may go with the acknowledgement
             peer.leaves = record[m.POLICY : m.POLICY + 1] == [LEAVE]
         elif len(peer.choked) < MAX_CHOKED and len(actor) <= MAX_ACTOR_NAME:
             if actor in peer.choked:

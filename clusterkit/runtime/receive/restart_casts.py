@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from clusterkit.runtime.process.process import Process
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.wire.messages import Record
+    from clusterkit.wire.resume import Outgoing
 
 START_TIME: Final = 30.0
 """Seconds after a restart for which casts wait for the start of their actors."""
@@ -46,12 +47,14 @@ class RestartCasts:
         self._excess: dict[Peer, Excess] = {}
         self._total = 0, 0  # casts and bytes of all peers
         self._leaves: Collection[str] | None = None  # None until all actors have ended
+        # The conversation in which each peer was told of that, and the record's number.
+        self._announced: dict[Peer, tuple[Outgoing, int]] = {}
 
     def take(self, peer: Peer, record: Record, size: int) -> bool:
         """Keep or return a cast that has no actor; False if it has to be dropped."""
         runtime, actor = self._runtime, record[m.ACTOR]
         if not self._is_keeping:
-            return self._return(peer, record)
+            return not self._knows_end(peer) and self._return(peer, record)
         if not is_named_actor(actor) or runtime.registry.had(actor):
             return False
         excess = self._excess.setdefault(peer, Excess(0))
@@ -121,6 +124,19 @@ class RestartCasts:
         if peer.role == "member" or silence < self._runtime.config.dead_after:
             policy = [LEAVE] if peer.name in self._leaves else []
             self._runtime.post_control(peer, [m.CHOKE, ALL, *policy])
+            outgoing = peer.conversations.outgoing
+            self._announced[peer] = outgoing, outgoing.sent + len(peer.outbox.control)
+
+    def _knows_end(self, peer: Peer) -> bool:
+        """Return whether a peer has acknowledged that all actors have ended.
+
+        One of release 0.3.0 casts on. Returning those casts would keep its link from
+        draining, and it would lose all casts until the shutdown's time is over.
+        """
+        if peer not in self._announced:
+            return False
+        outgoing, number = self._announced[peer]
+        return outgoing.acked >= number
 
     def _return_all(self, items: list[Item]) -> list[Item]:
         """Send the casts among the items back; return the items that are left."""
