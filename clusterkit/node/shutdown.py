@@ -119,7 +119,7 @@ async def shut_down(
     await discovery.end(timeout * LEFT_BY / 2)
     with trio.move_on_at(began + timeout * LEFT_BY):
         await gossip.end(leave=False)
-    if not leaves:
+    if not leaves or gossip.ring.number_nodes() <= 1:
         kernel.stop_accepting()
     features.end()
     runtime.restart_casts.begin_returning()
