@@ -23,7 +23,7 @@ that can help.
 from __future__ import annotations
 
 from math import inf
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 import trio
 
@@ -38,7 +38,6 @@ if TYPE_CHECKING:
     from clusterkit.net.peer import Peer
     from clusterkit.runtime.process.process import Process
     from clusterkit.runtime.runtime import Runtime
-    from clusterkit.runtime.send.envelope import Envelope
     from clusterkit.wire.messages import Record
 
 _FULL: Final = "the mailbox is full"
@@ -46,6 +45,14 @@ _FULL: Final = "the mailbox is full"
 MIN_ALLOWANCES: Final = 16
 """Allowances that a mailbox holds in all, or one for each peer if that is more. Clients
 that come and go would otherwise fill the memory, each with an allowance of its own."""
+
+
+class LocalCast(Protocol):
+    """What a mailbox needs of the `Envelope` of a cast from this node."""
+
+    event: str
+    may_wait: bool
+    is_admitted: bool
 
 
 class Excess:
@@ -176,7 +183,7 @@ class Backpressure:
         if not self.make_room(process):
             raise self.full(self._runtime.name, process.name, event)
 
-    def takes_cast(self, process: Process, envelope: Envelope) -> bool:
+    def takes_cast(self, process: Process, envelope: LocalCast) -> bool:
         """Return whether a mailbox takes a cast from this node now, or it has to wait.
 
         Raises:
@@ -208,7 +215,7 @@ class Backpressure:
         of_peers = sum(excess.casts for excess in (mailbox.choked or {}).values())
         return len(mailbox.queue) - mailbox.mark - of_peers < self._casts
 
-    async def wait_for_room(self, process: Process, envelope: Envelope) -> None:
+    async def wait_for_room(self, process: Process, envelope: LocalCast) -> None:
         """Wait until a cast from this node fits into a mailbox.
 
         Raises:
