@@ -14,7 +14,8 @@ from tests.store.nodes import node_with, together
 from tests.store.pgbouncer import PgBouncer
 from tests.waiting import until
 
-CROWD = float(os.environ.get("CLUSTERKIT_TEST_CROWD") or 5)
+CROWD = float(os.environ.get("CLUSTERKIT_TEST_CROWD") or 0)
+"""Seconds for which a whole crowd is watched. Without it, a fifth of the crowd runs."""
 
 
 def new_user(postgres, limit=-1):
@@ -157,11 +158,19 @@ async def test_nodes_at_rest_have_one_connection_each_and_few_listen(
 @pytest.mark.timeout(600 + CROWD)
 @pytest.mark.parametrize("size", [50, 200])
 async def test_a_crowd_fits_into_a_server_with_100_connections(
-    postgres, pgbouncer_program, size, caplog
+    postgres, pgbouncer_program, size, caplog, monkeypatch
 ):
+    part, is_pooled = 1 if CROWD else 5, size == 200
+    size, most = size // part, 70 // part
+    if not CROWD:  # as above
+        monkeypatch.setattr("clusterkit.store.pool.STEADY", 5.0)
     user = new_user(postgres)
 
-    async def inspect():
+    async def until_few():
+        with postgres.connect() as admin:
+            await until(lambda: len(backends(admin, user)) <= most, 300)
+
+    async def watch():
         counts = []
         with postgres.connect() as admin, trio.move_on_after(CROWD):
             while True:
@@ -169,13 +178,13 @@ async def test_a_crowd_fits_into_a_server_with_100_connections(
                 await trio.sleep(0.1)
         counts.sort()
         print(f"\n{size} nodes: median {counts[len(counts) // 2]}, most {counts[-1]}")  # noqa: T201
-        assert counts[len(counts) // 2] < 70
+        assert counts[len(counts) // 2] < most
 
     options = {"users": [user], "max_client_conn": 7 * size}
     with PgBouncer(pgbouncer_program, postgres, **options) as pooler:
-        url = (postgres if size == 50 else pooler).url(user=user)
-        hosts = size if size == 50 else 20
-        await crowd(url, hosts, 30, inspect, size - hosts)
+        url = (pooler if is_pooled else postgres).url(user=user)
+        hosts = 20 // part if is_pooled else size
+        await crowd(url, hosts, 30 // part, watch if CROWD else until_few, size - hosts)
     warnings = Counter(r.msg for r in caplog.records if r.levelno >= logging.WARNING)
     # The others say that one process is slow to start and end so many nodes.
     assert warnings.keys() <= {"loop_held %s", "not_left %s"}
