@@ -84,8 +84,12 @@ class Judge:
         if op.holders:
             return
         op.exempt = True
-        if op.kind == "remove" and self.is_void(op):
-            return
+        removals = [r for r in self.ops if (r.kind, r.name) == ("remove", op.name)]
+        if any(
+            r.stamp >= op.stamp and r.by in before | {op.by} and self.is_void(r)
+            for r in removals
+        ):
+            return  # it is a void removal, or one has overwritten it
         known = set().union(*(self.circle(name, op) for name in before))
         same_ring = {n.name for n in self.up() if n.ids & op.ids}
         if known & same_ring - before - op.alone and not wiped:

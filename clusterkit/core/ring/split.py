@@ -41,6 +41,8 @@ def is_inserted_again(name: str, new: Registers, old: Registers) -> bool:
 def retract(mine: RingState, theirs: Registers, name: str) -> RingState:
     """Return the state of the removed node `name` without the removals by its side."""
     entries = mine.entries
+    if not entries.is_member(name) and _has_left(name, entries):
+        return mine  # its own earlier leave has caught up with it: nobody removed it
     staying = set(entries.merge(theirs).present) - {name}
     void = frozenset(
         n
