@@ -22,6 +22,8 @@ from .membership_world import RealNode, Weather, World
 
 SCHEDULES = int(os.environ.get("CLUSTERKIT_TEST_SCHEDULES", "400"))
 
+pytestmark = pytest.mark.timeout(120 + SCHEDULES / 10)
+
 KINDS = {"real": (RealNode, 1), "model": (ModelNode, 4)}
 """The kinds of node, and how many times more schedules each can run."""
 
