@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from clusterkit.store.database import Database
-from tests.durable.tasks.sagas import Saga, once
+from tests.durable.tasks.sagas import Saga, on_both_loops, once
 
 OTHER_HOST = (
     (
@@ -74,4 +74,26 @@ async def test_no_step_begins_while_a_cancel_awaits_its_commit(sim, monkeypatch)
     async with trio.open_nursery() as nursery:
         await saga.start(sim)
         assert (await saga.end()).outcome == "cancelled"
+    assert saga.calls == ["a"]
+
+
+@pytest.mark.parametrize("end", ["crash", "stop"])
+@on_both_loops
+@once
+async def test_no_step_begins_in_finally_if_the_host_ends_after_a_commit(
+    sim, loop, end
+):
+    async def script(order, run):
+        try:
+            await saga.sleep(1)
+            await run.step("a", saga.effect, "a")
+            committed.set()
+            await saga.sleep(60)
+        finally:
+            await run.step("b", saga.effect, "b")
+
+    saga, committed = Saga(script, loop), trio.Event()
+    await saga.start(sim)
+    await committed.wait()
+    await getattr(sim, end)("a")
     assert saga.calls == ["a"]
