@@ -171,3 +171,39 @@ async def test_writes_on_both_sides_slow_a_task_down_unless_it_progresses(
     sim.heal()
     done = len(world.done)
     await eventually(lambda: len(world.done) > done + 1, 20)
+
+
+@pytest.mark.long_cases
+@pytest.mark.parametrize("writer", ["a", "b", None])
+@pytest.mark.parametrize("outcome", ["cancelled", "failed"])
+@once
+async def test_one_side_finishes_a_slow_hook_that_is_all_that_is_left(
+    sim, outcome, writer
+):
+    world, hooks = Sides(sim, 0), []
+
+    class Walk(world.cls, kind="walk"):
+        @call
+        async def begin(self):
+            await self.rest.start()
+            if outcome == "cancelled":
+                await self.rest.cancel()
+
+        @task(durable=True, attempts=1)
+        async def rest(self, run):
+            await trio.sleep_forever()
+
+        @rest.ended
+        async def rested(self, run):
+            hooks.append(run.outcome)
+            await trio.sleep(25)
+
+    world.cls = Walk
+    await world.part()
+    with trio.fail_after(130):
+        while sim.store(STORE).execute("select 1 from ck_task"):
+            await trio.sleep(3)
+            if writer:
+                await world.call(writer, Walk.note)
+    assert set(hooks) == {outcome}
+    assert len(hooks) <= 4 + bool(writer)  # twice on each side; a write moves it

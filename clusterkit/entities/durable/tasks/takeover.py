@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Final, cast as typed
 import trio
 
 from clusterkit.entities.durable.tasks.statements import TASK_RECORDS
-from clusterkit.entities.durable.tasks.task_record import open_attempts
+from clusterkit.entities.durable.tasks.task_record import is_unique, open_attempts
 from clusterkit.entities.retry_pause import LONGEST_PAUSE, retry_pause
 from clusterkit.errors import StoreError
 
@@ -154,7 +154,8 @@ class Takeover:
             conflict.version, conflict.due = None, trio.current_time() + FIRST_POLL
             return False
         attempts = open_attempts(loaded.rows[TASK_RECORDS])
-        if loaded.version == conflict.version or attempts <= conflict.abandoned:
+        are_abandoned = attempts <= conflict.abandoned and all(map(is_unique, attempts))
+        if loaded.version == conflict.version or are_abandoned:
             conflict.abandoned = attempts
             return True
         conflict.has_rival, conflict.version = True, loaded.version

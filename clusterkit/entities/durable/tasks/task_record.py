@@ -175,8 +175,14 @@ def open_attempts(rows: Sequence[Row]) -> set[Row]:
 
 
 def attempt_of(record: int, progress: TaskProgress) -> Row:
-    """Return a value that tells an attempt from those of other hosts."""
+    """Return a value that tells an attempt from those of other hosts, if it `is_unique`."""
     return record, *progress[:_COLUMNS]
+
+
+def is_unique(attempt: Row) -> bool:
+    """Return whether an attempt has its own number; one that only runs the hook has not."""
+    _, state, *_ = attempt
+    return bool(state == RUNNING)
 
 
 def _has_extras(data: bytes) -> bool:
