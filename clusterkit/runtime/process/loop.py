@@ -394,9 +394,7 @@ class Loop:
                         raise
                     complete(self, handler, record, origin, None, error)
                 since += 1
-                if len(nurseries) != self.open_nurseries:
-                    self.scopes = take_off(me, outer)  # which guards the new ones
-                    enter_scopes(self, me)
+                self.open_nurseries = len(nurseries)
                 if mailbox.waited_for and 2 * len(queue) <= mailbox.mark:
                     self.release_senders()
                 if since >= stride and queue:

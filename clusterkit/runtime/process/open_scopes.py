@@ -39,8 +39,6 @@ class OpenScopes:
         self._nurseries = _nurseries_in(task, outer)
         for nursery in self._nurseries:
             task._child_nurseries.remove(nursery)
-            # A cycle would hold the task, and keep an entity from hibernating.
-            nursery._nested_child_finished = partial(_leave, ref(nursery))
         self._statuses: list[Any] = []  # trio's record of each scope, innermost first
         status = task._cancel_status
         while status is not outer and status is not None:
@@ -88,6 +86,17 @@ def _nurseries_in(task: Any, outer: object) -> list[Any]:
     return [n for n in task._child_nurseries if not n._cancel_status.encloses(outer)]
 
 
+class _GuardedNurseries(list[Any]):
+    """Replaces trio's list of a task's nurseries, so that each new one ends in `_leave`."""
+
+    __slots__ = ()
+
+    def append(self, nursery: Any) -> None:
+        # A cycle would hold the task, and keep an entity from hibernating.
+        nursery._nested_child_finished = partial(_leave, ref(nursery))
+        super().append(nursery)
+
+
 async def _leave(reference: ref[Any], error: BaseException | None) -> Any:
     """End the block of a nursery, but only in its task and its turn.
 
@@ -104,8 +113,12 @@ async def _leave(reference: ref[Any], error: BaseException | None) -> Any:
 
 
 def innermost(task: Task) -> object:
-    """Return the innermost scope of a task, for `take_off`."""
-    return task._cancel_status if _WORKS else None
+    """Return the innermost scope of a task, for `take_off`; guard its later nurseries."""
+    if not _WORKS:
+        return None
+    if type(task._child_nurseries) is list:
+        task._child_nurseries = _GuardedNurseries(task._child_nurseries)
+    return task._cancel_status
 
 
 def take_off(task: Task, outer: object) -> OpenScopes | None:
@@ -166,7 +179,7 @@ def nurseries_of(task: Task) -> Sized:
 
 async def _probe() -> None:
     task = current_task()
-    before = task._cancel_status
+    before, task._child_nurseries = task._cancel_status, _GuardedNurseries()
     with trio.CancelScope():
         outer = task._cancel_status
         nursery = await trio.open_nursery().__aenter__()

@@ -297,3 +297,29 @@ async def test_a_client_that_a_handler_drops_fails_only_its_actor():
         await node.call("x", "drop")
         await until(lambda: "RuntimeError" in story)
         assert await node.call("x", "ping") == "pong"
+
+
+@pytest.mark.parametrize("concurrent", [False, True])
+@virtual
+async def test_a_method_that_drops_its_context_manager_and_goes_on_fails_alone(
+    concurrent,
+):
+    async def drop(self):
+        self.broken = await connect().__aenter__()
+        await trio.sleep(1)  # meanwhile trio closes the generator, in another task
+
+    class InInit(GenServer):
+        init = drop
+
+    class InHandler(Plain):
+        @call(concurrent=concurrent)
+        async def open(self):
+            await drop(self)
+
+    async with alone() as node:
+        ref = await node.start("x", InHandler)
+        with pytest.raises(RuntimeError, match="open it in init"):
+            await node.start("y", InInit)
+        with pytest.raises(CallError, match="open it in init"):
+            await ref.call(InHandler.open)
+        assert await ref.call(Plain.ping) == "pong"
