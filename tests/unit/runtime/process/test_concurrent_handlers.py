@@ -94,7 +94,12 @@ async def test_casts_that_wait_for_running_handlers_are_counted_at_the_end(end):
             a.cast_nowait("x@b", "work")
         await trio.sleep(1)
         await (b.stop("x") if end == "stop" else b.shutdown())
-        assert b.statistics().dropped == {"actor_ended": 24}
+        if end == "stop":
+            assert b.statistics().dropped == {"actor_ended": 24}
+        else:  # they have gone back, and wait for a next run
+            await a.shutdown()
+            assert b.statistics().dropped == {}
+            assert sum(a.statistics().undelivered.values()) == 24
 
 
 @virtual
