@@ -221,8 +221,8 @@ class GenServer:
             from `cluster-cli`, and an argument did not fit the handler's annotations.
         mailbox: Number of queued messages at which senders have to wait. At twice that
             number calls are refused. Running concurrent handlers count, too. Timers and
-            `Down` messages do not. Casts of the actor to itself may exceed the number, by
-            `outbox_messages` and twice `window_records`; then they raise `MailboxFull`.
+            `Down` messages do not. The actor's casts to itself may exceed the number by
+            `outbox_messages` plus twice `window_records`; further ones raise `MailboxFull`.
         mailbox_policy: What happens to a cast when the mailbox is full. `wait`: its
             sender waits. `raise`: it raises `MailboxFull` at once. `drop_oldest`: the
             oldest queued cast is dropped. None: as `Config.mailbox_policy` says.
@@ -304,9 +304,8 @@ class GenServer:
         message = process.current
         if process.instance is self and process.is_in_handler():
             caller = process.caller()
-            if (
-                process.current is message
-            ):  # beside a thread, the actor may have gone on
+            # If this is a thread, the actor may have taken its next message meanwhile.
+            if process.current is message:
                 return caller
         raise RuntimeError(
             "no call or cast is being handled by this code; read self.caller in the "

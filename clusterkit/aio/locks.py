@@ -111,7 +111,7 @@ class AioCoordination(LocksFacade[AioLock]):
         check_task(task)
         bridge, callbacks = self._bridge, self._bridge.callbacks()
 
-        @wraps(task, updated=())
+        @wraps(task, updated=())  # so `on_instance_end` finds its actor
         async def guarded(run: JobRun) -> None:
             async with _guard(lease_of(run), callbacks):
                 if isawaitable(result := task(run)):

@@ -169,7 +169,7 @@ class BlockingCoordination(LocksFacade[BlockingLock]):
         if iscoroutinefunction(task):
             raise ConfigError(_NOT_PLAIN)
 
-        @wraps(task, updated=())
+        @wraps(task, updated=())  # so `on_instance_end` finds its actor
         def checked(run: JobRun) -> None:
             locate(run, thread_probe())
             run.check()

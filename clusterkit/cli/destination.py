@@ -61,12 +61,13 @@ def destination(
     """
     found = chosen_cookies(options, warn, environ)
     in_thread = partial(trio.to_thread.run_sync, abandon_on_cancel=True)
+    follower = None
+    if found.file:
+        follower = CookieFollower(found.cookies, found.file, in_thread)
     return Destination(
         address=Address(options["hostname"], options["node_port"]),
         cookies=tuple(found.cookies),
-        follower=CookieFollower(found.cookies, found.file, in_thread)
-        if found.file
-        else None,
+        follower=follower,
         instance=options["instance"],
         timeout=options["timeout"],
         transport=_transport(chosen_tls(options, environ)),

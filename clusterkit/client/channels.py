@@ -42,8 +42,8 @@ class ClientChannels:
         A message arrives at most once. Those sent while no node is connected are
         missed, and so are those of the moment in which the members learn that another
         node receives them for this client. Messages that senders keep arrive later all
-        the same, if `join` asks for them. While a node is connected, the guarantees of
-        `Channels` hold, also the one for answers.
+        the same, if `join` asks for them. While a node is connected, all guarantees of
+        `Channels` hold.
     """
 
     def __init__(self, runtime: ClientRuntime) -> None:

@@ -94,7 +94,8 @@ class Refused(Event):
     The allowance follows the receiver's `Config`. So raise the limits of outboxes and
     windows on all nodes alike.
 
-    It also counts casts that a peer returns in its shutdown, if they exceed five outboxes.
+    A peer that shuts down returns the casts that it has not handled. Those beyond five
+    times the outbox's limits are also refused.
     """
 
     peer: str

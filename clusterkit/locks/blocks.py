@@ -10,7 +10,7 @@ T = TypeVar("T")
 class OpenBlocks(Generic[T]):
     """The open blocks of one lock object, by caller.
 
-    A block in a `generator` belongs to that, since another caller may resume it.
+    A block inside a generator belongs to the generator, which another caller may resume.
     """
 
     def __init__(self) -> None:

@@ -7,7 +7,8 @@ This list leads from each attribute to the code behind it.
 - `durable.post_in_turn` is a `PostInTurn`, from `entities/durable/posts/`.
 - `feeds` is an `actors.feeds.FeedBackend`, from `feeds/host.py`.
 - `foreign` is a subclass of `thread_guard.ForeignThread`, from `aio/` or `blocking/`.
-- `inbound.on_join_notice` and its two siblings are from `cluster/services/join_notices.py`.
+- `inbound.on_link_up`, `on_join_notice` and `on_peer_gone` are from
+  `cluster/services/join_notices.py`.
 - `bind_loop` is a `LoopBindingFactory`, from `testing/process_loops.py`.
 """
 

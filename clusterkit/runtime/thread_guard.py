@@ -99,7 +99,7 @@ class ThreadGuard(threading.local):
 
 
 def _is_thread_of_trio() -> bool:
-    """Whether `trio.to_thread` runs this code. A node can have actors of both kinds."""
+    """Return whether `trio.to_thread` runs this code, as it may on an asyncio node."""
     try:
         from_thread.check_cancelled()
     except (RuntimeError, Cancelled) as error:

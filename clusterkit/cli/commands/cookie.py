@@ -148,15 +148,12 @@ async def _rotate(
             ) from error
     waiting = _behind(rows, after)
     done = [row["node"] for row in rows if row["node"] not in waiting]
+    if waiting:
+        advice = _remedy(path, rows, after, commands)
+    else:
+        advice = _NEXT[step].format(rotate=commands.rotate)
     result = {"file": str(path), "step": step, "of": STEPS}
-    result |= {
-        "done": done,
-        "waiting": waiting,
-        "next": _catch_up(path, rows, after, commands)
-        if waiting
-        else _NEXT[step].format(rotate=commands.rotate),
-    }
-    return result
+    return result | {"done": done, "waiting": waiting, "next": advice}
 
 
 async def _rows(client: Client, to: Destination) -> list[dict[str, Any]]:
@@ -189,7 +186,7 @@ def _check_ready(
     raise ClusterError(
         f"some members do not use the cookies in {path} yet, and the next step would "
         f"cut them off: {what}. Remove members that are gone for good, or use --force. "
-        f"Else {_catch_up(path, rows, file, commands)}"
+        f"Else {_remedy(path, rows, file, commands)}"
     )
 
 
@@ -210,7 +207,7 @@ def _behind(rows: list[dict[str, Any]], file: CookieFile) -> dict[str, str]:
     return behind
 
 
-def _catch_up(
+def _remedy(
     path: str, rows: list[dict[str, Any]], file: CookieFile, commands: Commands
 ) -> str:
     """Return what to do for the members that are behind."""

@@ -46,8 +46,8 @@ class CookieFollower:
         self.file = file
         self._run_blocking = run_blocking
         self._in_file = tuple(cookies)
-        self._unproven: set[bytes] = set()
-        self._former: set[bytes] = set()
+        self._unproven: set[bytes] = set()  # new in the file, and not accepted yet
+        self._former: set[bytes] = set()  # no longer in the file, but still tried
         self._logged = ""
         self._lock = trio.Lock()
         self._reading = threading.Lock()  # a file system that hangs costs one thread

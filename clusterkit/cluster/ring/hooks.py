@@ -43,9 +43,7 @@ class ProcessHooks:
         self._changed = trio.lowlevel.ParkingLot()
         self._running = False
         self._current_run: object = None
-        self._scopes: dict[
-            int, trio.CancelScope
-        ] = {}  # of the running hook, by its key
+        self._scopes: dict[int, trio.CancelScope] = {}  # of the running hook
         self._keys = count()
 
     def __repr__(self) -> str:

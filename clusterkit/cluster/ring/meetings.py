@@ -54,7 +54,7 @@ LAST_ANSWERS: Final = 1.0
 DIAL_AGAIN: Final = 0.1
 """Seconds between two rounds of dials. Each round lasts `down_after`."""
 
-SEED_WATCH: Final = 0.4
+REDIAL_INTERVAL: Final = 0.4
 """Seconds between two attempts to meet a seed that may be restarting. It may know nobody
 then, and must be reached before it makes itself a master."""
 
@@ -269,7 +269,7 @@ class Meetings:
                 self.seeking.pop(seed, None)
                 self._sought.discard(seed)
                 return  # this node itself, at this or at a former address
-            await trio.sleep(pause if refuses else SEED_WATCH)
+            await trio.sleep(pause if refuses else REDIAL_INTERVAL)
             pause = min(2 * pause, SEED_LONGEST_PAUSE) if refuses else SEED_PAUSE
 
     async def _check_namesake(self, node: NodeInfo, timeout: float) -> None:

@@ -14,11 +14,11 @@ if TYPE_CHECKING:
 
     from clusterkit.core.swim import Turn
 
-REFUTING: Final = 0.5
-"""Seconds that an accused member has until it counts as cut off. At a heal the other
-side's old accusations arrive, and the members on this side refute them at once."""
+REFUTATION_TIME: Final = 0.5
+"""Seconds until a suspect or dead member counts as cut off. When a partition heals, the
+other side's old suspicions arrive, and the members on this side refute them at once."""
 
-HEALING: Final = 5.0
+HEAL_TIME: Final = 5.0
 """Seconds for which a member that is back still counts as cut off. The news that it is
 alive can arrive some rounds of gossip before its ring's state."""
 
@@ -47,9 +47,9 @@ class Reachability:
         if end <= now or (state == ALIVE and now < start):
             start = end = inf
         if state == ALIVE:
-            self._known[turn.name] = _Finding(state, start, min(end, now + HEALING))
+            self._known[turn.name] = _Finding(state, start, min(end, now + HEAL_TIME))
         elif state != LEFT:
-            self._known[turn.name] = _Finding(state, min(start, now + REFUTING))
+            self._known[turn.name] = _Finding(state, min(start, now + REFUTATION_TIME))
 
     def reaches(self, name: str) -> bool | None:
         """Return whether a member is on this side; None if it is stopped or unheard of."""
@@ -64,9 +64,9 @@ class Reachability:
 
 
 def minority_warning(states: Iterable[str]) -> str | None:
-    """Return the warning for a removal, if members in these states are no majority.
+    """Return the warning for a removal, unless most of these states are `alive`.
 
-    Members that were shut down do not count, and a single silent member is no side.
+    Members that were shut down do not count. A single silent member causes no warning.
     """
     running = [state for state in states if state != STATES[LEFT]]
     alive = running.count(STATES[ALIVE])

@@ -1,9 +1,9 @@
 """`ElectionGuard`: keeps a node that has just started from overruling the masters.
 
 The latest epoch wins, so such a node must learn of the masters before it is chosen. A
-first node without seeds cannot tell whether it has a cluster. So it waits `LISTENS`
-seconds, and the others dial it more often than that: a master while the node is a
-member, and otherwise the nodes whose seed it is (`cluster.ring.meetings`).
+first node without seeds cannot tell whether it has a cluster. So it waits `LISTEN_TIME`
+seconds, and the others dial it more often than that. A master dials it while it is a
+member. Otherwise the nodes that have it as a seed do (`cluster.ring.meetings`).
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from clusterkit.cluster.ring.meetings import SEED_WATCH
+from clusterkit.cluster.ring.meetings import REDIAL_INTERVAL
 from clusterkit.core.swim import UNHEARD
 
 if TYPE_CHECKING:
@@ -26,10 +26,10 @@ if TYPE_CHECKING:
     from clusterkit.net.kernel import Kernel
     from clusterkit.net.link import Link
 
-LISTENS: Final = 1.0
+LISTEN_TIME: Final = 1.0
 """Seconds after its start in which a node that is alone waits to be dialled."""
 
-SEEKS: Final = 5.0
+SEARCH_TIME: Final = 5.0
 """Seconds after its start in which a node waits for the nodes that it expects."""
 
 POLL_INTERVAL: Final = 0.25
@@ -55,7 +55,7 @@ class ElectionGuard:
         while not self._knows_ring():  # noqa: ASYNC110 - there is no event for it
             await trio.sleep(POLL_INTERVAL)
         # The announcements of members may arrive later than their names.
-        with trio.move_on_at(self._arrival.began + SEEKS):
+        with trio.move_on_at(self._arrival.began + SEARCH_TIME):
             await self._arrival.catch_up()
 
     async def redial_absent(self, is_master: Callable[[], bool]) -> None:
@@ -74,16 +74,16 @@ class ElectionGuard:
             return False
         now, began = trio.current_time(), self._arrival.began
         if self._gossip.seeking:
-            return now >= began + SEEKS
+            return now >= began + SEARCH_TIME
         if len(names) > 1:
             return True
         # A node that has connected is probably about to unite the rings.
         expects_company = self._arrival.discovers or bool(self._kernel.peers)
-        return now >= began + (SEEKS if expects_company else LISTENS)
+        return now >= began + (SEARCH_TIME if expects_company else LISTEN_TIME)
 
 
 async def _redial(links: list[Link]) -> None:
-    """Dial now, and keep dialling for `SEED_WATCH` seconds, also after a Bye.
+    """Dial now, and keep dialling for `REDIAL_INTERVAL` seconds, also after a Bye.
 
     `Link.up` would forget that the peer is down, so calls to it would not fail at once.
     """
@@ -94,7 +94,7 @@ async def _redial(links: list[Link]) -> None:
                 link.dial_next(address)
         link.ensure_dialling()
     try:
-        await trio.sleep(SEED_WATCH)
+        await trio.sleep(REDIAL_INTERVAL)
     finally:
         for link in links:
             link.waiters -= 1

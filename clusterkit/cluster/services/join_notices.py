@@ -61,7 +61,12 @@ class NoticeSender:
         runtime.inbound.on_link_up = self._begin
 
     def update(self, node: str, patterns: Mapping[str, bool]) -> None:
-        """Send what has changed; `patterns` has `kept` for all that `node` receives."""
+        """Send a notice for each change.
+
+        Args:
+            node: The node that receives the messages.
+            patterns: All joined patterns, and whether each asks for kept messages.
+        """
         me, joined = self._runtime.name, self._joined
         left = [pattern for pattern in joined if pattern not in patterns]
         notices = [joined.pop(pattern)._replace(node="") for pattern in left]
@@ -116,7 +121,7 @@ class NoticeTable:
             yield from tuple(joined.values())
 
     def has_heard(self, owner: str) -> bool:
-        """Return whether a peer has sent notices, so that it runs a release with them."""
+        """Return whether a peer has sent notices, and thus understands `kept` casts."""
         return owner in self._latest
 
     def _receive(self, peer: Peer, fields: list[Any]) -> None:

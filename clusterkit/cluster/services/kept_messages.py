@@ -48,7 +48,7 @@ class KeptMessages:
     Args:
         clock: Returns the time since 1970 in ms.
         subscriptions: Returns all subscriptions of the node.
-        put: Queues a kept message for one; takes it, the node, channel, data and stamp.
+        put: Queues a kept message: `put(subscription, node, channel, data, stamp)`.
     """
 
     def __init__(
@@ -133,9 +133,8 @@ class KeptMessages:
         """Deliver the announced copy of a message, if there is one; see `deliver`."""
         if (node, channel) in self._kept:
             stamp, data = self._kept[node, channel]
-            self.deliver(
-                node, channel, data, stamp, self._epochs.of(node, stamp[1]), to
-            )
+            epoch = self._epochs.of(node, stamp[1])
+            self.deliver(node, channel, data, stamp, epoch, to)
 
     def deliver(
         self,
@@ -167,10 +166,8 @@ class KeptMessages:
             return
         stamp, kept = value
         self._observe(stamp)
-        self._kept[node, channel] = (
-            stamp,
-            encode_value(self._runtime.kernel.codec, kept),
-        )
+        data = encode_value(self._runtime.kernel.codec, kept)
+        self._kept[node, channel] = stamp, data
         lacking = [s for s in self._subscriptions() if s.lacks(node, channel, stamp)]
         if lacking and node != self._runtime.name:
             self._awaited.add((node, channel))

@@ -256,7 +256,10 @@ class Services:
         return tuple(self._decoded(s) for s in services if s is not None)
 
     def _decoded(self, stored: Service) -> Service:
-        """Return a service for one reader. A stored one's info is its encoded announcement."""
+        """Return a service with its own copy of the info.
+
+        Providers store the encoded announcement in place of the info.
+        """
         info, *_ = decode_value(self._runtime.kernel.codec, stored.info)
         return Service(stored.name, stored.node, info)
 

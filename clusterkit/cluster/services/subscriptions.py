@@ -30,7 +30,7 @@ MAX_STAMPS: Final = 10_000
 """Stamps of kept messages that a subscription remembers, to recognise a message that it
 already has. When there are more, the oldest are forgotten."""
 
-GATHER: Final = 0.4
+GATHER_TIME: Final = 0.4
 """Most seconds for which a node that has just started collects kept messages, to sort
 those of different senders."""
 
@@ -136,7 +136,7 @@ class Subscription:
         return True
 
     def _position(self, message: ChannelMessage, stamp: Any) -> int:
-        """Return the queue's end; a kept message passes later ones of other senders."""
+        """Return where to queue a message; kept ones pass other senders' later ones."""
         position = end = len(self._queue)
         if message.is_kept and stamp is not None:
             for back, (other, its) in enumerate(reversed(self._queue), 1):
@@ -152,7 +152,7 @@ class Subscription:
         return len(self._queue)
 
     def lacks(self, node: str, channel: str, stamp: Any) -> bool:
-        """Return whether a kept message matches, and it has not had it or a later one."""
+        """Return whether a kept message matches, and is later than those received."""
         return matches(self.pattern, channel) and self._is_later((node, channel), stamp)
 
     def _is_later(self, place: tuple[str, str], stamp: Any) -> bool:
@@ -198,7 +198,7 @@ class Subscription:
                     if not self._queue:
                         await self._lot.park()
                     elif arrived is not None and self._queue[0][0].is_kept:
-                        with trio.move_on_after(GATHER):
+                        with trio.move_on_after(GATHER_TIME):
                             await arrived()
                         arrived = None
                     else:

@@ -105,13 +105,10 @@ class Jobs:
             )
         if self._is_stopped or database.is_closed:
             raise NodeDown(f"{lock} was not started: {_ENDING}", "not sent")
-        for old in [
-            r for r in self._runners if r.lock.key == lock.key and not r.stopped
-        ]:
-            if old not in self._orphans:
-                raise ConfigError(
-                    f"this node has {lock} already; cancel that one first"
-                )
+        running = [r for r in self._runners if r.lock.key == lock.key and not r.stopped]
+        if not self._orphans.issuperset(running):
+            raise ConfigError(f"this node has {lock} already; cancel that one first")
+        for old in running:
             old.cancel("it was replaced after its actor had ended")
         options = JobOptions(lock, schedule, attempts, limit, self._stuck_after)
         runner = JobRunner(self._store, self._locks, task, options, self._is_online)

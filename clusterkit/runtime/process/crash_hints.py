@@ -59,7 +59,7 @@ def hint_for(error: BaseException, cls: type) -> str | None:
 
 def _hint_by_text(error: BaseException) -> str | None:
     if isinstance(error, RuntimeError):
-        if "Cancel scope stack corrupted" in text_of(error):
+        if "Cancel scope stack corrupted" in text_of(error):  # trio
             return f"a nursery or cancel scope ends in the wrong place: {WHERE_TO_OPEN}"
         if "exit cancel scope in a different task" in text_of(error):  # anyio
             return (

@@ -54,11 +54,10 @@ class Startup:
             raise
         if self.failure is None:
             return
-        # Here it would pass for a cancellation of this task, which may be running the node.
+        # A cancellation from `init` would end this task, which may be running the node.
         on_asyncio = getattr(sys.modules.get("asyncio"), "CancelledError", ())
-        if any(
-            isinstance(e, (trio.Cancelled, on_asyncio)) for e in leaves(self.failure)
-        ):
+        cancellations = trio.Cancelled, on_asyncio
+        if any(isinstance(error, cancellations) for error in leaves(self.failure)):
             raise RuntimeError(
                 f"init of {self._process.name} has awaited something that was cancelled"
             ) from self.failure
