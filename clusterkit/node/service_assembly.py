@@ -84,6 +84,7 @@ class Features:
         clock: Callable[[], int],
     ) -> None:
         self._runtime = runtime
+        self._reachability = gossip.reachability
         neighbourhood = ring_sync.neighbourhood
         config = runtime.config
         store = StateStore(
@@ -218,6 +219,7 @@ class Features:
     def _follow(self, turn: Turn, by: str) -> None:
         """Take note that the state of a member has changed."""
         self._reasons.add_turn(turn, by)
+        self._reachability.follow(turn)
         self._reaper.follow(turn)
         self._announcements.refresh(turn.name)
         if turn.name in self.directory.holders:

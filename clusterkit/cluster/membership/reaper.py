@@ -74,7 +74,6 @@ class Reaper:
 
     def follow(self, turn: Turn) -> None:
         """Take note that a member has changed its state, or was removed."""
-        self._gossip.reachability.follow(turn)
         if turn.after.state >= DEAD:
             self._lot.unpark()
         if turn.name in self._forgotten:

@@ -91,7 +91,7 @@ class GossipRing(GenServer):
         self._platform = platform
         self._command_lock = trio.Lock()
         self.reachability = Reachability(membership.name)
-        self.is_leave_unheard = False  # no member has confirmed the last leave
+        self.is_leave_unconfirmed = False  # by any member, after the last leave
         # A host of entities hands over its keys in it.
         self.around_leave: Callable[[], AbstractAsyncContextManager[None]] = nullcontext
 
@@ -558,7 +558,7 @@ class GossipRing(GenServer):
         if job.error is not None:
             raise job.error
         if job.is_leave:
-            self.is_leave_unheard = job.handed_to is None
+            self.is_leave_unconfirmed = job.handed_to is None
         return job.changes
 
     def _enter_new_ring(self, ring: str) -> list[Effect]:
@@ -567,7 +567,7 @@ class GossipRing(GenServer):
         return with_persist([])
 
     def _leave_ring(self) -> list[Effect]:
-        self.is_leave_unheard = False
+        self.is_leave_unconfirmed = False
         self._meetings.withdraw()
         todo = self._membership.leave()
         self._runtime.registry.unalias(self.name)

@@ -156,7 +156,7 @@ class CommandServer(CommandDispatcher):
         with result:
             if (failure := await result.receive()) is not None:
                 raise failure
-        if self._node.gossip.is_leave_unheard:
+        if self._node.gossip.is_leave_unconfirmed:
             name = self._node.name
             raise RingError(
                 f"{name} has left, but no member has confirmed it, so they may still "

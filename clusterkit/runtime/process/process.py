@@ -236,7 +236,7 @@ class Process(Loop):
             task = nursery.parent_task
         return False
 
-    is_in_handler = is_in_handler
+    is_in_handler = is_in_handler  # a method, since `actors` cannot import the runtime
 
     def expect_cast(self, event: str, args: list[Any]) -> None:
         """Check whether a handler takes a cast, before it is sent.

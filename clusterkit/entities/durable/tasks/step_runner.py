@@ -108,10 +108,9 @@ class StepRunner:
         self._runtime = tasks.activation.runtime
         self._now = tasks.activation.durables.tables.now
         self._is_secret = is_secret(type(tasks.server), run.name)
-        loop = tasks.server._clusterkit_runner  # noqa: SLF001
-        self.new_event: Callable[[], Event] = loop.new_event
-        self._ask = partial(loop.ask, tasks.server)
-        self._is_cancelling = loop.is_cancelling
+        self._loop = tasks.server._clusterkit_runner  # noqa: SLF001
+        self.new_event: Callable[[], Event] = self._loop.new_event
+        self._ask = partial(self._loop.ask, tasks.server)
         self._names: set[str] = set()
         self._unreached = record.steps.keys() | record.open_steps.keys()
         self._count = len(self._unreached)
@@ -464,7 +463,7 @@ class StepRunner:
             self._runtime.now() <= self._current_until
             and not self._is_resuming
             and self._is_alive
-            and not self._is_cancelling()  # an ending loop does not tell the run
+            and not self._loop.is_cancelling()  # an ending loop does not tell the run
             and activation.state == "running"
             and activation.turn is None
             and activation.is_settled
