@@ -24,6 +24,7 @@ from clusterkit.net.reconnect import Reconnect
 from clusterkit.net.retry_policy import RetryPolicy
 from clusterkit.wire import messages as m
 from clusterkit.wire.outbox import CONTROL, SENT_AFTER_RESTART
+from clusterkit.wire.peer_ending import LEAVE
 from clusterkit.wire.resume import FailedRecords
 from clusterkit.wire.traffic import Traffic
 
@@ -473,14 +474,16 @@ class Link(Peer):
         """Wait until the peer has acknowledged all queued messages.
 
         Do not wait for a peer that is away if `messages_to_deliver` counts no message
-        for it. If the wait `is_final`, do not wait for the next run of one that `leaves`.
+        for it. If the wait `is_final`, do not wait for the next run of one that leaves
+        the ring, or that ends and waits for the next run of this node.
         """
         while self._has_messages:
             if self.gone or self.given_up is not None:
                 return
             if self.connection is None and not self.messages_to_deliver():
                 return
-            if is_final and self.leaves and not self._is_sending:
+            is_in_vain = self.on_exit == LEAVE or (self.on_exit and self.holds_casts)
+            if is_final and is_in_vain and not self._is_sending:
                 return
             self.release_held()  # a full mailbox takes one outbox more
             self.wake()

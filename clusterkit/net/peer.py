@@ -175,7 +175,8 @@ class Peer:
             `raise`. Casts to them are held in the outbox.
         ending: Which actors of the peer have ended in its shutdown; None if none has.
             Casts to them are held, too, but their senders do not wait.
-        leaves: Whether the peer has said that it ends and leaves the ring.
+        on_exit: `stay` or `leave`, once the peer has said that all its actors have ended.
+        holds_casts: Whether this node has returned casts to the peer.
         progress: When the peer last repeated the Choke of such an actor, which says that
             it is working off a surplus of casts.
         max_message: Largest message that the peer accepts, in bytes.
@@ -205,10 +206,11 @@ class Peer:
         "fast_path_bytes",
         "fast_path_messages",
         "gone",
-        "leaves",
+        "holds_casts",
         "max_message",
         "max_waiting",
         "name",
+        "on_exit",
         "open_calls",
         "outbox",
         "progress",
@@ -227,7 +229,8 @@ class Peer:
         self.gone = False
         self.choked: dict[str, Policy] = {}
         self.ending: PeerEnding | None = None
-        self.leaves = False
+        self.on_exit: str | None = None
+        self.holds_casts = False
         self.progress: dict[str, float] = {}
         self.max_message = self.outbox.most_under_way = config.max_message
         self.open_calls: dict[int, Record] = {}
@@ -542,10 +545,11 @@ class Peer:
             observer: Is informed if there is anything to report.
         """
         if failed.peer_is_new:
-            self.leaves = False
             self.forget_chokes()
         if failed.peer_is_new or failed.lost or failed.dropped or failed.too_large:
             observer.records_failed(self, failed)
+        if failed.peer_is_new:
+            self.on_exit, self.holds_casts = None, False
 
 
 def count_casts(failed: FailedRecords) -> dict[str, int]:

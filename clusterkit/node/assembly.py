@@ -157,8 +157,10 @@ class Assembly:
                     with trio.CancelScope(shield=True):
                         scope = await nursery.start(self._run_parts)
                     # Without a state file, it cannot tell a restart from a first start.
-                    if not plan.leaves and (saved is not None or self._file is None):
-                        self._runtime.spawn(self._runtime.restart_casts.keep)
+                    ran = saved is not None or self._file is None
+                    self._runtime.restart_casts.begin(
+                        is_restart=ran and not plan.leaves
+                    )
                     try:
                         yield
                     finally:

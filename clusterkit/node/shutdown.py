@@ -122,7 +122,7 @@ async def shut_down(
     if not leaves or gossip.ring.number_nodes() <= 1:
         kernel.stop_accepting()
     features.end()
-    runtime.restart_casts.begin_returning()
+    runtime.restart_casts.begin_returning(stays=not leaves)
     await runtime.stop_all(began + timeout * ACTORS_ENDED_BY)
     if entities is not None:
         await entities.drain.finish(began + timeout * ENTITIES_ENDED_BY)

@@ -402,6 +402,8 @@ class Runtime:
                 await stop_in_turn(others, drain_until)
                 with trio.move_on_at(drain_until):
                     await _all_stopped(others)
+                for process in self._of_the_user():
+                    self.restart_casts.skip_backlog(process)
                 for process in others:
                     process.abort_drain()
                     process.limit_children(deadline)

@@ -168,10 +168,21 @@ def test_each_cast_is_handled_once_and_in_order(sim_seed, sender, start):
     simulate(main, seed=sim_seed)
 
 
+@pytest.mark.parametrize("is_child", [False, True])
 @once
-async def test_a_mailbox_that_outlasts_the_shutdown_goes_to_the_next_run(sim):
-    seen = []
-    a, _ = await pair(sim, {"sink": sink(seen, 0.5)}, disk=True)
+async def test_a_mailbox_that_outlasts_the_shutdown_goes_to_the_next_run(sim, is_child):
+    class Slow(GenServer):
+        @cast
+        async def put(self, item):
+            await trio.sleep(0.7)
+            seen.append(item)
+
+    class Parent(Supervisor):
+        async def init(self):
+            await self.start_child("sink", Slow)
+
+    seen, actors = [], {"parent": Parent} if is_child else {"sink": Slow}
+    a, _ = await pair(sim, actors, disk=True)
     for n in range(30):
         await a.cast("sink@b", "put", n)
     await sim.stop("b")
@@ -341,3 +352,94 @@ async def test_a_sender_that_holds_no_casts_does_not_delay_the_end(sim, monkeypa
         while a.kernel.is_connected("b"):
             await a.cast("sink@b", "put", 1)
             await trio.sleep(0.002)
+
+
+@each_exit
+def test_nodes_that_end_at_once_do_not_wait_for_each_other(sim_seed, on_exit):
+    class Ticker(GenServer):
+        def init(self):
+            self.send_after(0.01, "tick")
+
+        async def handle_info(self, message):
+            for other in sorted(self.node.ring.weights().keys() - {self.node.name}):
+                await self.node.cast(f"sink@{other}", "put", 1)
+            self.send_after(0.01, "tick")
+
+    async def main(sim):
+        rng, nodes = sim.generator("load"), []
+        for name in "abc":
+            actors = {"ticker": Ticker, "sink": sink([], ending=rng.uniform(0.1, 0.12))}
+            options = {"on_exit": on_exit, "seeds": [n.address for n in nodes[:1]]}
+            nodes.append(await sim.start(name, actors=actors, **options))
+        await sim.converged()
+        began = trio.current_time()
+        for node in nodes:
+            node.drain()
+        for node in nodes:
+            await sim.stop(node.name)
+        assert trio.current_time() - began < Config().drain_timeout / 2
+        assert any(node.statistics().undelivered for node in nodes)
+
+    simulate(main, seed=sim_seed)
+
+
+@pytest.mark.parametrize("remedy", ["retry", "rollback"])
+@once
+async def test_kept_casts_survive_a_failed_init(sim, remedy):
+    class Broken(GenServer):
+        async def init(self):
+            await a.cast("sink@b", "put", 2)
+            await trio.sleep(0.1)
+            raise OSError("no database")
+
+    seen = []
+    a, b = await pair(sim, {}, on_exit="stay")
+    await a.cast("sink@b", "put", 1)
+    await trio.sleep(0.1)
+    with pytest.raises(OSError, match="no database"):
+        await b.start("sink", Broken)
+    await a.cast("sink@b", "put", 3)
+    await trio.sleep(0.1)
+    if remedy == "rollback":
+        await sim.stop("b")
+        b = await sim.restart("b")
+    await b.start("sink", sink(seen))
+    await eventually(lambda: seen == [1, 2, 3])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("starts", [True, False])
+@once
+async def test_a_sender_waits_while_many_of_its_casts_are_kept(sim, starts):
+    async def flood():
+        for n in range(48):
+            await a.cast("sink@b", "put", n, bytes(2**20))
+
+    seen = []
+    a, b = await pair(sim, {}, on_exit="stay")
+    await trio.sleep(START_TIME - 3)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(flood)
+        await trio.sleep(2)
+        assert b.statistics().dropped == {}
+        if starts:
+            await b.start("sink", sink(seen))
+    if starts:
+        await eventually(lambda: seen == list(range(48)))
+    else:
+        await eventually(lambda: b.statistics().dropped == {"no_actor": 48})
+
+
+@once
+async def test_a_node_that_left_keeps_held_casts_for_an_actor_that_starts_late(sim):
+    seen = []
+    a, b = await pair(sim, {})
+    await b.start("sink", sink(seen, ending=1))
+    b.drain()
+    await trio.sleep(0.5)
+    await a.cast("sink@b", "put", 1)
+    await sim.stop("b")
+    b = await sim.restart("b")
+    await trio.sleep(3)
+    await b.start("sink", sink(seen))
+    assert await eventually(lambda: seen) == [1]

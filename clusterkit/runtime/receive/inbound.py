@@ -211,6 +211,8 @@ class Inbound:
         runtime.inbound_calls.cancel_all_of(peer)
         self.streams.purge(peer)
         self.on_peer_gone(peer.name)
+        if peer.on_exit == LEAVE and len(peer.outbox):  # it cannot know of its last run
+            peer.post(runtime.encode([m.UNCHOKE, ALL]), m.UNCHOKE, None)
         runtime.monitors.lost_sent(peer)
         runtime.monitors.forget(peer)
 
@@ -298,7 +300,8 @@ class Inbound:
         if actor == ALL:
             peer.note_ending().is_complete = True
             self._hold_casts(peer)  # at once: no cast may go with the acknowledgement
-            peer.leaves = record[m.POLICY : m.POLICY + 1] == [LEAVE]
+            leaves = record[m.POLICY : m.POLICY + 1] == [LEAVE]
+            peer.on_exit = LEAVE if leaves else "stay"
         elif len(peer.choked) < MAX_CHOKED and len(actor) <= MAX_ACTOR_NAME:
             if actor in peer.choked:
                 peer.progress[actor] = self._runtime.now()
@@ -311,6 +314,8 @@ class Inbound:
     def _on_unchoke(self, peer: Peer, record: Record) -> None:
         if record[m.ACTOR] == m.JOINS:
             self.on_join_notice(peer, record[m.ACTOR + 1 :])
+        elif record[m.ACTOR] == ALL:
+            self._runtime.restart_casts.keep()
         else:
             peer.unchoke(record[m.ACTOR])
 

@@ -7,6 +7,7 @@ the program has started their actors.
 
 from __future__ import annotations
 
+from itertools import takewhile
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
@@ -17,6 +18,7 @@ from clusterkit.errors import EncodeError, MessageTooLarge
 from clusterkit.names import MAX_ACTOR_NAME
 from clusterkit.runtime.local_peer import LocalPeer
 from clusterkit.runtime.process.backpressure import Excess
+from clusterkit.runtime.process.loop import STOP
 from clusterkit.wire import messages as m
 from clusterkit.wire.peer_ending import ALL, LEAVE, is_named_actor
 
@@ -42,9 +44,11 @@ class RestartCasts:
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
-        self._is_keeping = self._is_returning = False
+        self._is_keeping = self._is_returning = self._stays = False
+        self._keeps_until = -inf
         self._kept: dict[str, list[Item]] = {}
         self._excess: dict[Peer, Excess] = {}
+        self._choked: dict[str, dict[Peer, Excess]] = {}
         self._total = 0, 0  # casts and bytes of all peers
         self._leaves: Collection[str] | None = None  # None until all actors have ended
         # The conversation in which each peer was told of that, and the record's number.
@@ -55,45 +59,83 @@ class RestartCasts:
         runtime, actor = self._runtime, record[m.ACTOR]
         if not self._is_keeping:
             return not self._knows_end(peer) and self._return(peer, record)
-        if not is_named_actor(actor) or runtime.registry.had(actor):
+        has_run = runtime.registry.had(actor) and actor not in self._kept
+        if has_run or not is_named_actor(actor):
             return False
         excess = self._excess.setdefault(peer, Excess(0))
         if not runtime.backpressure.allows(excess, size, self._total):
             return False
         self._total = self._total[0] + 1, self._total[1] + size
         self._kept.setdefault(actor, []).append((record, peer, size, inf))
+        config = runtime.config
+        if excess.casts >= config.window_records or excess.bytes >= config.window_bytes:
+            choked = self._choked.setdefault(actor, {})
+            runtime.backpressure.choke(choked, peer, actor, "wait")
         return True
 
-    async def keep(self) -> None:
-        """Keep the casts for actors that have not started yet, for `START_TIME`."""
-        self._is_keeping = True
-        await trio.sleep(START_TIME)
+    def keep(self) -> None:
+        """Keep the casts for actors that have not started yet, until `START_TIME`."""
+        is_over = self._is_returning or self._runtime.now() >= self._keeps_until
+        if not is_over and not self._is_keeping:
+            self._is_keeping = True
+            self._runtime.spawn(self._expire)
+
+    def begin(self, *, is_restart: bool) -> None:
+        """Let `START_TIME` begin. A peer may say later that this is a restart."""
+        self._keeps_until = self._runtime.now() + START_TIME
+        if is_restart:
+            self.keep()
+
+    async def _expire(self) -> None:
+        await trio.sleep(max(0.0, self._keeps_until - self._runtime.now()))
         self._stop_keeping()
 
     def deliver_to(self, process: Process) -> None:
         """Give a new actor the casts that were kept for it."""
         for item in self._kept.pop(process.name, ()):
             process.mailbox.put(item)
+        if choked := self._choked.pop(process.name, None):
+            process.mailbox.chokes().update(choked)
 
     def _stop_keeping(self) -> None:
         kept, self._kept, self._excess, self._is_keeping = self._kept, {}, {}, False
-        for items in kept.values():
+        for actor, items in kept.items():
             for record, peer, *_ in items:
                 if not self._return(peer, record):
                     self._runtime.inbound.drop_unknown(record, peer.name)
+            for peer in self._choked.pop(actor, ()):
+                self._runtime.post_control(peer, [m.UNCHOKE, actor])
 
-    def begin_returning(self) -> None:
+    def begin_returning(self, *, stays: bool) -> None:
         """Return casts from now on, since the node stops its actors."""
-        self._is_returning = True
+        self._is_returning, self._stays = True, stays
         self._stop_keeping()
 
+    def skip_backlog(self, process: Process) -> None:
+        """End a stopping actor after this message, if its casts can wait for the next run.
+
+        It would otherwise be cut amid a cast, which neither run then handles.
+        """
+        if not self._stays or process.stop_request is None or process.exit_reason:
+            return
+        queue, absent = process.mailbox.queue, self._runtime.absent
+        backlog = takewhile(lambda item: item[0][m.KIND] != STOP, queue)
+        senders = {item[1] for item in backlog if item[0][m.KIND] == m.CAST}
+        if senders and all(_is_peer(one) and one.name not in absent for one in senders):
+            process.exit("shutdown")
+
     def return_queued(self, process: Process) -> None:
-        """Return the casts that still wait for an actor, if the node has stopped it."""
-        if not self._is_returning or process.stop_request is None:
+        """Return the casts that still wait for an actor, if the node has stopped it.
+
+        If its start has failed, keep them for another start, or return them later.
+        """
+        if self._is_keeping and process.startup is not None:
+            self._kept.setdefault(process.name, [])
+        elif not self._is_returning or not (process.stop_request or process.startup):
             return
         if process.ended:
-            process.ended = self._return_all(process.ended)
-        for item in self._return_all(process.mailbox.take_from_oldest_cast()):
+            process.ended = self._save_all(process.ended)
+        for item in self._save_all(process.mailbox.take_from_oldest_cast()):
             process.mailbox.put(item)
 
     def finish(self, leaves: Collection[str]) -> None:
@@ -122,7 +164,8 @@ class RestartCasts:
             return
         silence = self._runtime.now() - peer.connection.session.last_received
         if peer.role == "member" or silence < self._runtime.config.dead_after:
-            policy = [LEAVE] if peer.name in self._leaves else []
+            is_member = peer.name in self._leaves or peer.on_exit == LEAVE
+            policy = [LEAVE] if is_member and not self._stays else []
             self._runtime.post_control(peer, [m.CHOKE, ALL, *policy])
             outgoing = peer.conversations.outgoing
             self._announced[peer] = outgoing, outgoing.sent + len(peer.outbox.control)
@@ -138,20 +181,24 @@ class RestartCasts:
         outgoing, number = self._announced[peer]
         return outgoing.acked >= number
 
-    def _return_all(self, items: list[Item]) -> list[Item]:
-        """Send the casts among the items back; return the items that are left."""
-        return [
-            item
-            for item in items
-            if item[0][m.KIND] != m.CAST or not self._return(item[1], item[0])
-        ]
+    def _save_all(self, items: list[Item]) -> list[Item]:
+        """Keep or send back the casts of peers; return the items that are left."""
+        left = []
+        for item in items:
+            record, sender = item[:2]
+            is_cast = record[m.KIND] == m.CAST
+            if is_cast and self._is_keeping and not isinstance(sender, LocalPeer):
+                self._kept.setdefault(record[m.ACTOR], []).append(item)
+            elif not (is_cast and self._return(sender, record)):
+                left.append(item)
+        return left
 
     def _return(self, peer: Any, record: Record) -> bool:
         """Send a cast back to its sender; return whether that is possible."""
         runtime, actor = self._runtime, record[m.ACTOR]
         if not self._is_returning or not is_named_actor(actor):
             return False
-        if isinstance(peer, LocalPeer) or peer.gone or len(actor) > MAX_ACTOR_NAME:
+        if not _is_peer(peer) or len(actor) > MAX_ACTOR_NAME:
             return False
         if peer.connection is None and peer.name in runtime.absent:
             return False
@@ -166,5 +213,11 @@ class RestartCasts:
             piece = [m.REFUSED, actor, int(is_last), data[start : start + step]]
             about = actor if is_last else None
             peer.outbox.append_control(runtime.encode(piece), m.REFUSED, about)
+        peer.holds_casts = True
         peer.wake()
         return True
+
+
+def _is_peer(sender: Peer | LocalPeer) -> bool:
+    """Return whether a sender is another process, which is not gone."""
+    return not isinstance(sender, LocalPeer) and not sender.gone
