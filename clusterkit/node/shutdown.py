@@ -106,16 +106,13 @@ async def shut_down(
     await features.readiness.end(began + timeout * SAID_BY)
     if has_jobs:
         await jobs.finish(began + timeout * JOBS_ENDED_BY)
-        now = trio.current_time()
-        began, timeout = now, max(0.0, began + timeout - now)
+        began, timeout = _time_left(began + timeout)
     began += await grace.wait(timeout)
     await features.channels.drain(timeout)  # while their handlers' actors still run
-    now = trio.current_time()
-    began, timeout = now, max(0.0, began + timeout - now)
+    began, timeout = _time_left(began + timeout)
     if entities is not None:
         await entities.drain.hand_over(began + timeout * HANDED_OVER_BY)
-        now = trio.current_time()
-        began, timeout = now, max(0.0, began + timeout - now)
+        began, timeout = _time_left(began + timeout)
     await discovery.end(timeout * LEFT_BY / 2)
     with trio.move_on_at(began + timeout * LEFT_BY):
         await gossip.end(leave=False)
@@ -128,7 +125,7 @@ async def shut_down(
         await entities.drain.finish(began + timeout * ENTITIES_ENDED_BY)
     runtime.restart_casts.finish(gossip.ring.weights() if leaves else ())
     if leaves:  # only now, since a node outside of the ring reaches nobody
-        left = max(0.0, began + timeout - trio.current_time())
+        _, left = _time_left(began + timeout)
         await _leave(gossip, min(timeout * LEFT_BY, left / 2))
         kernel.stop_accepting()
     await kernel.drain(max(0.0, began + timeout - trio.current_time()))
@@ -139,6 +136,12 @@ async def shut_down(
         # Its LinkDown, or the Undelivered of its casts, is the last event for listeners.
         if link.connection is not None or link.messages_to_deliver():
             link.close("this node has ended")
+
+
+def _time_left(deadline: float) -> tuple[float, float]:
+    """Return the current time, and the seconds until the deadline."""
+    now = trio.current_time()
+    return now, max(0.0, deadline - now)
 
 
 async def _leave(gossip: GossipRing, timeout: float) -> None:
