@@ -232,7 +232,10 @@ class Assembly:
     def _publish(self, event: Event) -> None:
         self._event_bus.publish(event)
         if isinstance(event, LinkUp):
-            self._runtime.restart_casts.announce_end(self.node.kernel.peers[event.peer])
+            link = self.node.kernel.peers[event.peer]
+            self._runtime.restart_casts.announce_end(link)
+            if self._gossip.has_parted_with(link.name):
+                self._runtime.restart_casts.announce_restart(link)
             ring = self._runtime.registry.get(RING)
             if ring is not None:
                 ring.tell(event)
@@ -409,7 +412,9 @@ class Assembly:
         answer_build_arguments(about_node, self._runtime, self._features.entities)
         self._queries.add_to(about_node)
         parts = self._runtime, self._features.entities, self.node.store
-        Receiver(*parts, lambda: [*self.node.ring.weights()]).add_to(about_node)
+        Receiver(*parts, lambda: [*self._gossip.actual_ring.weights()]).add_to(
+            about_node
+        )
         await self._runtime.start(NODE, about_node, reserved=True)
         await self._runtime.start(BENCH, BenchTarget, reserved=True)
         await self._features.start(nursery)

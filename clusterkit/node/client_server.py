@@ -26,6 +26,7 @@ from clusterkit.errors import (
 from clusterkit.events import (
     EventsLost,
     HostsChanged,
+    Left,
     MasterDown,
     MasterUp,
     MemberBack,
@@ -61,6 +62,7 @@ FORWARDED: Final[tuple[type[Event], ...]] = (
 finds out itself, by comparing what `members` sends."""
 
 OF_MEMBERS: Final = (
+    Left,
     MemberBack,
     MemberDown,
     MemberLeft,
@@ -195,7 +197,7 @@ class ClientServer(GenServer):
 
     def _members(self) -> list[Any]:
         node = self._node
-        ring = node.ring
+        name, ring = node.gossip.actual_name, node.gossip.actual_ring
         rows = [
             [m.id, m.host, m.port, ring.weight(m.id), m.state]
             for m in node.members.all()
@@ -206,7 +208,7 @@ class ClientServer(GenServer):
             name: [sorted(host.kinds), host.store]
             for name, host in (runtime.durable.hosts or {}).items()
         }
-        table = [node.gossip.name, ring.rfactor, ring.pfactor, rows, kinds, durable]
+        table = [name, ring.rfactor, ring.pfactor, rows, kinds, durable]
         return [*table, True]  # this node takes join notices
 
 

@@ -24,7 +24,7 @@ from clusterkit.node.node_statistics import NodeStatistics
 from clusterkit.node.shutdown import in_foreground, log_unsent, shut_down
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
     from uuid import UUID
 
     from clusterkit.actors.ref import ActorRef
@@ -198,6 +198,11 @@ class ClusterNode(Messaging, Coordination):
         """
         return self.gossip.ring
 
+    def _members(self, nodes: Iterable[str] | None) -> list[str]:
+        if nodes is None:
+            return [node.id for node in self.gossip.actual_ring.nodes()]
+        return super()._members(nodes)
+
     def owner(
         self, key: str | bytes | int | UUID, *, kind: str | None = None
     ) -> NodeInfo:
@@ -246,8 +251,9 @@ class ClusterNode(Messaging, Coordination):
             Members with the same view of the ring and its states return the same nodes.
             After a crash they may differ for some seconds; see `Members`.
         """
-        owners = self.ring.range_next(key_text(key), n, without=self._runtime.absent)
-        if not owners or not self.gossip.name:
+        ring = self.gossip.actual_ring
+        owners = ring.range_next(key_text(key), n, without=self._runtime.absent)
+        if not owners or not self.gossip.actual_name:
             raise RingError("this node is in no ring, or no member of it is alive")
         return owners
 

@@ -51,7 +51,7 @@ HANDED_OVER_BY: Final = 0.5
 are then of the time that is left."""
 
 LEFT_BY: Final = 0.25
-"""Share of a shutdown's time for finishing meetings, and again for leaving the ring."""
+"""Share of a shutdown's time for meetings and hooks, and again for leaving the ring."""
 
 ACTORS_ENDED_BY: Final = 0.75
 """Share of a shutdown's time after which actors are cut. The rest is for sending what
@@ -116,11 +116,14 @@ async def shut_down(
     await discovery.end(timeout * LEFT_BY / 2)
     with trio.move_on_at(began + timeout * LEFT_BY):
         await gossip.end(leave=False)
+    if leaves:
+        await gossip.report_leave(began + timeout * LEFT_BY)
     if not leaves or gossip.ring.number_nodes() <= 1:
         kernel.stop_accepting()
     features.end()
     runtime.restart_casts.begin_returning(stays=not leaves)
     await runtime.stop_all(began + timeout * ACTORS_ENDED_BY)
+    gossip.end_hooks()
     if entities is not None:
         await entities.drain.finish(began + timeout * ENTITIES_ENDED_BY)
     runtime.restart_casts.finish(gossip.ring.weights() if leaves else ())
@@ -132,9 +135,14 @@ async def shut_down(
     for process in runtime.registry.table.values():
         runtime.drop_counts.drop_waiting(process)
     runtime.drop_counts.publish()
+    _close_links(kernel)
+
+
+def _close_links(kernel: Kernel) -> None:
+    """Close the links that are connected, hold messages, or would go on dialling."""
     for link in list(kernel.peers.values()):
         # Its LinkDown, or the Undelivered of its casts, is the last event for listeners.
-        if link.connection is not None or link.messages_to_deliver():
+        if link.connection is not None or link.in_use or link.messages_to_deliver():
             link.close("this node has ended")
 
 

@@ -52,6 +52,10 @@ PARTS = {
 INTERNAL = {
     "GossipRing": {
         "announced_name",
+        "actual_name",
+        "actual_ring",
+        "report_leave",
+        "end_hooks",
         "end",
         "seeks_company",
         "meet_found",

@@ -19,6 +19,7 @@ from clusterkit import (
     create_client,
 )
 from clusterkit.errors import NodeDown
+from clusterkit.events import RingChanged
 from clusterkit.runtime.receive.inbound import Inbound
 from clusterkit.runtime.receive.restart_casts import START_TIME
 from clusterkit.testing import simulated
@@ -443,3 +444,96 @@ async def test_a_node_that_left_keeps_held_casts_for_an_actor_that_starts_late(s
     await trio.sleep(3)
     await b.start("sink", sink(seen))
     assert await eventually(lambda: seen) == [1]
+
+
+@pytest.mark.parametrize("pause", [0, 15])
+def test_a_node_that_rejoins_keeps_casts_for_an_actor_that_starts_late(sim_seed, pause):
+    async def main(sim):
+        seen = []
+        a, _ = await pair(sim, {})
+        await sim.stop("b")
+        await trio.sleep(pause)
+        c = await sim.start("c", seeds=[a.address])
+        b = await sim.restart("b")
+        for node in (c, a):
+            await eventually(lambda node=node: node.gossip.is_member("b"))
+            await node.cast("sink@b", "put", node.name)
+            await trio.sleep(1)
+        await b.start("sink", sink(seen))
+        await eventually(lambda: seen == ["c", "a"])
+
+    simulate(main, seed=sim_seed)
+
+
+@pytest.mark.parametrize("form", ["method", "call", "cast"])
+@once
+async def test_a_hook_gets_the_leave_while_the_actors_run(sim, form, caplog):
+    seen, changes, views = [], [], []
+
+    class Store(GenServer):
+        def init(self):
+            hooks = {
+                "method": self.hook,
+                "call": lambda *_: self.ref.call(Store.move),
+                "cast": lambda *_: self.ref.cast(Store.hook),
+            }
+            self.node.gossip.on_process(lambda *rings: changes.append(rings))
+            self.node.gossip.on_process(hooks[form])
+
+        @cast
+        async def hook(self, *_):
+            await self.move()
+
+        @call
+        async def move(self):
+            views.append((b.gossip.name, b.ring, len(b.owners("key", 2))))
+            await trio.sleep(1)
+            answers = await b.multi_call(None, "sink", "echo", "moved")
+            seen.extend(one.value for one in answers if one.node == "a")
+
+        async def terminate(self, reason):
+            await trio.sleep(1)
+            seen.append(await b.call("sink@a", "echo", b.ring.number_nodes()))
+
+    a, b = await pair(sim, {})
+    await a.start("sink", sink([]))
+    await b.gossip.update(b.address, 7)
+    await b.start("store", Store)
+    before = b.ring
+    await b.shutdown()
+    assert changes == [(before, b.ring)]
+    assert views == [("", b.ring, 2)]
+    assert seen == ["moved", 2]
+    assert not a.gossip.is_member("b")
+    assert "process_hook_failed" not in caplog.text
+
+
+@once
+async def test_a_listener_gets_the_leave_once_while_the_actors_run(sim):
+    _, b = await pair(sim, {"sink": sink([])})
+    causes = []
+    async with b.events(RingChanged) as events:
+        b.drain()
+        with trio.move_on_after(Config().drain_timeout):
+            async for event in events:
+                causes += [await b.call("sink", "echo", event.cause)]
+    assert causes == ["leave"]
+
+
+@once
+async def test_the_leave_of_another_member_runs_no_hook_without_its_actor(sim, caplog):
+    a, b = await pair(sim, {"slow": sink([], ending=2), "sink": sink([])})
+    b.gossip.on_process(lambda *_: b.call("sink", "echo", 1))
+    b.drain()
+    await trio.sleep(0.5)
+    await a.shutdown()
+    await b.shutdown()
+    assert "process_hook_failed" not in caplog.text
+
+
+@once
+async def test_a_node_leaves_though_its_last_hook_never_returns(sim):
+    a, b = await pair(sim, {})
+    b.gossip.on_process(lambda *_: trio.Event().wait())
+    await b.shutdown()
+    assert not a.gossip.is_member("b")

@@ -106,7 +106,7 @@ class RingEffects:
 
     Attributes:
         name: The ring's name; "" while the node is in no ring.
-        ring: The members as a hash ring, as of the last `RingChanged` event.
+        ring: The members as a hash ring, as of the last change that was carried out.
         is_announced: Whether the node has announced its incarnation to the ring. Until
             then it starts no gossip.
         dropped: Counts of ignored gossip, by reason. Two of them count errors of this
@@ -150,6 +150,7 @@ class RingEffects:
         self._arrived = trio.lowlevel.ParkingLot()
         self._unsaved = False
         self._failing = False
+        self._is_reporting = True
         self._handlers: dict[type, Callable[[Any, Job], None]] = {
             effects.Send: self._send,
             effects.HandedOver: self._handed_over,
@@ -185,6 +186,19 @@ class RingEffects:
         self._jobs.append(job)
         self._arrived.unpark()
         return job
+
+    def report_leave(self) -> HashRing | None:
+        """Report this node's leave ahead of time, and no change after it.
+
+        Returns:
+            The ring after the leave; None if the node is alone already.
+        """
+        alone, me = None, self._membership.node
+        if not self._membership.alone:
+            alone = apply(self.ring, {me: self.ring.rfactor})
+            self._report(RingChanged(self.ring, alone, "leave"))
+        self._is_reporting = False
+        return alone
 
     async def caught_up(self) -> None:
         """Wait until all jobs submitted so far are saved and carried out.
@@ -344,8 +358,12 @@ class RingEffects:
             cause=effect.cause,
             members=",".join(sorted(node.id for node in effect.new)),
         )
-        self._notify(RingChanged(old, self.ring, effect.cause))
-        self._hooks.put(old, self.ring)
+        self._report(RingChanged(old, self.ring, effect.cause))
+
+    def _report(self, change: RingChanged) -> None:
+        if self._is_reporting:
+            self._notify(change)
+            self._hooks.put(change.old, change.new)
 
     def _conflict(self, effect: effects.Conflict, job: Job) -> None:
         ours, theirs = (_shown(effect.name, e) for e in (effect.ours, effect.theirs))

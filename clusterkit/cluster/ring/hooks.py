@@ -41,7 +41,7 @@ class ProcessHooks:
         self._hooks: dict[int, Hook] = {}
         self._changes: deque[tuple[HashRing, HashRing]] = deque()
         self._changed = trio.lowlevel.ParkingLot()
-        self._running = False
+        self._running = self._is_closed = False
         self._current_run: object = None
         self._scopes: dict[int, trio.CancelScope] = {}  # of the running hook
         self._keys = count()
@@ -76,9 +76,14 @@ class ProcessHooks:
         return self._current_run is not None and _hook_run.get() is self._current_run
 
     async def idle(self) -> None:
-        """Wait until all changes are processed. A hook must not call this."""
-        while self.busy:
+        """Wait until all changes are processed; a hook does not wait for itself."""
+        while self.busy and not self._is_closed and not self.inside:
             await self._changed.park()
+
+    def close(self) -> None:
+        """Start no further hook, and let nobody wait for the running one."""
+        self._is_closed = True
+        self._changed.unpark_all()
 
     async def run(self) -> None:
         """Run hooks until cancelled; log and skip a hook that raises."""
@@ -90,7 +95,7 @@ class ProcessHooks:
             self._running = True
             old, new = self._changes.popleft()
             for key in list(self._hooks):
-                if key in self._hooks:
+                if key in self._hooks and not self._is_closed:
                     with trio.CancelScope() as self._scopes[key]:
                         await self._run(self._hooks[key], old, new)
                     del self._scopes[key]

@@ -211,8 +211,8 @@ class Inbound:
         runtime.inbound_calls.cancel_all_of(peer)
         self.streams.purge(peer)
         self.on_peer_gone(peer.name)
-        if peer.on_exit == LEAVE and len(peer.outbox):  # it cannot know of its last run
-            peer.post(runtime.encode([m.UNCHOKE, ALL]), m.UNCHOKE, None)
+        if peer.on_exit == LEAVE and len(peer.outbox):
+            runtime.restart_casts.announce_restart(peer)
         runtime.monitors.lost_sent(peer)
         runtime.monitors.forget(peer)
 

@@ -86,6 +86,10 @@ class RestartCasts:
         if is_restart:
             self.keep()
 
+    def announce_restart(self, peer: Peer) -> None:
+        """Tell a node that it has run before, which it cannot know without a state file."""
+        peer.post(self._runtime.encode([m.UNCHOKE, ALL]), m.UNCHOKE, None)
+
     async def _expire(self) -> None:
         await trio.sleep(max(0.0, self._keeps_until - self._runtime.now()))
         self._stop_keeping()
