@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
+from clusterkit.core.ring.membership import Membership
 from clusterkit.errors import NameTaken
 from clusterkit.testing.sim import simulate
 
@@ -141,5 +142,25 @@ def test_a_second_process_of_a_name_displaces_no_live_one(sim_seed, source):
         assert sim.nodes["a"] is a
         assert links(a) == "bc"
         assert b.ring.get("a").host == "a"
+
+    simulate(main, seed=sim_seed)
+
+
+def test_a_node_that_raises_its_incarnation_amid_a_meeting_joins(sim_seed, monkeypatch):
+    """It declines the answer to its first request, and that is no removal."""
+    meet = Membership.meet
+
+    def meet_and_outgrow(membership, *args, **kwargs):
+        monkeypatch.setattr(Membership, "meet", meet)
+        membership._local.incarnation -= 1
+        effects = meet(membership, *args, **kwargs)
+        membership.outgrow(membership.incarnation + 1)
+        return effects
+
+    async def main(sim):
+        a = await sim.start("a")
+        monkeypatch.setattr(Membership, "meet", meet_and_outgrow)
+        await sim.start("b", seeds=[a.address])
+        await united(sim, "ab")
 
     simulate(main, seed=sim_seed)

@@ -34,6 +34,7 @@ class Partings:
         self._earlier = membership.parted
         self._began = trio.current_time()
         self._is_listed = False  # by another member, in this run of the node
+        self._is_removed = False  # since the last `dismiss`
 
     def __repr__(self) -> str:
         return f"<Partings {len(self._membership.parted)}>"
@@ -48,6 +49,7 @@ class Partings:
     def dismiss(self) -> None:
         """Let no parting so far keep this node alone."""
         self._earlier = self._membership.parted
+        self._is_removed = False
 
     def follow(self, todo: list[Effect]) -> bool:
         """Take note of the effects of a message.
@@ -60,7 +62,10 @@ class Partings:
             if not self._membership.alone:
                 self._is_listed = True
                 self.dismiss()
+            elif not self._is_removed:  # it may have declined an outdated answer
+                self.dismiss()
             return False
+        self._is_removed = True
         own_name = removal.by == self._membership.name
         if own_name or not self._is_listed or self._began_after(removal):
             self.dismiss()
