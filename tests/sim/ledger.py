@@ -19,6 +19,7 @@ from clusterkit import GenServer, call, cast, later
 from clusterkit.errors import CallTimeout, MailboxFull, NodeDown, OutboxFull
 from clusterkit.events import Refused, Undelivered
 from clusterkit.testing.sim import PORT
+from clusterkit.wire.messages import CALL, REPLY
 
 LARGE = 300 * 1024
 """The largest size of a large message, in bytes."""
@@ -283,5 +284,13 @@ class Ledger:
 
 def _is_quiet(node):
     return not node.statistics().pending_calls and all(
-        link.outbox == link.unacked == 0 for link in node.kernel.links()
+        link.outbox == link.unacked == 0 or _has_only_ended_calls(node, link.peer)
+        for link in node.kernel.links()
     )
+
+
+def _has_only_ended_calls(node, peer):
+    """A node stops dialling one that is no member, if only failed calls are left."""
+    link = node.kernel.peers[peer]
+    left = *link.conversations.outgoing.unfinished(), *link.outbox
+    return link._is_resting and {entry.kind for entry in left} <= {CALL, REPLY}
