@@ -255,8 +255,10 @@ class HostDirectory:
 
     def _available_hosts(self) -> Iterable[Host]:
         """Yield the holders that take keys: they are online, and not leaving."""
-        ring, announced = self._gossip.actual_ring, self._announced
-        for name, kinds in self.holders.items() if self._gossip.actual_name else ():
+        ring, announced = self._gossip.view.actual_ring, self._announced
+        for name, kinds in (
+            self.holders.items() if self._gossip.view.actual_name else ()
+        ):
             node, weight = ring.get(name), ring.weight(name)
             is_open = name not in announced[STATUS] and not announced[LEAVING].get(name)
             if is_open and node is not None and weight is not None:
@@ -271,7 +273,7 @@ class HostDirectory:
         if self._last_host_kinds is None:
             if self._announced[STATUS].get(name) != ENDING:
                 return
-            own = self.holders.get(name, ()) if self._gossip.actual_name else ()
+            own = self.holders.get(name, ()) if self._gossip.view.actual_name else ()
             self._last_host_kinds = set(own)
         for other, kinds in self.holders.items():
             if other != name:

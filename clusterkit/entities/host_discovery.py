@@ -84,7 +84,7 @@ class HostDiscovery:
                 self.begin(discovers=False)
 
     def _is_alone(self) -> bool:
-        return self._gossip.actual_ring.number_nodes() <= 1
+        return self._gossip.view.actual_ring.number_nodes() <= 1
 
     def _is_searching(self, *, discovers: bool) -> bool:
         """Return whether this node is alone, and still tries discovery or its seeds."""
@@ -96,7 +96,7 @@ class HostDiscovery:
         with trio.move_on_after(ROUND_TIMEOUT) as scope:
             async with trio.open_nursery() as nursery:
                 while True:
-                    for node in self._gossip.actual_ring.nodes():
+                    for node in self._gossip.view.actual_ring.nodes():
                         if node.id not in answers and not self._directory.is_gone(
                             node.id
                         ):

@@ -412,7 +412,7 @@ class Assembly:
         answer_build_arguments(about_node, self._runtime, self._features.entities)
         self._queries.add_to(about_node)
         parts = self._runtime, self._features.entities, self.node.store
-        Receiver(*parts, lambda: [*self._gossip.actual_ring.weights()]).add_to(
+        Receiver(*parts, lambda: [*self._gossip.view.actual_ring.weights()]).add_to(
             about_node
         )
         await self._runtime.start(NODE, about_node, reserved=True)

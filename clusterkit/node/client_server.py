@@ -197,7 +197,7 @@ class ClientServer(GenServer):
 
     def _members(self) -> list[Any]:
         node = self._node
-        name, ring = node.gossip.actual_name, node.gossip.actual_ring
+        name, ring = node.gossip.view.actual_name, node.gossip.view.actual_ring
         rows = [
             [m.id, m.host, m.port, ring.weight(m.id), m.state]
             for m in node.members.all()

@@ -200,7 +200,7 @@ class ClusterNode(Messaging, Coordination):
 
     def _members(self, nodes: Iterable[str] | None) -> list[str]:
         if nodes is None:
-            return [node.id for node in self.gossip.actual_ring.nodes()]
+            return [node.id for node in self.gossip.view.actual_ring.nodes()]
         return super()._members(nodes)
 
     def owner(
@@ -251,9 +251,9 @@ class ClusterNode(Messaging, Coordination):
             Members with the same view of the ring and its states return the same nodes.
             After a crash they may differ for some seconds; see `Members`.
         """
-        ring = self.gossip.actual_ring
+        ring = self.gossip.view.actual_ring
         owners = ring.range_next(key_text(key), n, without=self._runtime.absent)
-        if not owners or not self.gossip.actual_name:
+        if not owners or not self.gossip.view.actual_name:
             raise RingError("this node is in no ring, or no member of it is alive")
         return owners
 

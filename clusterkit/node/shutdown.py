@@ -117,13 +117,13 @@ async def shut_down(
     with trio.move_on_at(began + timeout * LEFT_BY):
         await gossip.end(leave=False)
     if leaves:
-        await gossip.report_leave(began + timeout * LEFT_BY)
+        await gossip.view.report_leave(began + timeout * LEFT_BY)
     if not leaves or gossip.ring.number_nodes() <= 1:
         kernel.stop_accepting()
     features.end()
     runtime.restart_casts.begin_returning(stays=not leaves)
     await runtime.stop_all(began + timeout * ACTORS_ENDED_BY)
-    gossip.end_hooks()
+    gossip.view.end_hooks()
     if entities is not None:
         await entities.drain.finish(began + timeout * ENTITIES_ENDED_BY)
     runtime.restart_casts.finish(gossip.ring.weights() if leaves else ())

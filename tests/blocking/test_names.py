@@ -52,10 +52,6 @@ PARTS = {
 INTERNAL = {
     "GossipRing": {
         "announced_name",
-        "actual_name",
-        "actual_ring",
-        "report_leave",
-        "end_hooks",
         "end",
         "seeks_company",
         "meet_found",

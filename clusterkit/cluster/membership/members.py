@@ -139,7 +139,7 @@ class Members(MemberActor):
                 self._silence_detector.phi(node.id, now),
                 now - (self._liveness.since(node.id) or now),
             )
-            for node in self._gossip.actual_ring.nodes()
+            for node in self._gossip.view.actual_ring.nodes()
         )
 
     def state(self, name: str) -> str:

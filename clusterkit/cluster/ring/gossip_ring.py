@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 from contextlib import AbstractAsyncContextManager, nullcontext
-from typing import TYPE_CHECKING, Any, ClassVar, Final
+from typing import TYPE_CHECKING, Any, ClassVar
 
 import trio
 
@@ -21,6 +21,7 @@ from clusterkit.cluster.ring.member_addresses import as_listed
 from clusterkit.cluster.ring.partings import Partings
 from clusterkit.cluster.ring.reachability import Reachability, minority_warning
 from clusterkit.cluster.ring.seeds import checked_seeds
+from clusterkit.cluster.ring.view import RingView
 from clusterkit.core.hash_ring_validation import check_number
 from clusterkit.core.ring.state import is_join, is_only_if_wanted
 from clusterkit.errors import AlreadyInRing, ConfigError, NotInRing
@@ -42,10 +43,6 @@ if TYPE_CHECKING:
     from clusterkit.runtime.runtime import Runtime
 
 logger = logging.getLogger("clusterkit.cluster")
-
-NOTICE_TIME: Final = 0.02
-"""Seconds in which listeners, and actors that a hook casts to, can take up the leave of
-a node before it stops its actors."""
 
 
 class GossipRing(GenServer):
@@ -94,7 +91,7 @@ class GossipRing(GenServer):
         self._hooks = hooks
         self._platform = platform
         self._command_lock = trio.Lock()
-        self._preview: HashRing | None = None  # see `report_leave`
+        self.view = RingView(effects, hooks, runtime)
         self.reachability = Reachability(membership.name)
         self.is_leave_unconfirmed = False  # by any member, after the last leave
         # A host of entities hands over its keys in it.
@@ -111,25 +108,12 @@ class GossipRing(GenServer):
 
         It is the ring's name and not, as for other actors, the actor's.
         """
-        return self.actual_name if self._preview is None else ""
+        return self.view.name
 
     @property
     def ring(self) -> HashRing:
         """The present members as a hash ring."""
-        preview = self._preview
-        return self.actual_ring if preview is None else preview
-
-    @property
-    def actual_name(self) -> str:
-        """`name` for the node's own parts, which `report_leave` does not affect."""
-        return self._effects.name
-
-    @property
-    def actual_ring(self) -> HashRing:
-        """`ring` for the node's own parts, which `report_leave` does not affect."""
-        if not self._runtime.thread.ours:
-            return self._effects.ring  # `current_ring` also stores what it returns
-        return self._effects.current_ring()
+        return self.view.ring
 
     @property
     def clock(self) -> VectorClock:
@@ -163,8 +147,8 @@ class GossipRing(GenServer):
             ConfigError: The name is not valid.
         """
         self._runtime.thread.require()
-        if self.actual_name:
-            raise AlreadyInRing(f"Node already belongs to ring '{self.actual_name}'")
+        if self._effects.name:
+            raise AlreadyInRing(f"Node already belongs to ring '{self._effects.name}'")
         check_name(ring, "ring name")
         self._partings.dismiss()
         return await self._wait_for(self._effects.submit(self._enter_new_ring(ring)))
@@ -233,36 +217,10 @@ class GossipRing(GenServer):
                 too, so that the new members learn of its shutdown.
         """
         self._meetings.have_ended = True
-        if leave and self.actual_name:
+        if leave and self._effects.name:
             await self.leave()
         else:
             await self._meetings.wait_for_answers()
-
-    async def report_leave(self, deadline: float) -> None:
-        """Give hooks and listeners the leave of a shutdown, while the actors still run.
-
-        It is the last change that they get. While its hooks run, `ring` and `name` are
-        as after the leave. The node stays a member, so it still reaches the others.
-
-        Args:
-            deadline: When to stop waiting for hooks.
-        """
-        with trio.move_on_at(deadline):
-            await self._hooks.idle()
-        alone = self._effects.report_leave()
-        if alone is None:
-            return
-        self._preview = alone if self._hooks.busy else None
-        try:
-            with trio.move_on_at(deadline):
-                await self._hooks.idle()
-                await trio.sleep(NOTICE_TIME)
-        finally:
-            self._preview = None
-
-    def end_hooks(self) -> None:
-        """Start no hook any more, since the actors that hooks use have stopped."""
-        self._hooks.close()
 
     # Change the members.
 
@@ -308,7 +266,7 @@ class GossipRing(GenServer):
             The change may still take effect.
         """
         self._check_in_ring()
-        listed = await as_listed(nodes, self.actual_ring, self._runtime.kernel)
+        listed = await as_listed(nodes, self.view.actual_ring, self._runtime.kernel)
         return await self._mutate(
             lambda: self._membership.minsert(listed, weight), force=force
         )
@@ -455,7 +413,7 @@ class GossipRing(GenServer):
     @property
     def announced_name(self) -> str:
         """The ring's name as other nodes learn it; "" if this node is to be left alone."""
-        return self.actual_name if self.seeks_company else ""
+        return self._effects.name if self.seeks_company else ""
 
     @property
     def seeks_company(self) -> bool:
@@ -465,7 +423,7 @@ class GossipRing(GenServer):
         ring, until it meets another node or is restarted: discovery would otherwise
         undo at once what an operator has done.
         """
-        return bool(self.actual_name) and not self._partings.stays_alone
+        return bool(self._effects.name) and not self._partings.stays_alone
 
     def is_member(self, name: str) -> bool:
         """Return whether `name` is a member."""
@@ -551,7 +509,7 @@ class GossipRing(GenServer):
         )
         if self._partings.follow(todo) and sender is not None:
             self._meetings.rejoin(sender)
-        if ring and not self.actual_name and self._membership.others:
+        if ring and not self._effects.name and self._membership.others:
             self._enter_ring(str(ring))  # another ring has inserted this node
         await self._effects.submit(todo).applied.wait()
         self._meetings.on_gossip()
@@ -564,8 +522,8 @@ class GossipRing(GenServer):
 
     def _is_for_this_node(self, ring: object) -> bool:
         """Return whether gossip about a ring of this name can concern this node."""
-        if self.actual_name:
-            return ring in ("", self.actual_name)
+        if self._effects.name:
+            return ring in ("", self._effects.name)
         return ring == "" or _is_name(ring)
 
     def _enter_ring(self, ring: str) -> None:
@@ -615,13 +573,13 @@ class GossipRing(GenServer):
         self.is_leave_unconfirmed = False
         self._meetings.withdraw()
         todo = self._membership.leave()
-        self._runtime.registry.unalias(self.actual_name)
+        self._runtime.registry.unalias(self._effects.name)
         self._effects.name = ""
         return with_persist(todo)
 
     def _check_in_ring(self) -> None:
         self._runtime.thread.require()
-        if not self.actual_name:
+        if not self._effects.name:
             raise NotInRing("this node belongs to no ring; join one first")
 
 
