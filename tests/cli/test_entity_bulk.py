@@ -2,6 +2,7 @@
 
 import json
 import stat
+import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import redirect_stderr, redirect_stdout
@@ -22,7 +23,8 @@ from clusterkit import (
 from clusterkit.cli.entity import check, import_, progress
 from clusterkit.cli.entity.invocation import Invocation
 from clusterkit.cli.main import main
-from clusterkit.entities.durable.posts.post import SET_ASIDE, Content
+from clusterkit.entities.durable.posts.post import SECOND, SET_ASIDE, Content
+from clusterkit.entities.retry_pause import LONGEST_PAUSE
 from clusterkit.errors import CallTimeout, Rejected
 from clusterkit.inspection import pages
 from tests.cli.conftest import Terminal
@@ -239,7 +241,8 @@ async def test_check_reads_states_posts_and_tasks(at_foo, foo):
     await foo.entity(Account, "ann").call(Account.begin)
     await fill(foo, {"old": row(1, euros=1)})
     post = Content("deposit", "member", "foo", {}, [], {"cents": 1}).encode(foo.store)
-    for due in (*[SET_ASIDE - 1] * 3, SET_ASIDE):
+    later = int((time.time() + LONGEST_PAUSE) * SECOND)  # a far later time would be due
+    for due in (*[later] * 3, SET_ASIDE):
         await foo.store.database().transact(
             lambda t, due=due: t.execute(
                 "insert into ck_post (kind, key, due, sender, posted, tries, data) "
