@@ -327,7 +327,7 @@ class Kernel:
             addresses = [member.address]
         if not addresses:
             raise NodeUnknown(
-                f"no address is known for node {name!r}; meet it, or use name@host:port"
+                f"no address is known for node {name!r}; check its name, or meet it"
             )
         link = self.link_to(name)
         link.address = addresses[0]

@@ -398,7 +398,9 @@ Outbound.cast.__qualname__ = "ActorRef.cast"
 def no_actor(runtime: Runtime, actor: str) -> str:
     """Return the text of the error for an actor that does not run on a node."""
     text = f"no actor {text_of(actor, MAX_TEXT)!r} runs on {runtime.name}"
-    if runtime.registry.had(actor):
+    if runtime.registry.had(actor) and runtime.ending is not None:
+        text += " any more: its node shuts down"
+    elif runtime.registry.had(actor):
         text += " any more: it has stopped, or crashed too often"
     elif actor in runtime.router.placement.kinds:
         text += f"; that is a kind of entities, so write {actor}/<key>"

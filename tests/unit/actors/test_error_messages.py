@@ -292,6 +292,22 @@ async def test_an_actor_that_is_not_there():
                 await node.call(target, "add", 1)
 
 
+@virtual
+async def test_an_actor_that_the_shutdown_has_stopped_is_not_blamed_for_crashes():
+    errors = []
+
+    class First(GenServer):
+        async def terminate(self, reason):
+            try:
+                await self.node.call("counter", "add", 1)
+            except NoSuchActor as error:
+                errors.append(str(error))
+
+    async with pair(actors={"first": First, "counter": Counter}):
+        pass
+    assert errors[0].endswith("any more: its node shuts down")
+
+
 class Foreign(GenServer):
     restart = "temporary"
 
