@@ -14,7 +14,7 @@ from clusterkit.entities.retry_pause import LONGEST_PAUSE, retry_pause
 from clusterkit.errors import Stale, StoreDown, StoreFull, StoreReadOnly
 
 if TYPE_CHECKING:
-    from clusterkit.runtime.runtime import Runtime
+    from clusterkit.entities.host import EntityHost
 
 UNCOUNTED_ERRORS: Final = (Stale, StoreDown, StoreFull, StoreReadOnly)
 """Errors that use up no try: another host has committed first, or the store fails."""
@@ -29,9 +29,10 @@ class _Pause(NamedTuple):
 class Contention:
     """Keeps a pause for each entity. A change of the hosts ends all pauses."""
 
-    def __init__(self, runtime: Runtime) -> None:
-        self._runtime = runtime
-        self._placement = runtime.router.placement
+    def __init__(self, host: EntityHost) -> None:
+        self._runtime = host.runtime
+        self._directory = host.directory
+        self._changes = host.directory.changes
         self._pauses: dict[str, _Pause] = {}  # ordered by their start
 
     def __repr__(self) -> str:
@@ -75,6 +76,6 @@ class Contention:
             del pauses[oldest]
 
     def _current(self) -> dict[str, _Pause]:
-        if self._placement is not self._runtime.router.placement:
-            self._placement, self._pauses = self._runtime.router.placement, {}
+        if self._changes != self._directory.changes:
+            self._changes, self._pauses = self._directory.changes, {}
         return self._pauses

@@ -319,3 +319,16 @@ async def test_a_post_outlives_the_deletion_of_its_sender(sim):
     await a.store.delete("job", "sender")
     await soon(lambda: not counts(sim, "post"), 5)
     assert (len(World.begun), await a.call("job/k", "done")) == (1, ["slow 2"])
+
+
+@pytest.mark.long
+@once
+async def test_a_host_that_was_taken_for_dead_does_not_back_off(sim):
+    a, *_ = await start(sim, "post", "abc")
+    await give(a, "post", "slow 25")
+    await give(a, "post", "next 0")
+    await trio.sleep(20)
+    sim.pause(owner := a.owner("k", kind="job").id)
+    await trio.sleep(10)
+    sim.resume(owner)
+    await soon(lambda: not counts(sim, "post"), 40)

@@ -195,7 +195,7 @@ class Scheduler:
         self._claimed: dict[Lane, dict[str, Schedule]] = {}  # each by name
         self._deliveries = ConcurrencyLimiter(host.runtime.config.max_reminders)
         self._retries = ConcurrencyLimiter(MIN_RETRIES)
-        self._contention = Contention(host.runtime)
+        self._contention = Contention(host)
         self._releases: dict[Change, Id] = {}  # of the counted tries that run
         self._count = 0
         self._progress = trio.lowlevel.ParkingLot()

@@ -93,7 +93,7 @@ class PostDelivery:
         self._due = post.due  # as it is in the row
         self._now = now
         # When this try began, and which hosts there were then.
-        self._began = activation.runtime.now(), activation.runtime.router.placement
+        self._began = activation.runtime.now(), activation.host.directory.changes
         self._release_turn: Turn | None = None
 
     def __repr__(self) -> str:
@@ -161,13 +161,13 @@ class PostDelivery:
         """Tell the poller of a failed commit, so that it does not count against the post."""
         activation, runtime = self._activation, self._activation.runtime
         poller, name = self._poller, activation.name
-        (began, hosts), failure = self._began, activation.gate.failure
+        (began, changes), failure = self._began, activation.gate.failure
         if isinstance(failure, UNCOUNTED_ERRORS):
             # A conflict with another host, or an outage: remember the earlier count.
             poller.note_loss(name, self._post)
         if isinstance(failure, Stale):
             # Another host may have just begun this post, unless the partition has ended.
-            is_racing = hosts is runtime.router.placement
+            is_racing = changes == activation.host.directory.changes
             poller.contention.lose(name, runtime.now() - began if is_racing else 0.0)
 
     def _record(self, content: Content) -> Record:

@@ -86,7 +86,7 @@ class PostPoller:
 
     def __init__(self, host: EntityHost, tables: Tables) -> None:
         self.failures: Counter[str] = Counter()
-        self.contention = Contention(host.runtime)
+        self.contention = Contention(host)
         # By receiver and post: the tries that it had before its commit failed.
         self._prior_tries: dict[str, dict[int, int]] = {}
         self._running_tries: dict[PostDelivery, None] = {}
