@@ -36,6 +36,9 @@ MAX_ACTOR_NAME = MAX_NAME + 1 + MAX_KEY
 OWNER = "*"
 """Stands for the node of an entity: whichever owns its key at the time."""
 
+COMMAND = "command"
+"""The actor that carries out the commands of operators' tools."""
+
 FEEDS = "_feeds"
 """The actor that serves the feeds of a node to the processes that watch them."""
 

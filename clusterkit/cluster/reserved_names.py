@@ -7,10 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from clusterkit.names import FEEDS
-
-COMMAND: Final = "command"
-"""Carries out the commands of operators' tools: `commands.server`."""
+from clusterkit.names import COMMAND as COMMAND, FEEDS  # noqa: PLC0414
 
 RING: Final = "_ring"
 """Receives ring gossip: `ring.gossip_ring`. While the node is in a ring, the ring's

@@ -15,11 +15,17 @@ from typing import TYPE_CHECKING, Any, Final, cast as typed
 import trio
 
 from clusterkit.actors.metadata import stamp
-from clusterkit.errors import ClusterError, MailboxFull, NodeDown, NoSuchActor
+from clusterkit.errors import (
+    ActorDown,
+    ClusterError,
+    MailboxFull,
+    NodeDown,
+    NoSuchActor,
+)
 from clusterkit.errors.limits import SIZE, past_limit
 from clusterkit.events import LinkUp, Refused, Undelivered
 from clusterkit.logs import LogThrottle, log
-from clusterkit.names import MAX_ACTOR_NAME
+from clusterkit.names import COMMAND, MAX_ACTOR_NAME
 from clusterkit.net.link import Link
 from clusterkit.net.peer import count_casts
 from clusterkit.runtime.drop_counts import MAX_TEXT
@@ -160,8 +166,10 @@ class Inbound:
             if not runtime.restart_casts.take(peer, record, size):
                 self.drop_unknown(record, peer.name)
         elif process is None:
-            missing = NoSuchActor(no_actor(runtime, actor))
-            runtime.inbound_calls.refuse(peer, record, missing)
+            # `ActorDown` tells a tool that the node stops.
+            has_stopped = actor == COMMAND and runtime.ending is not None
+            kind = ActorDown if has_stopped else NoSuchActor
+            runtime.inbound_calls.refuse(peer, record, kind(no_actor(runtime, actor)))
         return process
 
     def _hold_casts(self, peer: Peer) -> None:

@@ -14,7 +14,8 @@ from tests.waiting import until
 async def test_a_bug_in_a_record_handler_ends_the_connection_not_the_node(caplog):
     async with pair(actors={"sink": Sink}) as (a, b):
         observer = b.kernel.observer
-        observer._table = {**observer._table, 9: lambda *_: 1 / 0}
+        table = observer._table
+        observer._table = {**table, 9: lambda *_: 1 / 0}
         async with hearing(b, LinkDown) as heard:
             a._runtime.post_control(a.kernel.peers["b"], [9, "sink"])
             await until(lambda: b.kernel.peers["a"].reconnects == 1)
@@ -24,6 +25,7 @@ async def test_a_bug_in_a_record_handler_ends_the_connection_not_the_node(caplog
         await a.cast("sink@b", "put", 1)
         assert await a.call("sink@b", "read") == [1]
         assert b.kernel.peers["a"].reconnects == 1
+        observer._table = table  # a shutdown sends such a record on each connection
 
 
 @virtual
