@@ -228,9 +228,25 @@ class Audit:
             return []
         return [
             fault
-            for fault in self._near(run.began, repeat.began)
+            for fault in self._near(self._unconfirmed_since(run), repeat.began)
             if fault.name != "reset" or abs(fault.began - run.ended) < PROMPT / 2
         ]
+
+    def _unconfirmed_since(self, run):
+        """Return when a run began, or the turn that it has followed without a pause.
+
+        A turn begins before the commit of the last one can show that the host is stale.
+        """
+        key = self.customers.works[run.number].key
+        before = [
+            other.began
+            for work in self.customers.works
+            for other in self.runs[work.number]
+            if (work.key, other.host, other.ended) == (key, run.host, run.began)
+            and other.part in {"handler", "hook"}
+            and not self.lines[other.id]
+        ]
+        return min([run.began, *before])
 
     def _pauses(self, work):
         """Another fault can lose the count of a try. A task's first failure is free."""
