@@ -127,6 +127,20 @@ def test_members_are_alive_again_after_a_partition(sim_seed, config, names):
     simulate(main, seed=sim_seed)
 
 
+def test_a_node_that_was_cut_off_makes_no_member_dead_at_the_heal(sim_seed):
+    async def main(sim):
+        a, b, c = nodes = await formed(sim, "abc")
+        async with listening(a, MemberDown) as at_a, listening(b, MemberDown) as at_b:
+            for _ in range(5):
+                sim.partition({"a", "b"}, {"c"})
+                await until(lambda: c.members.alive() == ("c",), 120)
+                sim.heal()
+                await until(lambda: all_alive(nodes), 10)
+        assert {event.peer for event in at_a + at_b} == {"c"}
+
+    simulate(main, seed=sim_seed)
+
+
 @pytest.mark.long
 @BOTH
 def test_a_lossy_network_makes_no_member_dead(sim_seed, config, names):
@@ -237,7 +251,7 @@ def test_a_false_claim_is_refuted(sim_seed):
         nodes = a, _b, c, d = await formed(sim, "abcd")
         claim = {"c": [c.incarnation, 5, 2, ["d"]]}
         await d.call("_members@a", "tell", claim)
-        assert a.members.state("c") == "dead"
+        assert a.members.state("c") == "suspect"  # since a still hears it
         await until(lambda: all_alive(nodes), 3)
         claim = {"c": [c.incarnation + 9, 0, 3, []]}
         await d.call("_members@b", "tell", claim)

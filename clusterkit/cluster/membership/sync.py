@@ -106,8 +106,29 @@ class MembershipSync:
                 self._runtime.cast_nowait(peer, MEMBERS, "farewell", (claims,), {})
 
     def merge(self, claims: dict[str, Claim], by: str) -> None:
-        """Merge the claims that a member sent, and publish what they change."""
-        self.publish(self._liveness.merge(claims, trio.current_time()), by)
+        """Merge the claims that a member sent, and publish what they change.
+
+        A node that was cut off has declared all others dead, and says so after the heal.
+        So a member that this node still hears becomes only suspect, and can refute that.
+        """
+        doubted = {
+            name: claim._replace(state=SUSPECT)
+            for name, claim in claims.items()
+            if claim.state == DEAD and self._hears(name)
+        }
+        turns = self._liveness.merge(claims | doubted, trio.current_time())
+        self.publish(turns, by)
+        for turn in turns:
+            if turn.name in doubted:
+                self.rumours.add(turn.name, {turn.name: None})
+
+    def _hears(self, name: str) -> bool:
+        """Return whether a member is connected, and not silent."""
+        link, config = self._runtime.kernel.peers.get(name), self._runtime.config
+        if link is None or link.connection is None:
+            return False
+        silence = trio.current_time() - link.connection.session.last_received
+        return silence < config.ping_after + config.probe_timeout
 
     def publish(self, turns: list[Turn], by: str) -> None:
         """Publish changes of members' states, and queue them for other members.
