@@ -125,6 +125,7 @@ async def test_a_tool_that_reads_no_answers_is_disconnected():
                 b, "a", [CALLS["to an unknown actor"](i * 10 + j) for j in range(10)]
             )
         assert link.connection.ended == "unread"
+        del link.cut_off  # unlike a tool, a link comes back with its unread answers
 
 
 @virtual
