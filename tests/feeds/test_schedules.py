@@ -1,5 +1,7 @@
 """Tasks and feeds keep their promises through random schedules of faults."""
 
+from dataclasses import replace
+
 import pytest
 
 from tests.marks import some_long
@@ -15,6 +17,10 @@ EACH = 20
     "number", some_long(range(EACH), *set(range(EACH)) - {2, 4, 7})
 )
 def test_rooms_keep_their_promises_through_random_faults(sim_seed, number):
-    violations, counts, story = play(Schedule.draw(sim_seed * EACH + number))
+    schedule = Schedule.draw(sim_seed * EACH + number)
+    violations, counts, story = play(schedule)
+    if not (violations or counts["events"] or counts["attempts"]):
+        # The draw has left nothing to check, so add watchers and work.
+        violations, counts, story = play(replace(schedule, tabs=4, rest=0, seconds=30))
     assert not violations, story
     assert counts["events"] or counts["attempts"], story
