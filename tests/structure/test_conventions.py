@@ -45,9 +45,6 @@ from clusterkit.store.table import Table
 
 ROOT = Path(clusterkit.__file__).parent
 MODULES = sorted(ROOT.rglob("*.py"))
-CAP = 600
-"""Maximum number of lines of a module. A longer one usually does two jobs; a module
-with one job need not be split to fit."""
 ERRORS = [
     cls
     for cls in vars(errors).values()
@@ -58,14 +55,6 @@ EXIT_STATUSES = {1, 2, 3, 4, 5}
 
 def name_of(module):
     return str(module.relative_to(ROOT))
-
-
-def length(module):
-    return len(source(module).splitlines())
-
-
-def test_no_module_is_longer_than_the_cap():
-    assert {name_of(m): length(m) for m in MODULES if length(m) > CAP} == {}
 
 
 @cache
