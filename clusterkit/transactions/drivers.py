@@ -16,6 +16,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from clusterkit.errors import ConfigError
+from clusterkit.transactions.django_transactions import DJANGO, prepare_post
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
@@ -29,10 +30,6 @@ _ASYNC_ALCHEMY: Final = (
     "sqlalchemy.ext.asyncio.AsyncSession",
     "sqlalchemy.ext.asyncio.AsyncConnection",
     _ASYNC_SCOPED,
-)
-DJANGO: Final = (
-    "django.db.backends.base.base.BaseDatabaseWrapper",
-    "django.utils.connection.ConnectionProxy",
 )
 _SQLITE: Final = ("sqlite3.Connection", "aiosqlite.Connection")
 _ASYNCPG: Final = "asyncpg.Connection"
@@ -115,8 +112,7 @@ def execute(db: Any, statement: Statement) -> None:
         driver, run = db.connection.driver_connection, db.exec_driver_sql
         remedy = 'use a connection without isolation_level="AUTOCOMMIT"'
     elif is_instance(db, *DJANGO):
-        db.ensure_connection()
-        driver, remedy = db.connection, "post inside `with transaction.atomic():`"
+        driver, remedy = prepare_post(db)
     else:
         driver, remedy = db, "turn autocommit off, or begin a transaction first"
     engine = _engine_of(driver)

@@ -12,11 +12,11 @@ import re
 from collections.abc import Mapping
 from contextlib import asynccontextmanager
 from functools import partial
-from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from clusterkit.errors import ConfigError
-from clusterkit.transactions.drivers import DJANGO, is_in_transaction, is_instance
+from clusterkit.transactions.django_transactions import DJANGO, own_transaction
+from clusterkit.transactions.drivers import is_in_transaction, is_instance
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -163,18 +163,8 @@ async def _psycopg(pool: Any) -> AsyncIterator[AppTransaction]:
 
 @asynccontextmanager
 async def _django(connection: Any) -> AsyncIterator[AppTransaction]:
-    connections = import_module("django.db").connections
-    atomic = import_module("django.db.transaction").atomic
-
-    db = connections[connection.alias]  # each thread has its own
-    try:
-        if not db.in_atomic_block and not db.get_autocommit():
-            db.set_autocommit(True)  # or `atomic` would not commit
-        with atomic(using=db.alias, durable=True):
-            yield AppTransaction(db, db.vendor, partial(_fetch_by_cursor, db))
-    finally:
-        if not db.in_atomic_block:  # in a simulation, this is the thread of the test
-            db.close()  # no request ends in this thread, so nothing else would
+    with own_transaction(connection.alias) as db:
+        yield AppTransaction(db, db.vendor, partial(_fetch_by_cursor, db))
 
 
 async def _fetch_by_cursor(db: Any, sql: str, *values: object) -> Any:
