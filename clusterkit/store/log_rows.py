@@ -16,8 +16,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from clusterkit.config import MIB
 from clusterkit.store.anchors import ANCHOR, ANCHOR_KEY, ANCHOR_KIND, LIVE
-from clusterkit.store.dialect import LOG_TABLES
-from clusterkit.store.schema import exists
+from clusterkit.store.schema import LOGS, may_write
 from clusterkit.store.statements import (
     CommitStatement,
     LoadSubquery,
@@ -268,20 +267,9 @@ def repair_anchor(log: Row, transaction: Transaction) -> bool:
     return bool(transaction.execute(update, **values))
 
 
-_MAY_WRITE: Final = """
-select bool_and(has_table_privilege(name, privilege))
-from unnest(:tables::text[]) name, unnest('{{select,insert,update,delete}}'::text[]) privilege"""
-
-
 def is_usable(transaction: Transaction) -> bool:
     """Return whether the store has logs, and this user has the rights for them.
 
     A node without logs may lack those. Its deletions still remove the anchors.
     """
-    dialect = transaction.dialect
-    if not exists(transaction, "log"):
-        return False
-    tables = tuple(map(dialect.qualified, LOG_TABLES))
-    return dialect.engine == "sqlite" or bool(
-        transaction.execute(_MAY_WRITE, tables=tables)[0][0]
-    )
+    return may_write(LOGS, transaction)

@@ -231,6 +231,9 @@ _RANDOM_ID: Final = {
     "sqlite": "lower(hex(randomblob(16)))",
     "postgresql": "md5(gen_random_uuid()::text)",
 }
+_MAY_WRITE: Final = """
+select bool_and(has_table_privilege(name, privilege))
+from unnest(:tables::text[]) name, unnest('{{select,insert,update,delete}}'::text[]) privilege"""
 _EXISTS: Final = {
     "sqlite": "select 1 from sqlite_schema where name = :table",
     # Not to_regclass: its cache may miss what was created while this one waited.
@@ -353,6 +356,17 @@ def exists(transaction: Transaction, table: str = "format") -> bool:
     dialect = transaction.dialect
     names = {"table": f"{dialect.prefix}{table}", "schema": dialect.schema}
     return bool(transaction.execute(_EXISTS[dialect.engine], **names))
+
+
+def may_write(addition: Addition, transaction: Transaction) -> bool:
+    """Return whether the store has an addition, and this user has the rights for it."""
+    dialect = transaction.dialect
+    if not exists(transaction, addition.tables[0]):
+        return False
+    tables = tuple(map(dialect.qualified, addition.tables))
+    return dialect.engine == "sqlite" or bool(
+        transaction.execute(_MAY_WRITE, tables=tables)[0][0]
+    )
 
 
 def format_of(addition: Addition, transaction: Transaction) -> int | None:

@@ -1,10 +1,10 @@
-"""What `self.delete()` does to the posts, the logs and the watchers of its entity.
+"""What `self.delete()` does to the posts, logs, tasks and watchers of its entity.
 
 The commit of a deletion removes the posts that the entity has sent to itself, and those
 that were set aside after they had failed. That statement must see all earlier turns, so
 the deleting turn waits for their commit before it ends. The entity reads no posts until
-the deletion is committed. The commit also hides all stored logs of the key, whether or not
-its class declares them.
+the deletion is committed. The commit also hides all stored logs of the key, and removes its
+tasks, whether or not its class declares them.
 """
 
 from __future__ import annotations
@@ -15,9 +15,12 @@ from typing import TYPE_CHECKING, Final
 
 from clusterkit.entities.durable.posts.post import event_of
 from clusterkit.entities.durable.posts.statements import CLEARED, SET_ASIDE_POSTS
+from clusterkit.entities.durable.tasks import statements as task_rows
 from clusterkit.errors import StoreError
 from clusterkit.logs import log
 from clusterkit.store import log_rows
+from clusterkit.store.schema import LOGS, TASKS
+from clusterkit.store.step_rows import id_range
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.activation import DurableActivation
@@ -37,7 +40,8 @@ async def finish_deletion(turn: Turn) -> None:
     await gate.wait_for_ended()
     try:
         rows = await tables.read(SET_ASIDE_POSTS, activation.kind.name, activation.key)
-        has_logs = await tables.can_delete_logs()
+        has_logs = await tables.may_write(LOGS)
+        unknown_tasks = await _unknown_tasks(activation)
     except StoreError as error:  # as if the commit had failed: the turn runs again
         gate.fail(error)
         return
@@ -45,11 +49,30 @@ async def finish_deletion(turn: Turn) -> None:
         activation.inbox.end()
     activation.deleting = turn
     turn.add(CLEARED, (activation.name,))
+    for task in unknown_tasks:
+        turn.add(task_rows.DELETED, (task,))
+        turn.add(task_rows.STEPS_DELETED, id_range(task))
+        turn.add(task_rows.ALARM_DELETED, (str(task),))
     if has_logs:
         for statement in log_rows.DELETION:
             turn.add(statement, (0,))
         turn.after_commit(activation.durables.log_cleaner.wake)
     turn.after_commit(partial(_after_commit, activation, turn, sorted(rows)))
+
+
+async def _unknown_tasks(activation: DurableActivation) -> list[int]:
+    """Return the ids of the stored tasks that the entity's class lacks.
+
+    A class without durable tasks has loaded none. The commit's check of the revision covers
+    this read.
+    """
+    tables, kind = activation.durables.tables, activation.kind.name
+    if kind in activation.durables.task_recoveries:
+        return activation.tasks.unknown_ids if activation.tasks else []
+    if not await tables.may_write(TASKS):
+        return []
+    records = await tables.read(task_rows.TASK_RECORDS, kind, activation.key)
+    return [record[0] for record in records]
 
 
 def _after_commit(activation: DurableActivation, turn: Turn, posts: list[Row]) -> None:

@@ -7,7 +7,7 @@ Each request serves a batch of entities. The SQL that creates the tables is in
 from __future__ import annotations
 
 from enum import Enum
-from functools import partial
+from functools import cache, partial
 from struct import unpack
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
@@ -17,7 +17,7 @@ from clusterkit.entities.durable.tasks.statements import STEPS, TASK_RECORDS
 from clusterkit.store.batch import BatchQueue
 from clusterkit.store.compare_and_set import Save, holds, stamp_for
 from clusterkit.store.engine import OneStatement
-from clusterkit.store.log_rows import HEADS, is_usable, read_pages
+from clusterkit.store.log_rows import HEADS, read_pages
 from clusterkit.store.rows import MAX_KIND, check_text
 from clusterkit.store.schema import (
     DURABLE,
@@ -25,6 +25,7 @@ from clusterkit.store.schema import (
     TASKS,
     Addition,
     add_view,
+    may_write,
     prepare_addition,
 )
 from clusterkit.store.snapshots import read_snapshots, read_subquery, read_versions
@@ -135,7 +136,7 @@ class Tables:
             *[HEADS] * has_logs,
         )
         self._pages = BatchQueue(database, self._page_batch)
-        self._log_checks = BatchQueue(database, self._log_check_batch)
+        self._addition_checks = BatchQueue(database, self._addition_batch)
         self._loads = BatchQueue(database, self._load_batch)
         self._look_ups = BatchQueue(database, self._look_up_batch)
         self._reads: dict[LoadSubquery, BatchQueue[tuple[str, str], list[Row]]] = {}
@@ -194,13 +195,14 @@ class Tables:
         """
         return await self._pages.submit(request, request.limit * _ENTRY_SIZE)
 
-    async def can_delete_logs(self) -> bool:
-        """Return whether the store has logs now, perhaps only those of other hosts.
+    async def may_write(self, addition: Addition) -> bool:
+        """Return whether this host can write some tables, which another may have created.
 
         Raises:
             StoreError: As for `load`.
         """
-        return self.has_logs or await self._log_checks.submit(None)
+        is_own = addition in self._additions
+        return is_own or await self._addition_checks.submit(addition)
 
     async def commit(self, commits: Sequence[Commit]) -> list[int | StoreError]:
         """Run commits as one transaction, each at most once.
@@ -267,8 +269,11 @@ class Tables:
     async def _page_batch(self, requests: list[PageRequest]) -> list[list[Row]]:
         return await self.database.read_replicated(OneStatement(read_pages, requests))
 
-    async def _log_check_batch(self, requests: list[None]) -> list[bool]:
-        return [(await self.database.request(is_usable, "read"))[0]] * len(requests)
+    async def _addition_batch(self, additions: list[Addition]) -> list[bool]:
+        def check(transaction: Transaction) -> list[bool]:
+            return list(map(cache(lambda one: may_write(one, transaction)), additions))
+
+        return (await self.database.request(check, "read"))[0]
 
     async def _look_up_batch(
         self, requests: list[list[tuple[str, str, str]]]

@@ -9,6 +9,7 @@ from clusterkit.entities.durable.tasks import (
     step_runner,
     task_recovery,
 )
+from clusterkit.errors import Rejected
 from clusterkit.store.step_rows import ACTIVE_INDEX
 from tests.store.nodes import node_with
 
@@ -98,3 +99,60 @@ async def test_parked_tasks_outlast_a_host_and_leave_no_rows(store_url, monkeypa
             b"\0\xff",
         ]
     assert sorted(CALLS) == sorted(keys)
+
+
+class Bare(DurableEntity[list[bytes]], kind="parcel"):
+    @call
+    def remove(self, *, is_undone=False):
+        self.delete()
+        if is_undone:
+            raise Rejected
+
+
+class Volatile(Bare, kind="parcel"):
+    async def init(self):
+        await self.deliver.start()
+
+    @task
+    async def deliver(self, run):
+        await trio.sleep_forever()
+
+
+class OtherTask(Bare, kind="parcel"):
+    @task(durable=True)
+    async def other(self, run):
+        await trio.sleep_forever()
+
+
+class OtherKind(Parcel, kind="letter"):
+    pass
+
+
+@pytest.mark.long_cases
+@pytest.mark.parametrize(
+    "classes", [[Bare], [Volatile], [OtherTask], [Bare, OtherKind]]
+)
+async def test_a_deletion_removes_the_tasks_that_its_class_lacks(
+    store_url, monkeypatch, classes
+):
+    monkeypatch.setattr(step_runner, "SETTLED", 0.01)
+    async with node_with(store_url, entities=[Parcel]) as node:
+        for key in KEY, "kept":
+            await node.entity(Parcel, key).call(Parcel.send, 600)
+        await expect(node, (2, 2, 4, 2))
+    async with node_with(store_url, entities=classes) as node:
+        with pytest.raises(Rejected):
+            await node.entity(Bare, "kept").call(Bare.remove, is_undone=True)
+        await node.entity(Bare, KEY).call(Bare.remove)
+        read = node.store.database().read
+        assert await read(COUNTS) == [(1, 1, 2, 1)]
+        assert await read("select key from ck_task") == [("kept",)]
+
+
+async def test_a_deletion_finds_a_table_of_tasks_that_is_newer_than_its_host(store_url):
+    async with node_with(store_url, "old", entities=[Bare]) as old:
+        await old.entity(Bare, KEY).call(Bare.remove)
+        async with node_with(store_url, entities=[Parcel]) as new:
+            await new.entity(Parcel, KEY).call(Parcel.send, 600)
+        await old.entity(Bare, KEY).call(Bare.remove)
+        assert await old.store.database().read(COUNTS) == [(0, 0, 0, 0)]

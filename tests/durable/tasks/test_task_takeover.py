@@ -36,6 +36,10 @@ class Sides:
             def note(self):
                 self.state["notes"] = self.state.get("notes", 0) + 1
 
+            @call
+            def remove(self):
+                self.delete()
+
             @task(durable=True)
             async def walk(self, run):
                 world.begun.append(self.node.name)
@@ -133,6 +137,17 @@ async def test_the_loser_takes_over_from_a_winner_that_dies(sim, has_calls):
         await trio.sleep(4)
     await sim.crash(winner)
     await eventually(lambda: world.running == [loser], 23)
+
+
+@pytest.mark.parametrize("gap", [2, 0])
+@once
+async def test_a_task_begins_after_a_deletion_on_the_losing_side(sim, gap):
+    world = await Sides(sim, 3).part()
+    _, loser = await world.winner_and_loser()
+    await world.call(loser, world.cls.remove)
+    await trio.sleep(gap)
+    await world.call(loser, world.cls.begin)
+    await eventually(lambda: loser in world.running, 2)
 
 
 @once

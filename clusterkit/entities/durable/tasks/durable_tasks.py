@@ -21,11 +21,6 @@ from clusterkit.actors.tasks import ATTEMPTS
 from clusterkit.entities.durable import outcome
 from clusterkit.entities.durable.answers.call_attempt import message_id
 from clusterkit.entities.durable.tasks.parking import Parking
-from clusterkit.entities.durable.tasks.statements import (
-    ALARM_DELETED,
-    DELETED,
-    STEPS_DELETED,
-)
 from clusterkit.entities.durable.tasks.step_runner import StepRunner
 from clusterkit.entities.durable.tasks.stored_steps import StoredSteps
 from clusterkit.entities.durable.tasks.task_record import (
@@ -47,7 +42,7 @@ from clusterkit.runtime.process.loop import CALLBACK
 from clusterkit.runtime.process.task_run import Run
 from clusterkit.runtime.process.tasks import Tasks
 from clusterkit.store.rows import check_text
-from clusterkit.store.step_rows import PARKED, id_range, task_name
+from clusterkit.store.step_rows import PARKED, task_name
 from clusterkit.wire.state.rename_detector import RenamedField
 
 if TYPE_CHECKING:
@@ -180,14 +175,10 @@ class DurableTasks(Tasks):
         return DurableTaskTurn(self, run)
 
     def clear(self, turn: Turn) -> None:
-        """Remove all tasks with the commit of a turn. Their hooks do not run."""
+        """Let a turn remove the tasks without their hooks. `deletion` removes unknown ones."""
         for record in self._records():
             if record.progress is not None:
                 self.change(turn, record, None)
-        for unknown_id in self.unknown_ids:
-            turn.add(DELETED, (unknown_id,))
-            turn.add(STEPS_DELETED, id_range(unknown_id))
-            turn.add(ALARM_DELETED, (str(unknown_id),))
 
     def move_volatile(self, old: Turn, new: Turn) -> None:
         """Move the starts of the tasks that are not durable from one turn to another."""

@@ -112,7 +112,11 @@ class Takeover:
     def end_all(self) -> None:
         """Resume all tasks, since a partition may have healed."""
         for name in list(self._conflicts):
-            self._take_over(name, self._conflicts.pop(name))
+            self._end(name)
+
+    def _end(self, name: str) -> None:
+        """Forget a conflict. The standby ends too, or it would hold back later tasks."""
+        self._take_over(name, self._conflicts.pop(name))
 
     def _tasks(self, name: str) -> DurableTasks | None:
         activation = self._kind.activations.get(name)
@@ -131,7 +135,7 @@ class Takeover:
             if not (
                 has_work and (conflict.is_waiting or conflict.has_rival or is_recent)
             ):
-                del self._conflicts[name]
+                self._end(name)
             elif not conflict.is_waiting:
                 if tasks is not None and conflict.has_rival and now >= conflict.due:
                     conflict.due = now + HEARTBEAT
