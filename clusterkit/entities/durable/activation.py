@@ -362,8 +362,8 @@ class DurableActivation(Activation):
 
     def encoded_state(self) -> tuple[bytes, bool] | None:
         """Return the state after the last turn, and whether it is committed."""
-        has_state = hasattr(self, "kept")
-        return (self.kept.row, not self.gate.holds_changes) if has_state else None
+        is_committed = self.withheld is None and not self.gate.holds_changes
+        return (self.kept.row, is_committed) if hasattr(self, "kept") else None
 
     def calling_turn(self) -> Turn | None:
         """Return the open turn of this entity that the calling code runs in."""
@@ -381,6 +381,7 @@ class DurableActivation(Activation):
     def read_in_turn(self, read: Callable[[], T], confirmed: Callable[[], None]) -> T:
         """Read in a turn of its own, which waits at the gate like any other."""
         turn = self.begin()
+        turn.is_snapshot = True
         value = read()
         outcome.undo(turn)  # no commit would store what `read` has changed
         turn.after_commit(confirmed)

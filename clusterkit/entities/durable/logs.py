@@ -3,6 +3,9 @@
 The entity loads only the heads of its logs, and numbers new entries itself. The check of its
 revision covers those numbers, and what a turn has read. A read does not wait for earlier
 turns. It takes their entries from memory, and only older ones from the store.
+
+The entries of a withheld `init` may never be stored; see `creation`. So a turn that cannot
+commit them does not see them, and watchers get a new snapshot after their commit.
 """
 
 from __future__ import annotations
@@ -76,7 +79,14 @@ class Logs:
         declared: The names of the logs of the class, for `refuse_renamed`.
     """
 
-    __slots__ = ("_activation", "_at", "_declared", "_heads", "_unconfirmed")
+    __slots__ = (
+        "_activation",
+        "_at",
+        "_declared",
+        "_heads",
+        "_owes_snapshots",
+        "_unconfirmed",
+    )
 
     def __init__(
         self, activation: DurableActivation, heads: dict[str, Head], declared: str
@@ -85,6 +95,7 @@ class Logs:
         self._heads = heads
         self._declared = declared
         self._at = 0
+        self._owes_snapshots = False
         self._unconfirmed: dict[Turn, list[Row]] = {}  # with the entries of each
 
     def __repr__(self) -> str:
@@ -92,7 +103,7 @@ class Logs:
 
     def last_number(self, name: str) -> int:
         """Return the number of the last entry."""
-        return self._heads.get(name, _EMPTY).last
+        return self._visible_head(name).last
 
     def append(self, name: str, data: bytes) -> int:
         """Add an entry, and return its number."""
@@ -137,7 +148,7 @@ class Logs:
         self, name: str, after: int | None, before: int | None, limit: int
     ) -> list[Row]:
         """Return the number, the time and the data of each entry of a page."""
-        activation, head = self._activation, self._heads.get(name, _EMPTY)
+        activation, head = self._activation, self._visible_head(name)
         what = f"self.{name}.read()"
         turn = activation.open_turn(activation.entity, what)
         request = PageRequest(
@@ -165,6 +176,20 @@ class Logs:
             is_cut = after is not None and len(stored) < missing
             rows = stored if is_cut else stored + rows
         return _fitting(rows[::-1])[::-1] if after is None else _fitting(rows)
+
+    def _visible_head(self, name: str) -> Head:
+        """Return the head of a log, as the open turn may see it."""
+        first, turn = self._activation.withheld, self._activation.turn
+        if not (first and turn and (turn.is_snapshot or turn.is_read_only)):
+            return self._heads.get(name, _EMPTY)
+        if turn.is_snapshot and name in self._heads and not self._owes_snapshots:
+            self._owes_snapshots = True
+            first.after_commit(self._renew_snapshots)
+        return _EMPTY
+
+    def _renew_snapshots(self) -> None:
+        if (feeds := self._activation.runtime.feeds) is not None:
+            feeds.outdated(self._activation.name)
 
     def _join(self, turn: Turn) -> list[Row]:
         """Prepare the undo of a turn that changes a log, and return its entries."""

@@ -50,6 +50,7 @@ class Turn:
         is_outside_post: Whether it only stores a post, which later turns cannot see.
         is_read_only: Whether its handler or feed has `read_only=True`. The turn may still
             write rows of its own, such as the answer for an idempotency key.
+        is_snapshot: Whether it takes the snapshot of a feed.
         needs_commit: Whether it needs a commit even without changes, and not a check.
         answer: The encoded answer, after `run_turn`; see `encoded_answer`.
         error: What the handler or middleware has raised; the turn is undone then.
@@ -85,6 +86,7 @@ class Turn:
         "is_outside_post",
         "is_read_only",
         "is_repeatable",
+        "is_snapshot",
         "needs_commit",
         "once_ids",
         "origin",
@@ -106,7 +108,7 @@ class Turn:
         self.activation = activation
         self.record = record
         self.origin = origin
-        self.is_call = self.is_cast = self.is_repeatable = False
+        self.is_call = self.is_cast = self.is_repeatable = self.is_snapshot = False
         self.is_outside_post = self.is_read_only = self.needs_commit = False
         self.has_ended = self.changes_value = self.shares_state = False
         self.has_stable_id = False
