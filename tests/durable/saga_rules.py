@@ -13,6 +13,7 @@ from dataclasses import replace
 from itertools import count
 from math import inf
 
+from clusterkit.entities.durable import deletion
 from clusterkit.entities.durable.answers.statements import ANSWERED
 from clusterkit.entities.durable.tasks import step_runner, step_try, task_record
 from clusterkit.entities.durable.tasks.alarms import AlarmScheduler
@@ -20,6 +21,7 @@ from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
 from clusterkit.entities.durable.tasks.parking import Parking, tasks_of
 from clusterkit.entities.durable.tasks.step_runner import StepRunner
 from clusterkit.entities.durable.tasks.stored_steps import StoredSteps
+from clusterkit.entities.durable.tasks.takeover import Takeover
 from clusterkit.store.step_rows import DONE, parse_step
 
 from . import saga_world
@@ -71,6 +73,11 @@ def park_at_each_stop(tasks, close, reason):
     return close(tasks, reason)
 
 
+@around(Takeover, "_end")
+def stay_on_standby(takeover, _, name):
+    del takeover._conflicts[name]
+
+
 def new_step_ids(patch):
     patch.setattr(step_try, "message_id", lambda *_: str(next(numbers)))
     numbers = count()
@@ -80,6 +87,8 @@ def saga(seconds, /, **plan):
     """Return the options for faults during some seconds, and for sagas with these fields."""
     return {"seconds": seconds, "plan": {"timeout": None, **plan}}
 
+
+TRIALS = saga(25) | {"trials": 4, "tempo": 5, "settled": 60}
 
 RULES = {
     "steps are loaded with the state": SagaRule(
@@ -117,6 +126,15 @@ RULES = {
     ),
     "the commit of a change unparks": SagaRule(
         unpark_with_the_next_commit, "progress", "kill", "signals", saga(1, delay=5)
+    ),
+    "the standby ends with its conflict": SagaRule(
+        stay_on_standby, "begins", options=TRIALS
+    ),
+    "a deletion removes the tasks that its class lacks": SagaRule(
+        returns_later(deletion, "_unknown_tasks", ()), "deleted", options=TRIALS
+    ),
+    "a deletion removes the tasks of its class": SagaRule(
+        returns(DurableTasks, "clear"), "deleted", options=TRIALS
     ),
     "a step has one message id": SagaRule(
         new_step_ids, "once", options=saga(0, failing="charge", failures=1)

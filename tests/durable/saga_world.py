@@ -23,9 +23,10 @@ from clusterkit.testing import simulate
 
 from .checkouts import Ledger, Saga, order_class
 from .saga_audit import Audit, Books, Commits
+from .trials import Trials
 from .workshop import UNFINISHED, Log
 from .workshop_audit import ORDERLY
-from .world import CLIENTS, FAULTS, LATE, World, play_seeds
+from .world import CLIENTS, FAULTS, LATE, World, insist, play_seeds
 
 AIMED = ("kill", "freeze")
 """Faults that wait for a commit, and hit its host before the answer arrives."""
@@ -38,8 +39,10 @@ TARGETS = (
 FAILING = ("charge", "paid", "pick", "picked", "approval", "ship", "ship", "refund")
 REFUSING = ("", "", "", "", "", "", "charge", "paid", "label", "seal", "ship")
 
-_TASKS = "select key, id, task_key, state from ck_task"
-_STEPS = "select key, id, data from ck_answer where id >= 's' and id < 't'"
+_TASKS = "select key, id, task_key, state from ck_task where kind = 'saga'"
+_STEPS = (
+    "select key, id, data from ck_answer where kind = 'saga' and id >= 's' and id < 't'"
+)
 _ALARMS = "select key, cast(name as integer) from ck_reminder where kind = 'saga/tasks'"
 _STATES = "select key, value from ck_state where kind = 'saga'"
 
@@ -55,6 +58,8 @@ class Schedule:
     """If it is given, all sagas have these fields, and nobody else calls their orders."""
     sagas: int = 6
     keys: int = 6
+    trials: int = 0
+    """Keys that are deleted and go stale; see `trials`."""
     on_asyncio: bool = False
     grace: float = 0.0
     tempo: float = 5.0
@@ -76,6 +81,7 @@ class Schedule:
             seed,
             tuple(sorted(special.get(seed % 7, mixed))),
             keys=rng.choice([1, 3, 6, 6]),
+            trials=2,
             on_asyncio=seed % 2 == 1,
             grace=rng.choice([0, 0, 4, 3000]),
             latency=rng.choice([0.002, 0.03, 0.1]),
@@ -99,7 +105,7 @@ class SagaWorld(World):
         self.log, self.commits = Log(lambda: sim.now), Commits()
         self.sagas, self.seen, self.approvals = [], set(), {}
         self.epoch = sim.wall() - sim.now
-        self.order = None
+        self.order, self.trials = None, Trials(self)
         self._states, self._aims, self._parse = {}, [], cache(parse_step)
 
     def options(self):
@@ -110,7 +116,7 @@ class SagaWorld(World):
             on_asyncio=self.schedule.on_asyncio,
             grace=self.schedule.grace,
         )
-        return {"entities": [self.order, Ledger]}
+        return {"entities": [self.order, Ledger, *self.trials.entities]}
 
     async def started(self, node):
         """Only clients place orders."""
@@ -250,7 +256,7 @@ class SagaWorld(World):
         """Return the `Audit`."""
         async with self.running():
             self.follow_commits()
-            await self.play_faults()
+            await self.trials.play_faults()
             await trio.sleep(LATE if "late_commits" in self.schedule.faults else 0)
             with trio.move_on_after(self.schedule.settled):
                 while self.store.execute(UNFINISHED) != [(0,)]:
@@ -260,15 +266,6 @@ class SagaWorld(World):
             return Audit(self, {key: await self.books(key) for key in keys}, unfinished)
 
 
-async def insist(send, *args, **options):
-    """Repeat a request until it is answered."""
-    with trio.fail_after(600):
-        while True:
-            with suppress(ClusterError):
-                return await send(*args, **options)
-            await trio.sleep(1)
-
-
 def play(schedule):
     """Return the broken promises of a schedule, its counts, and a text that explains it."""
     results = []
@@ -276,7 +273,7 @@ def play(schedule):
     async def main(sim):
         world = SagaWorld(sim, schedule)
         with world.telling():
-            audit = await world.run()
+            audit = world.trials.add_to(await world.run())
         results.extend([audit.violations, audit.counts])
         results.append(world.explain(audit.violations, __spec__.name))
 

@@ -20,6 +20,7 @@ from clusterkit.errors import StoreError
 from clusterkit.testing import simulate
 
 from .audit import DONE, Fault, Violation
+from .trials import Trials
 from .workshop import MIX, UNFINISHED, Customers, Log, workshop_class
 from .workshop_audit import ORDERLY, RECOVERY, REPEATS, Audit
 from .world import CLIENTS, LATE, STORE, World, play_seeds
@@ -33,7 +34,7 @@ AMPLE = 3000.0
 """A grace that outlasts all tasks of a schedule."""
 
 _TRIES = """select 'post', key, tries from ck_post where error not like '%Refused%'
-union all select 'reminder', key, stamp & 15 from ck_reminder"""
+union all select 'reminder', key, stamp & 15 from ck_reminder where kind = 'workshop'"""
 _HAS_VALUE = "select 1 from ck_state where key = :key and value is not null"
 
 
@@ -47,6 +48,8 @@ class Schedule:
     lengths: tuple[float, ...] = MIXED
     fates: tuple[str, ...] = ("",)
     keys: int = 4
+    trials: int = 0
+    """Keys that are deleted and go stale; see `trials`."""
     on_asyncio: bool = False
     grace: float = 0.0
     attempts: int = 5
@@ -104,7 +107,7 @@ class Schedule:
         elif seed % 5 == 2:
             options |= {"faults": ("split",), "fates": ("",), "is_harsh": True}
             options |= {"keys": 2, "tempo": 6, "seconds": 4}
-        return cls(seed, on_asyncio=seed % 2 == 1, **options)
+        return cls(seed, trials=2, on_asyncio=seed % 2 == 1, **options)
 
 
 class WorkshopWorld(World):
@@ -123,11 +126,12 @@ class WorkshopWorld(World):
         )
         choices = schedule.keys, schedule.mix, schedule.lengths, schedule.fates
         self.customers = Customers(workshop, self.log.now, *choices)
+        self.trials = Trials(self)
         self.last_request = inf
         self.operator = self.kills = None
 
     def options(self):
-        return {"entities": [self.customers.workshop]}
+        return {"entities": [self.customers.workshop, *self.trials.entities]}
 
     async def started(self, node):
         """Only clients order work."""
@@ -243,7 +247,7 @@ class WorkshopWorld(World):
         async with self.running(), trio.open_nursery() as self.kills:
             self.log.client = self.clients["c1"]
             self.last_request = self.sim.now + self.schedule.seconds + 4
-            await self.play_faults()
+            await self.trials.play_faults()
             await trio.sleep(LATE if "late_commits" in self.schedule.faults else 1)
             with trio.move_on_after(self.schedule.settled):
                 while self.store.execute(UNFINISHED) != [(0,)]:
@@ -268,7 +272,7 @@ def play(schedule):
     async def main(sim):
         world = WorkshopWorld(sim, schedule)
         with world.telling():
-            audit = await world.run()
+            audit = world.trials.add_to(await world.run())
         results.extend([audit.violations, audit.counts])
         results.append(world.explain(audit.violations, __spec__.name))
 

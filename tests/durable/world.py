@@ -347,6 +347,15 @@ class World(ABC):
         self.store.set_clock(ahead)
 
 
+async def insist(send, *args, **options):
+    """Repeat a request until it is answered."""
+    with trio.fail_after(600):
+        while True:
+            with suppress(ClusterError):
+                return await send(*args, **options)
+            await trio.sleep(1)
+
+
 def play_seeds(play, first, end=None):
     """Play the seeds from `first` to before `end`; return whether one has failed.
 
