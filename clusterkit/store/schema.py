@@ -11,7 +11,7 @@ import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from clusterkit.errors import StoreError, StoreReadOnly
-from clusterkit.store import view
+from clusterkit.store import sequences, view
 from clusterkit.store.dialect import DURABLE_TABLES, LOG_TABLES, TABLES, TASK_TABLES
 from clusterkit.store.indexes import partial_index
 from clusterkit.store.step_rows import ACTIVE_INDEX, FAILING_INDEX
@@ -314,7 +314,7 @@ def prepare_addition(addition: Addition, transaction: Transaction, store: str) -
 
     Raises:
         StoreError: They are incomplete or have a newer format, or this user cannot create
-            or write them.
+            or write them, or a sequence needs an administrator.
     """
     if not all(_pieces(addition, transaction)):
         _lock_creation(transaction)
@@ -326,6 +326,11 @@ def prepare_addition(addition: Addition, transaction: Transaction, store: str) -
             f"release reads format {addition.version}; upgrade clusterkit on this node"
         )
     _check_rights(transaction, addition.tables)
+    if transaction.dialect.engine == "postgresql":
+        for table in sequences.PROBES.keys() & addition.tables:
+            if drawn := sequences.lagging_id(transaction, table):
+                _lock_creation(transaction)
+                sequences.advance(transaction, table, drawn, store)
 
 
 def add_view(transaction: Transaction, *, with_logs: bool = False) -> bool:

@@ -1,0 +1,81 @@
+"""Keeps PostgreSQL's sequences ahead of the ids in their tables.
+
+Logical replication copies rows and no sequence. New posts would then overtake those that
+wait, and new rows would meet the ids of old ones.
+"""
+
+# ruff: noqa: S608 - only names of tables and numbers are filled in
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from clusterkit.errors import StoreError
+
+if TYPE_CHECKING:
+    from clusterkit.store.engine import Transaction
+
+PROBES: Final = {
+    "post": "(kind, key, due, sender, posted, tries, data) values ('', '', 0, '', 0, 0, '')",
+    "log_removal": "(kind, key, due, name, generation, first, last) values ('', '', 0, '', 0, 0, 0)",
+}
+"""A row for each table with a sequence. An insert draws an id without any right to that."""
+
+_SEQUENCE: Final = """
+select name, has_sequence_privilege(name, 'update') from pg_get_serial_sequence(:table, 'id') name"""
+
+# When the last copied post was written, if a later one stands before a copied one.
+_OVERTAKEN: Final = """
+select moved from (select max(posted) as moved from ck_post where id >= :drawn) copied
+where exists (select from ck_post group by kind, key
+  having max(posted) > moved and max(id) >= :drawn)"""
+
+
+def lagging_id(transaction: Transaction, table: str) -> int | None:
+    """Return the next id of a table if its rows are ahead of that.
+
+    It compares only some rows, so that a long backlog does not delay the start.
+    """
+    execute = transaction.execute
+    [(seen,)] = execute(
+        f"select max(id) from (select id from ck_{table} where id > 0 limit 1000) ids"
+    )
+    if seen is None:
+        return None
+    probe = (
+        f"insert into ck_{table} {PROBES[table]} on conflict do nothing returning id"
+    )
+    [(drawn,)] = execute(probe) or [(seen,)]
+    execute(
+        f"delete from ck_{table} where kind = '' and key = '' and id = :id", id=drawn
+    )
+    return drawn if drawn <= seen else None
+
+
+def advance(transaction: Transaction, table: str, drawn: int, store: str) -> None:
+    """Set a sequence to the last id of its table, given its `lagging_id`.
+
+    Raises:
+        StoreError: This user may not, or posts are out of order already. A host cannot
+            renumber those, since another host may be delivering them.
+    """
+    execute, name = transaction.execute, transaction.dialect.qualified(table)
+    [(sequence, may_update)] = execute(_SEQUENCE, table=name)
+    [(last,)] = execute(f"select max(id) from ck_{table}")
+    remedy = f"select setval('{sequence}', max(id)) from {name}"
+    if table == "post" and (found := execute(_OVERTAKEN, drawn=drawn)):
+        remedy = (
+            f"update {name} set id = id + {last} where posted > {found[0][0]}; {remedy}"
+        )
+    elif may_update:
+        execute(
+            "select setval(:name, :last) where nextval(:name) < :last",
+            name=sequence,
+            last=last,
+        )
+        return
+    raise StoreError(
+        f"in the store {store}, the sequence {sequence} is behind its table, as after "
+        "logical replication; stop all hosts and all that posts, and let an "
+        f"administrator run `{remedy}`"
+    )
