@@ -90,6 +90,27 @@ async def test_an_export_replaces_only_an_export(export, home):
     assert json.loads(file.read_text())["state"] == STATE
 
 
+OURS = {"kind": "shopper", "key": "a", "version": 1, "state": {}}
+FORMS = {
+    "plain": lambda line: json.dumps(line).encode(),
+    "gzip": lambda line: gzip.compress(json.dumps(line).encode()),
+    "windows": lambda line: f"{json.dumps(line)}\r\n".encode("utf-16"),
+    "array": lambda line: json.dumps([OURS, line], indent=2).encode("utf-8-sig"),
+    "joined": lambda line: "\n".join(map(json.dumps, [OURS] * 2000 + [line])).encode(),
+    "failed": lambda line: b'{"ok": false, "error": {}}\n' + json.dumps(line).encode(),
+    "cut": lambda line: json.dumps(line).encode() + b'\n{"ki',
+}
+
+
+async def test_an_export_replaces_only_that_of_its_kind(export, home):
+    for name, saved in FORMS.items():
+        (file := home / name).write_bytes(data := saved(OURS | {"kind": "order"}))
+        assert "the kind 'order'" in (await export(file)).err, name
+        assert file.read_bytes() == data
+        file.write_bytes(saved(OURS))
+        assert (await export(file)).status == 0, name
+
+
 async def test_an_export_appends_to_a_stream_of_the_shell(export, home):
     (file := home / "all").write_text("before\n")
     with file.open("a") as stream:

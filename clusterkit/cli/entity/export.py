@@ -36,8 +36,8 @@ async def export_rows(invocation: Invocation) -> None:
     """Write the lines to the file, or to stdout.
 
     Raises:
-        ClusterError: The file is no export or cannot be written, or the node has refused
-            or failed.
+        ClusterError: The file is no export of the kind or cannot be written, or the node
+            has refused or failed.
     """
     file = invocation.values.get("file", "-")
     path = Path(full_path(file)).absolute()  # noqa: ASYNC240 - it reads no file
@@ -57,7 +57,7 @@ async def export_rows(invocation: Invocation) -> None:
         return
     with Progress(invocation, ("exported",), f"{file} is not written") as progress:
         try:
-            await check_replaceable(path)
+            await check_replaceable(path, invocation.name)
             with opened(path) as descriptor:
                 writer = LineWriter(descriptor, compresses=path.suffix.lower() == ".gz")
                 await _write_pages(invocation, progress, writer)

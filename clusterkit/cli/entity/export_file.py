@@ -1,4 +1,4 @@
-"""The file that `entity export` writes. It replaces only an earlier export."""
+"""The file that `entity export` writes. It replaces only an earlier export of its kind."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ from clusterkit.text.json_lines import ObjectReader, TooLong
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+_NO_EXPORT: Final = "is no export"
 _SQLITE_ENDINGS: Final = ("-wal", "-shm", "-journal")
 """Files beside a database. They may be empty while it is in use."""
 
@@ -62,11 +63,12 @@ def inherited_descriptor(path: Path) -> int | None:
     return None
 
 
-async def check_replaceable(path: Path) -> None:
+async def check_replaceable(path: Path, kind: str) -> None:
     """Raise a `ClusterError` if an export to this absolute path would destroy something else."""
-    if _is_foreign(path) or (_is_stored(path) and not await _is_export(str(path))):
+    found = _NO_EXPORT if _is_foreign(path) else None
+    if found or (_is_stored(path) and (found := await _other_content(str(path), kind))):
         raise ClusterError(
-            f"{path} exists and is no export, so it is left as it is; name another file, "
+            f"{path} exists and {found}, so it is left as it is; name another file, "
             "or remove this one first"
         )
 
@@ -80,17 +82,25 @@ def _is_stored(path: Path) -> bool:
     return path.is_file() and inherited_descriptor(path) is None
 
 
-async def _is_export(file: str) -> bool:
-    """Judge a file by its first object. The export of a kind without keys is empty."""
-    reader, is_empty = ObjectReader(), True
+async def _other_content(file: str, kind: str) -> str | None:
+    """Say what a file has besides an export of a kind, which may be empty or cut short.
+
+    It reads all lines, since exports can be joined.
+    """
+    reader, is_empty, was_exported, has_lines = ObjectReader(), True, False, False
     with suppress(TooLong, ClusterError):
         async with aclosing(read_pieces(file)) as pieces:
             async for data in pieces:
                 is_empty &= not data
                 for found in reader.feed(data):
-                    return is_exported(found.value or {})
-        return is_empty
-    return False
+                    line = found.value or {}
+                    if not (is_exported(line) or was_exported):
+                        return _NO_EXPORT
+                    if line.get("kind", kind) != kind:
+                        return f"has an export of the kind {line['kind']!r:.100}"
+                    was_exported, has_lines = is_exported(line), True
+        return None if is_empty or has_lines else _NO_EXPORT
+    return _NO_EXPORT
 
 
 @contextmanager

@@ -70,7 +70,7 @@ ACTIONS: Final = {
     "export": Action(
         "Write a line of JSON for each key, each log and each entry.",
         "order orders.jsonl",
-        "Secrets are in clear. It replaces only an earlier export, and writes gzip for `.gz`. "
+        "Secrets are in clear. It replaces only an export of the same kind, and writes gzip for `.gz`. "
         "If an export to standard output fails, its error is the "
         "last line there, and `import` refuses that file.",
         (_KIND, _FILE(help="The file; by default standard output.", times="perhaps")),
