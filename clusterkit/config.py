@@ -360,8 +360,9 @@ class Config:
 
     show_values: bool = True
     """Whether operators may see the state of this node's actors and entities. If it is off,
-    `show` and `/ui` leave values out, and `entity show`, `edit`, `export` and `check` are
-    refused. Set it on every host of a kind."""
+    commands and `/ui` leave out values, arguments and the texts of errors, and `entity
+    show`, `edit`, `export` and `check` are refused. `call` still prints its answer. Set it
+    on every node."""
 
     if TYPE_CHECKING:  # a time is given as a `Duration`, and read as seconds
 

@@ -9,6 +9,7 @@ from clusterkit.entities.durable.posts import repairs
 from clusterkit.entities.durable.posts.post import AT_ONCE
 from clusterkit.errors import BadArguments
 from clusterkit.names import entity_name
+from clusterkit.runtime.redaction import redact_error
 
 if TYPE_CHECKING:
     from clusterkit.inspection.request import InspectionRequest
@@ -30,4 +31,5 @@ async def failed_posts(request: InspectionRequest, key: object) -> dict[str, Any
     work = partial(repairs.select, which, MAX_POSTS + 1)
     found = await request.store.database().read_in_background(work)
     request.admit(dict.fromkeys(post["key"] for post in found[:MAX_POSTS]))
-    return {"posts": found[:MAX_POSTS], "more": len(found) > MAX_POSTS}
+    posts = [redact_error(request.runtime, post) for post in found[:MAX_POSTS]]
+    return {"posts": posts, "more": len(found) > MAX_POSTS}

@@ -31,6 +31,7 @@ from clusterkit.inspection.stored_state import show_stored
 from clusterkit.inspection.task_list import steps_of
 from clusterkit.locks.schedule import as_text
 from clusterkit.runtime.process.loop import BETWEEN
+from clusterkit.runtime.redaction import redact
 from clusterkit.store.log_rows import Head, PageRequest, read_heads, read_pages
 from clusterkit.text.passwords import HIDDEN
 from clusterkit.wire.state.json_text import plain_of
@@ -276,7 +277,11 @@ class _Report:
         return HIDDEN if self._why_no_values() else self._shown(message, MESSAGE_SIZE)
 
     def _error(self, message: str) -> str:
-        return HIDDEN if self._why_no_values() else str(self._shown(message))
+        return (
+            HIDDEN
+            if self._why_no_values()
+            else str(redact(self._request.runtime, message))
+        )
 
     def _read_attributes(self, process: Process, is_between: bool) -> None:  # noqa: FBT001
         attributes = public_attributes(process.server)

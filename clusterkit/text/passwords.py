@@ -7,7 +7,10 @@ read in two ways, the rule hides too much. Its time is linear in the length of t
 from __future__ import annotations
 
 import re
-from typing import Final
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
 
 HIDDEN: Final = "**********"
 """Stands for a secret."""
@@ -15,11 +18,15 @@ HIDDEN: Final = "**********"
 LOOK_AHEAD: Final = 1024
 """Characters behind a cut that are searched too, for a secret that the cut would split."""
 
+_MIN_SECRET: Final = 8
+"""A shorter one counts only as a whole text, since it may be part of any word."""
+
 _SLASHES: Final = r":\\?/\\?/"  # JSON may escape them
 _USER: Final = r"[^\s:/\[]{0,256}:"
 _WEB_PORT: Final = rf"(?<!http)(?<!https)(?<!ws)(?<!wss)|(?!{_SLASHES}{_USER}\d+[/?#])"
 _ONE_WORD: Final = rf"(?:(?!{_SLASHES}[^\s/@]*:)\S){{1,1024}}"
 _HOST: Final = r"[\w.:,\[\]-]{0,256}+"
+_SERVER: Final = rf"(?:{_HOST}(?:/\w|\?\w{{1,64}}=)|(?:[\w.-]{{1,256}}+|\[[\w:.%]{{1,64}}\]):\d{{1,5}}\b)"
 _BEFORE_PATH: Final = rf"(?=@{_HOST}/[^\s@]{{0,1024}}+(?!@))"
 _NAMES: Final = (
     r"pass(?:word|wd|phrase)|pwd|secret|(?:api|access|account|secret|private)[_-]?key"
@@ -54,11 +61,11 @@ _FORMS: Final = (
     # Oracle's JDBC.
     (r"jdbc:oracle:\w{1,9}:[^\s/@:]{1,256}/", r"[^\n]{1,256}?(?=@[^\s@]*(?!\S))"),
     # user:password@host looks like a mail address or a node's name. So it counts only in
-    # Go's form for MySQL, before a database, or as the value of `store`.
-    # Before a database, a short number is a port.
+    # Go's form for MySQL, before a database, a port or options, or as the value of `store`.
+    # Before those three, a short number is a port.
     (
-        r"(?<![^\s'\"=])[\w.-]{1,64}+:(?!\\?/\\?/)",
-        rf"\S{{1,256}}(?=@(?:tcp|unix)\()|(?!\d{{1,5}}[@/]|\\?/){_NO_URL}(?=@{_HOST}/\w)",
+        r"(?<![^\s'\"`=(\[{<,])(?!sips?:|mailto:)[\w.-]{1,64}+:(?!\\?/\\?/)",
+        rf"\S{{1,256}}(?=@(?:tcp|unix)\()|(?!\d{{1,5}}[@/]|\\?/){_NO_URL}(?=@{_SERVER})",
     ),
     (r"store(?:['\"]: ?| ?= ?|(?<=--store) )['\"]?[\w.-]{1,64}+:", rf"{_NO_URL}(?=@)"),
     # A query. A part without = belongs to the value before it. Parsers decode its names.
@@ -78,12 +85,15 @@ _FORMS: Final = (
 _PASSWORD: Final = "(?i)" + "|".join(f"({a})(?:{b})" for a, b in _FORMS)
 
 
-def without_passwords(text: str) -> str:
-    """Return text with a mask for each password of a URL or a connection string.
+def without_passwords(text: str, secrets: Iterable[str] = ()) -> str:
+    """Return text with a mask for `secrets` and for each password of a connection string.
 
     >>> without_passwords("postgresql://me:a/b@db/shop?sslpassword=c&user=me")
     'postgresql://me:**********@db/shop?sslpassword=**********&user=me'
     """
+    for secret in secrets:
+        if len(secret) >= _MIN_SECRET or text in (secret, f"b'{secret}'"):
+            text = text.replace(secret, HIDDEN)
     if not ("=" in text or "@" in text or ":/" in text or "%3" in text):
         return text
     return re.sub(_PASSWORD, lambda found: found[found.lastindex or 0] + HIDDEN, text)

@@ -63,8 +63,6 @@ _LIMITS: Final = (
 
 _MAX_BITS: Final = 1024
 
-_MIN_SECRET: Final = 8
-"""A shorter one counts only as a whole text, since it may be part of any word."""
 
 _RECORDS: Final = ("__dataclass_fields__", "__attrs_attrs__", "__pydantic_root_model__")
 _SEQUENCES: Final[tuple[Any, ...]] = (list, tuple, deque, set, frozenset)
@@ -181,10 +179,7 @@ class _Walk:
         return self._limits.text + LOOK_AHEAD
 
     def _text(self, text: str, length: int, unit: str = "characters") -> str:
-        for secret in self._secrets:
-            if len(secret) >= _MIN_SECRET or text in (secret, f"b'{secret}'"):
-                text = text.replace(secret, HIDDEN)
-        text = without_passwords(text)
+        text = without_passwords(text, self._secrets)
         if len(text) > self._limits.text or length > self._reach:
             text = f"{text[: self._limits.text]}{MORE} ({length:,} {unit})"
         self._spend(len(text))

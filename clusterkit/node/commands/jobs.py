@@ -12,6 +12,7 @@ from clusterkit.logs import log
 from clusterkit.node.commands.paging import cursor, cursor_in, limit_in, prefix_in
 from clusterkit.node.lock_and_job_methods import locks_of
 from clusterkit.node.multi_call import gather
+from clusterkit.runtime.redaction import redact_error
 from clusterkit.store.rows import check_text
 
 if TYPE_CHECKING:
@@ -71,6 +72,7 @@ async def run_jobs(
             who = requester.log_fields()
             log(logger, logging.WARNING, _LOGGED[action], job=name, **who)
         jobs = [await show_job(store, name)]
+    jobs = [redact_error(runtime, job) for job in jobs]
     unanswered = await _add_nodes(runtime, members, jobs, wake=action != "list")
     return {"action": action, "jobs": jobs, "unanswered": unanswered, "after": after}
 

@@ -14,6 +14,7 @@ from clusterkit.inspection.known_kind import require_known_kind
 from clusterkit.logs import log
 from clusterkit.node.commands.paging import entities_in, limit_in, number_in
 from clusterkit.node.multi_call import gather
+from clusterkit.runtime.redaction import redact_error
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -58,6 +59,7 @@ async def run_posts(
         )
         await require_known_kind(runtime, database, which.kind, first)
     if action == "list":
+        posts = [redact_error(runtime, post) for post in posts]
         return {"action": action, "posts": posts, "after": after}
     count = partial(repairs.count_left, action, which)
     # The first request of a command has counted for all pages.
@@ -70,6 +72,7 @@ async def run_posts(
     posts = await _change(database, action, posts, tool)
     if action == "retry":
         await _wake(runtime, posts)
+    posts = [redact_error(runtime, post) for post in posts]
     return {"action": action, "posts": posts, "after": after, "retrying": retrying}
 
 

@@ -12,9 +12,10 @@ from clusterkit.actors.handlers import handler_names
 from clusterkit.errors import DecodeError, EncodeError
 from clusterkit.node.commands.json_values import json_value
 from clusterkit.node.overview.task_rows import group_of, oldest_tasks
+from clusterkit.runtime.redaction import redact_error
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
     from clusterkit.cluster.membership.members import Member
     from clusterkit.cluster.state.keys import StateKeys
@@ -45,12 +46,16 @@ def member_rows(members: Iterable[Member]) -> list[dict[str, Any]]:
     return [_row(member, _MEMBER) for member in members]
 
 
-def state_rows(state: StateKeys, members: Iterable[str]) -> dict[str, dict[str, Any]]:
-    """Return the published keys and values of each member.
+def state_rows(
+    show: Callable[[Any], Any], state: StateKeys, members: Iterable[str]
+) -> dict[str, dict[str, Any]]:
+    """Return the published keys and values of each member, each value after `show`.
 
     A value that this node cannot decode, or JSON cannot show, is `{"error": …}`.
     """
-    return {m: {key: _value(state, m, key) for key in state.keys(m)} for m in members}
+    return {
+        m: {key: show(_value(state, m, key)) for key in state.keys(m)} for m in members
+    }
 
 
 def link_rows(links: Iterable[LinkStatistics]) -> list[dict[str, Any]]:
@@ -79,9 +84,7 @@ def actor_rows(processes: Iterable[Process], unnamed: str) -> list[dict[str, Any
         if many or process.name == unnamed:
             calls, casts = [], []
         named += bool(calls or casts)
-        rows.append(
-            {**_row(process.statistics(), _ACTOR), "call": calls, "cast": casts}
-        )
+        rows.append({**_actor_row(process), "call": calls, "cast": casts})
     return rows
 
 
@@ -97,7 +100,7 @@ def task_rows(registry: Registry) -> list[dict[str, Any]]:
 
     def row_of(name: str, process: Process) -> dict[str, Any]:
         if name not in rows:
-            row = _row(process.statistics(), _ACTOR)
+            row = _actor_row(process)
             if name != process.name:
                 row |= {"state": "running", "mailbox": 0, "handled": 0, "dropped": 0}
             rows[name] = row | {"name": name, "tasks": [], "more_tasks": 0}
@@ -110,6 +113,10 @@ def task_rows(registry: Registry) -> list[dict[str, Any]]:
         if more := len(tasks.runs) - len(shown):
             row_of(group_of(process.name), process)["more_tasks"] += more
     return sorted(rows.values(), key=lambda row: (not row["tasks"], row["name"]))
+
+
+def _actor_row(process: Process) -> dict[str, Any]:
+    return redact_error(process.runtime, _row(process.statistics(), _ACTOR))
 
 
 def _row(source: object, columns: Iterable[str]) -> dict[str, Any]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import datetime as dt
 import logging
 from contextlib import AsyncExitStack
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import trio
@@ -43,11 +44,13 @@ from clusterkit.node.commands.rows import (
     task_rows,
 )
 from clusterkit.node.commands.table import KEYS
+from clusterkit.node.overview.event_log import QUOTES_ERROR
 from clusterkit.node.overview.overview import overview_of
 from clusterkit.node.overview.queries import QUERIES
 from clusterkit.node.overview.serialization import to_plain
 from clusterkit.runtime.addressing import parse_target
 from clusterkit.runtime.faults import describe
+from clusterkit.runtime.redaction import redact, redact_error
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -229,12 +232,12 @@ class CommandServer(CommandDispatcher):
     @command
     async def state(self, id: str | None = None) -> dict[str, Any]:
         """Return the keys that one member publishes, or all members."""
-        state = self._node.state
+        state, show = self._node.state, partial(redact, self._runtime)
         if id is None:
-            return state_rows(state, state.peers())
+            return state_rows(show, state, state.peers())
         if id not in state.peers():
             raise _not_defined(id)
-        return state_rows(state, (id,))
+        return state_rows(show, state, (id,))
 
     @command
     async def links(self, id: str | None = None) -> list[dict[str, Any]]:
@@ -440,7 +443,13 @@ class CommandServer(CommandDispatcher):
             self._watches[tool] = stack, events
             return []
         with trio.move_on_after(timeout):
-            return [event_json(await anext(watch[1]), dt.datetime.now(dt.UTC))]
+            event = await anext(watch[1])
+            row = event_json(event, dt.datetime.now(dt.UTC))
+            if field := QUOTES_ERROR.get(type(event)):
+                row = redact_error(self._runtime, row, field)
+            for field in row.keys() & {"value", "info"}:
+                row[field] = redact(self._runtime, row[field])
+            return [row]
         return []
 
     @command

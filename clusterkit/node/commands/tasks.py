@@ -5,7 +5,6 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.actors.display.values import shown
 from clusterkit.errors import ConfigError, Rejected
 from clusterkit.inspection.known_kind import require_known_kind
 from clusterkit.inspection.sender import ask
@@ -20,7 +19,7 @@ from clusterkit.node.commands.paging import (
     number_in,
 )
 from clusterkit.node.multi_call import gather
-from clusterkit.text.passwords import HIDDEN
+from clusterkit.runtime.redaction import redact
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -86,18 +85,13 @@ class TasksCommand:
     async def _select(
         self, last: tuple[str, str, int], limit: int
     ) -> list[dict[str, Any]]:
-        work = partial(select, self._which, last, limit, self._error)
+        work = partial(select, self._which, last, limit, partial(redact, self._runtime))
         found = await self._database.read_in_background(work)
         if not found:
             kind = self._which.kind
             first = partial(select, TaskFilter(kind, None), ("", "", 0), 1, str)
             await require_known_kind(self._runtime, self._database, kind, first)
         return found
-
-    def _error(self, message: str) -> str:
-        if not self._runtime.config.show_values:
-            return HIDDEN
-        return str(shown(message, secrets=self._runtime.kernel.cookies))
 
     async def _list(self) -> dict[str, Any]:
         limit = limit_in(self._values)

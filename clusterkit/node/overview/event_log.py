@@ -24,14 +24,15 @@ MAX_TEXT: Final = 200
 _FREQUENT: Final = (events.StateUpdated, events.StateDeleted)
 """These are the data of applications, and no news."""
 
-_QUOTES_ERROR: Final[dict[type, str]] = {
+QUOTES_ERROR: Final[dict[type, str]] = {
     events.ActorRestarted: "error",
     events.ActorWaits: "error",
     events.ActorGaveUp: "error",
     events.EntityLost: "reason",
     events.PostSetAside: "error",
+    events.ServiceFailed: "error",
 }
-"""Fields that are cut before the text of an error, which may be secret."""
+"""Fields that end with the text of an error, which may be secret."""
 
 _Entry = tuple[int, float, type, events.Event | str]
 T = TypeVar("T")
@@ -99,7 +100,7 @@ def _text(event: events.Event) -> str:
     words = []
     for field in fields(event):
         value = getattr(event, field.name)
-        if field.name == _QUOTES_ERROR.get(type(event)):
+        if field.name == QUOTES_ERROR.get(type(event)):
             value = value.partition(": ")[0]
         if word := _word(value):
             words.append(f"{field.name}={word}")

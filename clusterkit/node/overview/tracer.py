@@ -18,7 +18,8 @@ from clusterkit.node.overview.trace_rows import TraceBatch, TracedMessage
 from clusterkit.runtime.crash_barrier import is_crash
 from clusterkit.runtime.faults import describe, is_an_answer, text_of
 from clusterkit.runtime.middleware.outcome import when_settled
-from clusterkit.text.passwords import safe_head
+from clusterkit.runtime.redaction import redact
+from clusterkit.text.passwords import LOOK_AHEAD, safe_head
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -74,7 +75,7 @@ class Tracer:
                     f"{runtime.name} traces {MAX_TRACES} actors; end one trace first"
                 )
             name = f"{runtime.name} {runtime.kernel.me.incarnation} {next(self._runs)}"
-            recorder = _Recorder(name, runtime.now, self._wall_clock)
+            recorder = _Recorder(name, runtime, self._wall_clock)
             self._traces[actor] = (
                 recorder,
                 Keepalive(runtime, partial(self._begin, actor)),
@@ -98,12 +99,13 @@ class _Recorder(Middleware):
     """Counts all messages of one actor, and keeps some."""
 
     def __init__(
-        self, run: str, now: Callable[[], float], wall_clock: Callable[[], float]
+        self, run: str, runtime: Runtime, wall_clock: Callable[[], float]
     ) -> None:
         self.run = run
         self.last = 0
         self.kept: deque[TracedMessage] = deque(maxlen=MAX_KEPT)
-        self._now = now
+        self._runtime = runtime
+        self._now = runtime.now
         self._wall_clock = wall_clock
         self._second = -inf
         self._taken: Counter[str] = Counter()
@@ -143,12 +145,17 @@ class _Recorder(Middleware):
         error: BaseException | None,
     ) -> None:
         duration, outcome, text = self._now() - began, "ok", ""
+        arguments = redact(self._runtime, arguments, mask=None)
         if error is not None and not is_crash(error):
             outcome = "cancelled"
         elif error is not None:
             answered = message.kind != "cast" and is_an_answer(error)
             outcome = "rejected" if answered else "failed"
-            text = type(error).__name__ if arguments is None else describe(error)
+            text = (
+                type(error).__name__
+                if arguments is None
+                else redact(self._runtime, describe(error))
+            )
         self.kept.append(
             TracedMessage(
                 number=self.last,
@@ -178,12 +185,15 @@ class _Short(reprlib.Repr):
             x = safe_head(x, MAX_TEXT)
         return super().repr1(x, level)
 
+    def repr_instance(self, x: Any, level: int) -> str:
+        return safe_head(super().repr_instance(x, level), self.maxstring)
+
 
 def _arguments(message: Message) -> str | None:
     if message.type is None or is_secret(message.type, message.event):
         return None
     short = _Short()
-    short.maxlevel, short.maxstring, short.maxother = 2, 60, 60
+    short.maxlevel, short.maxstring, short.maxother = 2, 60, 4 * LOOK_AHEAD
     named = islice(message.kwargs.items(), MAX_ARGUMENTS)
     try:
         words = [short.repr(value) for value in message.args[:MAX_ARGUMENTS]]

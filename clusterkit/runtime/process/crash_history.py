@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.errors import ChildGaveUp
 from clusterkit.runtime.faults import describe, text_of
+from clusterkit.runtime.redaction import redact
 
 if TYPE_CHECKING:
     from clusterkit.actors.statistics import ActorStatistics
@@ -59,10 +60,11 @@ class CrashMemory:
         self, loop: Loop, event: str | None, error: BaseException, traceback: str
     ) -> None:
         """Remember a crash, without the error's text if that may be secret."""
-        text = describe(error)
+        text = redact(loop.runtime, describe(error), mask="")
+        traceback = redact(loop.runtime, traceback)
         if isinstance(error, ChildGaveUp):  # it quotes the error of the child
             text = traceback = f"ChildGaveUp: {text_of(error).partition(':')[0]}"
-        elif is_secret(type(loop.server), event):
+        elif not text or is_secret(type(loop.server), event):
             text = type(error).__name__
             traceback = "".join([*format_tb(error.__traceback__), text])
         if len(traceback) > MAX_TRACEBACK:

@@ -68,13 +68,13 @@ class State:
 def test_published_values_become_json():
     state = State(foo={"at": dt.date(2026, 1, 2), "n": 1}, bar={})
     both = {"foo": {"at": "2026-01-02", "n": 1}, "bar": {}}
-    assert state_rows(state, ("foo", "bar")) == both
-    assert state_rows(state, ("bar",)) == {"bar": {}}
+    assert state_rows(lambda value: value, state, ("foo", "bar")) == both
+    assert state_rows(lambda value: value, state, ("bar",)) == {"bar": {}}
 
 
 def test_a_value_that_cannot_be_decoded_or_shown_becomes_an_error():
     state = State(foo={"bad": DecodeError("of a class"), "odd": object(), "good": 1})
-    row = state_rows(state, ("foo",))["foo"]
+    row = state_rows(lambda value: value, state, ("foo",))["foo"]
     assert row["bad"] == {"error": "of a class"}
     assert "error" in row["odd"]
     assert row["good"] == 1
