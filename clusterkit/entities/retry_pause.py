@@ -18,5 +18,10 @@ def retry_pause(failures: int, rng: Random, longest: int = LONGEST_PAUSE) -> flo
     Pieces of work that fail together often need the same service, or ran on a host that
     died. Random pauses spread them out, until only the piece that is at fault still fails.
     """
+    return full_pause(failures, longest) * rng.uniform(0.5, 1.0)
+
+
+def full_pause(failures: int, longest: int) -> int:
+    """Return the most seconds that `retry_pause` can give."""
     doublings = min(max(failures - 1, 0), longest.bit_length())
-    return min(1 << doublings, longest) * rng.uniform(0.5, 1.0)
+    return min(1 << doublings, longest)

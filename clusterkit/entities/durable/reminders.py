@@ -163,6 +163,7 @@ async def remind(
     """Set a reminder with `at`, `after`, `every` and `zone`; see `Entity.remind`."""
     activation, table = turn.activation, _table(turn)
     name, timing = checked_name(name), checked_timing(*times)
+    timing = timing._replace(earliest=table.guard.earliest())
     if timing.has_first_time and not activation.is_in_init:
         kept, now = None, await turn.ask_store("a reminder", table.now)
     else:

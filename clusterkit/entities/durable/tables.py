@@ -11,10 +11,13 @@ from functools import cache, partial
 from struct import unpack
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
+import trio
+
 from clusterkit.entities.durable.answers.expiry import prune_regularly
 from clusterkit.entities.durable.answers.statements import CALLERS, KEYS, PAGES
 from clusterkit.entities.durable.tasks.statements import STEPS, TASK_RECORDS
 from clusterkit.store.batch import BatchQueue
+from clusterkit.store.clock_guard import ClockGuard
 from clusterkit.store.compare_and_set import Save, holds, stamp_for
 from clusterkit.store.engine import OneStatement
 from clusterkit.store.log_rows import HEADS, read_pages
@@ -30,7 +33,6 @@ from clusterkit.store.schema import (
 )
 from clusterkit.store.snapshots import read_snapshots, read_subquery, read_versions
 from clusterkit.store.statements import to_json
-from clusterkit.store.store_clock import StoreClock
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -140,9 +142,8 @@ class Tables:
         self._loads = BatchQueue(database, self._load_batch)
         self._look_ups = BatchQueue(database, self._look_up_batch)
         self._reads: dict[LoadSubquery, BatchQueue[tuple[str, str], list[Row]]] = {}
-        self._clock = StoreClock()
+        self.clock = ClockGuard(database)
         self._is_prepared = False
-        database.add_clock_user(self._clock)
 
     def __repr__(self) -> str:
         return f"<Tables of {self.database.location}>"
@@ -160,12 +161,12 @@ class Tables:
                     partial(_prepare, addition, str(database.location))
                 )
             if not self._is_prepared:
-                database.spawn(prune_regularly, database, PRUNE_INTERVAL)
+                database.spawn(prune_regularly, database, self.clock, PRUNE_INTERVAL)
             self._is_prepared = True
 
     def now(self) -> int:
         """Estimate the store's time in microseconds, from the last load or check."""
-        return self._clock.now()
+        return self.clock.now()
 
     async def load(self, kind: str, key: str) -> Loaded:
         """Return the value of an entity and the rows of the subqueries.
@@ -232,9 +233,10 @@ class Tables:
         Raises:
             StoreError: As for `load`.
         """
+        asked_at = trio.current_time()
         work = OneStatement(read_versions, [one[:2] for one in expected])
         found, _ = await self.database.request(work, "read")
-        self._clock.update(found[0][0])
+        self.clock.see(found[0][0], asked_at)
         return [
             holds(one[2], version, now)
             for one, (now, version) in zip(expected, found, strict=True)
@@ -250,11 +252,12 @@ class Tables:
         return await self._look_ups.submit(wanted) if wanted else []
 
     async def _load_batch(self, keys: list[tuple[str, str]]) -> list[Loaded]:
+        asked_at = trio.current_time()
         work = OneStatement(
             read_snapshots, keys, self._subqueries, self._loads.limit.room
         )
         found = await self.database.read_replicated(work)
-        self._clock.update(found[0].now)
+        self.clock.see(found[0].now, asked_at)
         return [
             Loaded(-now if version is None else version, data, rows, now, is_deleted)
             for now, version, data, rows, is_deleted in found

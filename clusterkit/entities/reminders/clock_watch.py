@@ -2,9 +2,7 @@
 
 Such reminders are due far too late. Finding them reads all reminders of a kind, a page
 at a time. So a host searches only after its start, and after it has seen the time jump.
-
-When the store's clock goes back, either it was ahead or it is behind now. In the second
-case a correction would make reminders early. So the host's own clock has to confirm it.
+The alarms of parked tasks are reminders, too.
 """
 
 from __future__ import annotations
@@ -21,6 +19,7 @@ from clusterkit.entities.reminders.schedule import SECOND, corrected
 from clusterkit.errors import StoreError
 from clusterkit.logs import log
 from clusterkit.store.batch import BATCH
+from clusterkit.store.clock_guard import TOLERANCE, horizon
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable
@@ -30,9 +29,6 @@ if TYPE_CHECKING:
     from clusterkit.store.database import Database
 
 logger = logging.getLogger("clusterkit.entities")
-
-TOLERANCE: Final = 5 * SECOND
-"""A smaller jump back is ignored, since it only delays reminders by that much."""
 
 GAP: Final = 60 * SECOND
 """After this long without a reading, the clock may have jumped ahead and back unnoticed."""
@@ -65,10 +61,10 @@ class ClockWatch:
 
     def see(self, now: int, written: Iterable[Schedule] = ()) -> None:
         """Note the store's time, and schedules that the store has at that time."""
-        before, self._seen = self._seen, self._later_of(now)
+        before, self._seen = self._seen, horizon(self._database, now)
         # A hook that began while the clock was ahead may write after the search.
-        latest = max([before, *(-stored.stamp for stored in written)])
-        if latest > self._seen + TOLERANCE or self._seen > before + GAP:
+        latest = max([before - TOLERANCE, *(-stored.stamp for stored in written)])
+        if latest > self._seen or self._seen > before + GAP:
             self._has_jumped = True
 
     async def run(self) -> None:
@@ -85,15 +81,12 @@ class ClockWatch:
                     fields = {"kind": self._kind, "error": error}
                     log(logger, logging.INFO, "reminders_not_corrected", **fields)
 
-    def _later_of(self, now: int) -> int:
-        return max(now, int(self._database.wall_clock() * SECOND))
-
     async def _correct(self, kind: str) -> None:
         after: Id | None = "", ""
         read = self._database.read_in_background
         while after is not None:
             [(now,)] = await read(lambda t: t.execute("select {wall}"))
-            latest = self._later_of(now) + TOLERANCE
+            latest = horizon(self._database, now)
             ids, after = await read(partial(sql.ahead, kind, after, latest, BATCH))
             if not ids:
                 continue

@@ -139,6 +139,7 @@ class Reminders:
         """Set a reminder with `at`, `after`, `every` and `zone`; see `Entity.remind`."""
         table = self.table_of(activation)
         name, timing = checked_name(name), checked_timing(*times)
+        timing = timing._replace(earliest=table.guard.earliest())
         expect_running(activation, entity)
         stamp = self._host.store.database().rng.getrandbits(STAMP_BITS)
         if delivery := self._delivery_of(activation, name):

@@ -15,6 +15,7 @@ from clusterkit.actors.entity import Reminder
 from clusterkit.entities.retry_pause import LONGEST_PAUSE
 from clusterkit.errors import ConfigError
 from clusterkit.locks.schedule import as_datetime, decode_calendar
+from clusterkit.store.clock_guard import JUMP
 
 SECOND: Final = 1_000_000
 
@@ -111,6 +112,8 @@ class Timing(NamedTuple):
     after: int | None
     every: int
     cron: str = ""
+    earliest: int = 0
+    """It counts from this time if the store's clock is behind; see `ClockGuard`."""
 
     @property
     def has_first_time(self) -> bool:
@@ -121,6 +124,7 @@ class Timing(NamedTuple):
         """Return the schedule of a reminder that is set now."""
         if self.at is not None:
             return Schedule(self.at, self.every, stamp, 0, self.at, self.cron)
+        now = self.earliest if self.earliest > now + JUMP else now
         new = Schedule(now, self.every, stamp, 0, now, self.cron)
         due = new.next_after(now) if self.after is None else now + self.after
         return new.moved(due, now)
@@ -133,7 +137,7 @@ def replaced(timing: Timing, stamp: int, stored: Schedule | None, now: int) -> S
     """Set a reminder. Giving only the period or cron line that it has changes nothing."""
     if stored is not None:
         last = stored.then or stored
-        if last.stamp == stamp or timing == (None, None, last.every, last.cron):
+        if last.stamp == stamp or timing[:4] == (None, None, last.every, last.cron):
             return stored
     return timing.schedule(stamp, now)
 

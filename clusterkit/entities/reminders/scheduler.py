@@ -214,7 +214,7 @@ class Scheduler:
             self._renew_claims,
             self._deliveries.run,
             self._retries.run,
-            self._watch_clock,
+            self.table.clock_watch.run,
         ):
             self._runtime.spawn(run)
         while True:
@@ -228,9 +228,6 @@ class Scheduler:
                 self._report("reminders_not_claimed", error)
             with self._sleep:
                 await trio.sleep_forever()
-
-    async def _watch_clock(self) -> None:
-        await self.table.clock_watch.run()
 
     def _next_poll(self) -> float:
         return self._host.poll.next_time(POLL)

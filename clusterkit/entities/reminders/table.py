@@ -12,6 +12,7 @@ from clusterkit.entities.reminders import sql
 from clusterkit.entities.reminders.clock_watch import ClockWatch
 from clusterkit.entities.reminders.schedule import SECOND
 from clusterkit.store.batch import BatchQueue
+from clusterkit.store.clock_guard import ClockGuard
 from clusterkit.store.store_clock import StoreClock
 
 if TYPE_CHECKING:
@@ -36,6 +37,7 @@ class ReminderTable:
 
     Attributes:
         clock: Estimates the store's time, counting from the request of each reading.
+        guard: Knows the time while the store's clock is behind.
         clock_watch: Watches the store's time in each answer for jumps.
     """
 
@@ -47,6 +49,7 @@ class ReminderTable:
         on_change: Callable[[float], None],
     ) -> None:
         self.clock = StoreClock()
+        self.guard = ClockGuard(database)
         self.clock_watch = ClockWatch(database, kind, self.change_all)
         self._database = database
         self._kind = kind
@@ -103,6 +106,7 @@ class ReminderTable:
         return [(None if at is None else found[at], now) for at in ids]
 
     def _set_clock(self, asked_at: float, now: int) -> None:
+        self.guard.see(now, asked_at)
         if self.clock.update(now, asked_at):
             self.clock_watch.see(now)
 

@@ -12,6 +12,7 @@ from clusterkit.entities.durable.answers.caller_row import EXPIRY_GRAIN, CallerR
 from clusterkit.entities.durable.answers.expiry import add_index, prune
 from clusterkit.entities.durable.answers.statements import ANSWERED
 from clusterkit.store import sweep
+from clusterkit.store.clock_guard import ClockGuard
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.engine import Transaction
 from clusterkit.store.schema import script
@@ -53,7 +54,7 @@ async def test_only_expired_answers_go(store_url, monkeypatch, is_indexed):
 async def test_a_host_adds_the_index_to_an_older_store(store_url):
     async with opened(store_url) as (_, database):
         await drop_index(database)
-        database.spawn(expiry.prune_regularly, database, 0.01)
+        database.spawn(expiry.prune_regularly, database, ClockGuard(database), 0.01)
         with trio.fail_after(60):
             while not await prune(database):
                 await trio.sleep(0.01)

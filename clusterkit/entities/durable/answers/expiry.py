@@ -19,6 +19,7 @@ from clusterkit.store.schema import EXPIRES_INDEX, EXPIRING
 from clusterkit.store.sweep import STEP, TIMEOUT, Garbage, sweep_table
 
 if TYPE_CHECKING:
+    from clusterkit.store.clock_guard import ClockGuard
     from clusterkit.store.database import Database
     from clusterkit.store.engine import Transaction
 
@@ -37,13 +38,16 @@ _OLDEST: Final = (
 )
 
 
-async def prune_regularly(database: Database, interval: float) -> None:
+async def prune_regularly(
+    database: Database, clock: ClockGuard, interval: float
+) -> None:
     """Prune about every `interval` seconds until cancelled, and add the index."""
     is_first = True
     while True:
         await trio.sleep(interval * database.rng.uniform(0.9, 1.1))
         try:
-            if not await prune(database) and is_first:
+            await clock.read()
+            if clock.is_steady and not await prune(database) and is_first:
                 is_first = False
                 database.spawn(add_index, database)
         except StoreError as error:

@@ -32,10 +32,10 @@ class AlarmScheduler(Scheduler):
         super().__init__(host, kind + ALARMS)
         self._has_begun = False
 
-    def seconds_to_first(self, transaction: Transaction) -> float:
-        """Return the seconds until an alarm in the store can be claimed."""
+    def seconds_to_first(self, transaction: Transaction) -> tuple[float, int]:
+        """Return the seconds until an alarm can be claimed, and the store's time."""
         [(first, now)] = next_claims([self._kind], transaction)
-        return inf if first is None else (first - now) / 1e6
+        return inf if first is None else (first - now) / 1e6, now
 
     def expect(self, seconds: float) -> None:
         """Note that an alarm is due after this time."""
@@ -45,9 +45,6 @@ class AlarmScheduler(Scheduler):
             self._has_begun = True
             self._runtime.spawn(self.run)
             self._database.spawn(self._add_indexes)
-
-    async def _watch_clock(self) -> None:
-        """Do nothing, since that search would read all alarms."""
 
     def _next_poll(self) -> float:
         return inf

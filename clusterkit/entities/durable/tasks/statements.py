@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from clusterkit.entities.reminders.rows import COUNTS
 from clusterkit.store.statements import (
     CommitStatement,
     LoadSubquery,
@@ -84,12 +85,14 @@ ALARM_SET: Final = CommitStatement(
     "alarm_set",
     {"name": str, "due": int},
     f"""insert into ck_reminder (kind, key, name, due, every, stamp, retry)
-    select kind || '{ALARMS}', key, name, due, 0, 0, due from given where true
-    on conflict (kind, key, name) do update set due = excluded.due, stamp = 0,
+    select kind || '{ALARMS}', key, name, due, 0,
+    -{COUNTS} * case when due < {{wall}} + 1000000 then due else {{wall}} end, due from given where true
+    on conflict (kind, key, name) do update set due = excluded.due, stamp = excluded.stamp,
     retry = excluded.retry""",  # noqa: S608
     lock=_LOCK_ALARMS,
 )
-"""Writes the alarm of a task that is parked."""
+"""Writes the alarm of a task that is parked. Its stamp is the time of the commit, for
+`ClockWatch`, and never lies after `due`."""
 
 _IS_ALARM: Final = (
     f"found.kind = given.kind || '{ALARMS}' and found.key = given.key "

@@ -25,7 +25,7 @@ from clusterkit.entities.durable.encoded_answer import encode_error, error_in
 from clusterkit.entities.durable.tasks.step_log import report_step
 from clusterkit.entities.durable.tasks.step_try import StepTry, current_try
 from clusterkit.entities.durable.tasks.step_turn import StepTurn
-from clusterkit.entities.retry_pause import retry_pause
+from clusterkit.entities.retry_pause import full_pause, retry_pause
 from clusterkit.errors import (
     ConfigError,
     DecodeError,
@@ -37,6 +37,7 @@ from clusterkit.errors import (
 from clusterkit.names import to_seconds
 from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.runtime.faults import is_final_rejection, text_of, ungrouped
+from clusterkit.store.clock_guard import RECHECK, TOLERANCE, horizon
 from clusterkit.store.rows import check_text
 from clusterkit.store.step_rows import (
     CANCELLED,
@@ -106,7 +107,8 @@ class StepRunner:
         self.record = record
         self.run = run
         self._runtime = tasks.activation.runtime
-        self._now = tasks.activation.durables.tables.now
+        self._clock = tasks.activation.durables.tables.clock
+        self._now = self._clock.now
         self._is_secret = is_secret(type(tasks.server), run.name)
         self._loop = tasks.server._clusterkit_runner  # noqa: SLF001
         self.new_event: Callable[[], Event] = self._loop.new_event
@@ -114,7 +116,7 @@ class StepRunner:
         self._names: set[str] = set()
         self._unreached = record.steps.keys() | record.open_steps.keys()
         self._count = len(self._unreached)
-        self._open: set[str] = set()  # the verbs that have not returned
+        self._open: dict[str, float] = {}  # when each verb under way began
         self._waiting: set[str] = set()  # those of them that pause, sleep or watch
         self._blocked: dict[str, trio.Event] = {}  # those that are blocked in `_wait`
         self._commits: dict[Event, None] = {}
@@ -204,7 +206,9 @@ class StepRunner:
         with self._verb(name) as name:  # noqa: PLR1704
             while name not in self.record.steps:
                 step = self._current(name, "sleep", seconds)
-                if step.due <= self._now():
+                if not self._clock.is_steady and step.deadline != step.began:
+                    await self._wait(name, trio.Event())
+                elif step.due <= self._now():
                     if self._is_resuming:
                         await self._check()
                     await self._commit(partial(self._conclude, name, step, b"null"))
@@ -219,11 +223,11 @@ class StepRunner:
         """Surround a verb, which has a function or none; yield its checked name."""
         name = self._claim(name, functions)
         self._unreached.discard(name)
-        self._open.add(name)
+        self._open[name] = self._runtime.now()
         try:
             yield name
         finally:
-            self._open.remove(name)
+            del self._open[name]
             self._waiting.discard(name)
             self._note_change()
             if self._is_alive and name not in self.record.steps:
@@ -270,9 +274,21 @@ class StepRunner:
         """Return the open step with this name, or a new one with a deadline."""
         step, now = self.record.open_steps.get(name), self._now()
         if step is not None and step.verb == verb:
-            return step._replace(status=OPEN)
+            if not self._is_ahead(step):
+                return step._replace(status=OPEN)
+            deadline = now + step.deadline - step.began
+            return step._replace(status=OPEN, began=now, deadline=deadline)
+        if seconds < inf:  # it may have waited for a steady time
+            now -= int((self._runtime.now() - self._open[name]) * SECOND)
         end = now + seconds * SECOND
         return Step(OPEN, verb, now, deadline=round(end) if end < NEVER else 0)
+
+    def _is_ahead(self, step: Step) -> bool:
+        """Return whether a deadline was counted from a time that has not come yet."""
+        if not (step.deadline and self._clock.is_steady):
+            return False
+        database = self.tasks.activation.durables.tables.database
+        return step.began > horizon(database, self._now())
 
     async def _try_in_turn(
         self,
@@ -284,6 +300,9 @@ class StepRunner:
     ) -> None:
         """Try an update or a condition. After a condition, a change sets `changed`."""
         is_condition = step.verb == "until"
+        stored = self.record.open_steps.get(name)
+        # A new deadline is stored only if it comes from a steady time.
+        is_valid = self._clock.is_steady or stored is not None or not step.deadline
 
         async def call() -> bytes | None:
             with StepTry(self, name, step.verb, step.tries + 1):
@@ -293,9 +312,14 @@ class StepRunner:
 
         def conclude(turn: Turn, outcome: bytes | BaseException | None) -> None:
             waiting = step._replace(retry=0)
-            if outcome is not None:
+            is_over = isinstance(outcome, bytes) or (
+                isinstance(outcome, Rejected) and is_final_rejection(outcome)
+            )
+            if not (is_valid or is_over):
+                pass  # the try is repeated when the time is steady
+            elif outcome is not None:
                 self._conclude(name, step, outcome, turn)
-            elif 0 < step.deadline <= self._now():
+            elif self._clock.is_steady and 0 < step.deadline <= self._now():
                 self._save(name, waiting._replace(status=TIMED_OUT), turn)
             elif waiting != self.record.open_steps.get(name):
                 self._save(name, waiting, turn)
@@ -503,7 +527,7 @@ class StepRunner:
 
     async def _pause(self, name: str) -> None:
         """Wait until the next try of a step is due."""
-        while (step := self.record.open_steps.get(name)) and step.retry > self._now():
+        while (step := self.record.open_steps.get(name)) and self._pause_left(name) > 0:
             if step.status == CANCELLED:
                 await self._commit(
                     partial(self._save, name, step._replace(status=OPEN))
@@ -511,6 +535,25 @@ class StepRunner:
             else:
                 await self._wait(name, trio.Event())
         self._waiting.discard(name)
+
+    def _pause_left(self, name: str) -> int:
+        """Return the time until the next try; 0 if no right clock can have set it."""
+        step = self.record.open_steps[name]
+        left, longest = step.retry - self._now(), full_pause(step.tries, LONGEST_PAUSE)
+        if name in self.record.steps:
+            longest = UNREADABLE_PAUSE
+        went_back = step.began + step.took > self._now() + TOLERANCE
+        is_too_long = step.retry < NEVER and left > longest * SECOND
+        return 0 if went_back and is_too_long else left
+
+    def _time_left(self, name: str) -> float:
+        """Return the microseconds for which a verb has nothing to do."""
+        step = self.record.open_steps.get(name)
+        if step is not None and step.retry:
+            return self._pause_left(name)
+        if not self._clock.is_steady:
+            return RECHECK * SECOND
+        return 0 if step is None or self._is_ahead(step) else step.due - self._now()
 
     async def _wait(self, name: str, woken: trio.Event) -> None:
         """Wait until an open step is due, or until an event is set."""
@@ -525,8 +568,8 @@ class StepRunner:
         self._require_alive()
 
     async def _block(self, name: str, woken: trio.Event) -> None:
-        timers, steps = self.tasks.recovery.timers, self.record.open_steps
-        while not woken.is_set() and (left := steps[name].due - self._now()) > 0:
+        timers = self.tasks.recovery.timers
+        while not woken.is_set() and (left := self._time_left(name)) > 0:
             with timers.timeout(left / SECOND), trio.move_on_after(CLOCK_CHECK):
                 await woken.wait()
 
@@ -551,6 +594,8 @@ class StepRunner:
         """Whether it has only waited for a while, and no wait is over."""
         return (
             self._has_settled()
+            and self._clock.is_steady
+            and all(self._time_left(name) > 0 for name in self._waiting)
             and self.record.is_running
             and len(self._blocked) == len(self._open)
             and not any(woken.is_set() for woken in self._blocked.values())
@@ -562,7 +607,9 @@ class StepRunner:
         return min(self.record.open_steps[name].due for name in self._waiting)
 
     def _has_settled(self) -> bool:
-        return self.is_waiting and self._now() - self._changed_at >= SETTLED * SECOND
+        return (
+            self.is_waiting and abs(self._now() - self._changed_at) >= SETTLED * SECOND
+        )
 
     def _note_change(self) -> None:
         self._changed_at = changed_at = self._now()

@@ -25,6 +25,7 @@ from clusterkit.entities.durable.tasks.takeover import Takeover
 from clusterkit.errors import StoreError
 from clusterkit.logs import LogThrottle, log
 from clusterkit.runtime.faults import describe
+from clusterkit.store.clock_guard import PROBATION
 from clusterkit.store.step_rows import NOT_PARKED, task_name
 
 if TYPE_CHECKING:
@@ -297,19 +298,23 @@ class TaskRecovery:
         return has_records
 
     async def _read(self, after: Row) -> list[Row]:
-        def query(transaction: Transaction) -> tuple[list[Row], float]:
+        def query(transaction: Transaction) -> tuple[list[Row], float, int]:
             page = _page(self._kind.name, after, transaction)
-            return page, self.alarms.seconds_to_first(transaction)
+            return page, *self.alarms.seconds_to_first(transaction)
 
         while True:
             try:
                 await self._durables.tables.prepare()
-                page, wait = await self._durables.host.poll.read(query, self._rows)
+                asked_at = trio.current_time()
+                page, wait, now = await self._durables.host.poll.read(query, self._rows)
             except StoreError as error:
                 self.report("tasks_not_read", error=describe(error))
             else:
                 self._rows = len(page) if after == _FIRST else PAGE
-                self.alarms.expect(wait)
+                clock = self._durables.tables.clock
+                clock.see(now, asked_at)
+                self.alarms.table.clock_watch.see(now)
+                self.alarms.expect(wait if clock.is_steady else max(wait, PROBATION))
                 return page
             await trio.sleep(RETRY)
 

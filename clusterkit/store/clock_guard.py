@@ -1,0 +1,95 @@
+"""`ClockGuard`: tells whether the store's time can be trusted.
+
+The store's clock may be wrong for a while, and an answer may reach a frozen host late. The
+host's own clocks are the witnesses. After a jump against them, the time is not *steady*
+until the clock is back, or has kept its new time for `PROBATION`. Only a steady time sets
+or ends a deadline. `horizon` finds what a clock that was ahead has written nevertheless.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from clusterkit.errors import StoreError
+from clusterkit.store.store_clock import StoreClock
+
+if TYPE_CHECKING:
+    from clusterkit.store.database import Database
+
+JUMP: Final = 1_000_000
+"""Microseconds by which a reading may correct the estimate, without counting as a jump."""
+
+TOLERANCE: Final = 5_000_000
+"""Microseconds by which a stored time may be ahead. It only delays work by that much."""
+
+PROBATION: Final = 20.0
+"""Seconds for which the store's clock must keep a new time."""
+
+RECHECK: Final = 1.0
+"""Seconds between two readings, while the time is not steady."""
+
+
+def horizon(database: Database, now: int) -> int:
+    """Return the latest time at which a right clock can have written a row.
+
+    A store's clock that went back was ahead, or is behind now. In the second case a
+    correction would make work early. So the host's own clock has to agree.
+    """
+    return max(now, int(database.wall_clock() * 1e6)) + TOLERANCE
+
+
+class ClockGuard(StoreClock):
+    """An estimate that begins at the host's time, and notices jumps."""
+
+    def __init__(self, database: Database) -> None:
+        super().__init__()
+        self._database = database
+        self._jumped_at = self._local_time()
+        self._offset = (database.wall_clock() - self._jumped_at) * 1e6
+        self._jump = 0.0  # the estimate minus the last steady time
+        self._is_watching = self._was_steady = False
+        database.add_clock_user(self)
+
+    @property
+    def is_steady(self) -> bool:
+        """Whether `now` may set or end a deadline."""
+        return not self._jump
+
+    def earliest(self) -> int:
+        """Return a time that has come, by the last steady time and the host's; or 0."""
+        wall = self._database.wall_clock() * 1e6
+        return round(min(self.now() - self._jump, wall)) if self._was_steady else 0
+
+    def see(self, reading: int, asked_at: float) -> None:
+        """Take the store's time from the answer to a request, which began at `asked_at`."""
+        change = self._correction(reading, asked_at)
+        self._offset += change
+        self._jump += change
+        if abs(change) > JUMP:
+            self._jumped_at = self._local_time()
+        if abs(self._jump) <= JUMP or asked_at >= self._jumped_at + PROBATION:
+            self._jump, self._was_steady = 0.0, True
+        elif not self._is_watching:
+            self._is_watching = True
+            self._database.spawn(self._watch)
+
+    def _correction(self, reading: int, asked_at: float) -> float:
+        """Return the least change that fits a reading. A slow answer fits many times."""
+        lag = reading - self.now()
+        return min(max(0, lag), lag + (self._local_time() - asked_at) * 1e6)
+
+    async def read(self) -> None:
+        """Read the store's time, or raise `StoreError`."""
+        asked_at = self._local_time()
+        [(now,)] = await self._database.read("select {wall}")
+        self.see(now, asked_at)
+
+    async def _watch(self) -> None:
+        while self._jump:
+            await trio.sleep(RECHECK)
+            with suppress(StoreError):  # the database logs an outage
+                await self.read()
+        self._is_watching = False

@@ -1,0 +1,103 @@
+"""A wrong clock of the store, or a frozen host, neither stops a task nor shortens a wait."""
+
+import pytest
+import trio
+
+from clusterkit.store.clock_guard import PROBATION
+from tests.durable.tasks.sagas import DAY, Saga, once
+from tests.marks import some_long
+
+pytestmark = pytest.mark.usefixtures("own_names")
+
+WAIT = 60
+
+
+def sleep(order, run):
+    return run.sleep("wait", WAIT)
+
+
+def timeout(order, run):
+    return run.until("wait", lambda: order.state.items, timeout=WAIT)
+
+
+async def ends_in_time(saga, began, *, late):
+    await saga.end(within=began + WAIT + late - saga.sim.now)
+    assert saga.sim.now >= began + WAIT
+
+
+@pytest.mark.parametrize("wait", [sleep, timeout])
+@pytest.mark.parametrize("ahead", some_long([30 * DAY, -30 * DAY, 55, -55], 55, -55))
+@pytest.mark.parametrize(
+    "when", some_long(["during", "before", "restart"], "before", "restart")
+)
+@once
+async def test_a_wait_keeps_its_length(sim, wait, ahead, when):
+    saga = Saga(wait, "asyncio")
+    await saga.start(sim, begins=False)
+    began = sim.now
+    if when == "before":
+        await saga.call("begin")
+        await saga.parked()
+    saga.store.set_clock(ahead)
+    if when == "restart":
+        await saga.kill()
+    await (saga.call("note", "wakes") if when == "before" else saga.call("begin"))
+    await trio.sleep(10)
+    saga.store.set_clock(0)
+    await ends_in_time(saga, began, late=5)
+
+
+@pytest.mark.parametrize("wait", some_long([sleep, timeout], timeout))
+@once
+async def test_a_wait_counts_again_after_a_clock_that_was_ahead_for_long(sim, wait):
+    saga = Saga(wait)
+    await saga.start(sim, begins=False)
+    saga.store.set_clock(DAY / 4)
+    await saga.call("begin")
+    await trio.sleep(PROBATION + 5)
+    await saga.parked()
+    saga.store.set_clock(0)
+    await ends_in_time(saga, sim.now, late=WAIT + 40)
+
+
+@pytest.mark.parametrize("ahead", [DAY, -DAY])
+@once
+async def test_the_clock_of_the_host_decides_nothing(sim, ahead):
+    saga = Saga(sleep)
+    await saga.start(sim, begins=False)
+    sim.set_clock("a", ahead)
+    await saga.kill()
+    began = sim.now
+    await saga.call("begin")
+    await ends_in_time(saga, began, late=5)
+
+
+@once
+async def test_a_condition_ends_its_wait_while_the_clock_is_wrong(sim):
+    saga = Saga(timeout)
+    await saga.start(sim, begins=False)
+    saga.store.set_clock(DAY)
+    await saga.call("begin")
+    await trio.sleep(2)
+    await saga.call("add", 1)
+    assert (await saga.end(within=1)).result == [1]
+
+
+@pytest.mark.parametrize("ahead", [30 * DAY, 900, -900])
+@pytest.mark.parametrize("seconds", some_long([10, 60], 60))
+@once
+async def test_a_step_that_failed_at_a_wrong_time_is_tried_again(sim, ahead, seconds):
+    def charge() -> None:
+        saga.calls.append(sim.now)
+        if sim.now < ends:
+            raise OSError
+
+    saga = Saga(lambda _, run: run.step("charge", charge))
+    await saga.start(sim, begins=False)
+    saga.store.set_clock(ahead)
+    ends = sim.now + seconds
+    await saga.call("begin")
+    await trio.sleep(seconds)
+    saga.store.set_clock(0)
+    await saga.end(within=2 * seconds)
+    assert len(saga.calls) < 10
