@@ -11,12 +11,17 @@ Classes are looked up in `sys.modules`, so this module imports no library.
 from __future__ import annotations
 
 import sys
-from contextlib import closing
+from contextlib import closing, nullcontext
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from clusterkit.errors import ConfigError
 from clusterkit.transactions.django_transactions import DJANGO, prepare_post
+from clusterkit.transactions.sqlalchemy_transactions import (
+    connection_for_post,
+    flush,
+    keep_savepoints,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
@@ -40,6 +45,7 @@ _BLOCKING: Final = (*_ALCHEMY, *DJANGO, *_PSYCOPG, "sqlite3.Connection")
 _ASYNC: Final = (*_ASYNC_ALCHEMY, _ASYNCPG, _ASYNC_PSYCOPG)
 
 NO_PRIVILEGE: Final = "42501"
+READ_ONLY: Final = "25006"
 _UNDEFINED_TABLE: Final = "42P01"
 """PostgreSQL's codes for these errors."""
 
@@ -97,18 +103,21 @@ def execute(db: Any, statement: Statement) -> None:
     A session first writes its pending objects, so it takes their locks first.
 
     Raises:
-        ConfigError: The connection is in autocommit mode, or has an unknown driver.
+        ConfigError: The connection is in autocommit mode, or has an unknown driver. Or
+            the session has no single connection for writes.
     """
     if is_instance(db, _SCOPED):
         db = db()
     if is_instance(db, _SESSION):
-        if not getattr(db, "_flushing", False):  # a hook of the flush may post
-            db.flush()
-        db = db.connection()
+        session, db = db, connection_for_post(db)
+        is_open = partial(is_in_transaction, db.connection.driver_connection)
+        if not db._is_autocommit_isolation() or is_open():  # noqa: SLF001 - no public way
+            flush(session)  # in autocommit, this would write before the refusal
     run: Callable[..., object] = partial(_run_on_cursor, db)
     if is_instance(db, *_ALCHEMY):
         if not db.in_transaction():
             db.begin()  # as its first statement would; a listener may send BEGIN
+        keep_savepoints(db)
         driver, run = db.connection.driver_connection, db.exec_driver_sql
         remedy = 'use a connection without isolation_level="AUTOCOMMIT"'
     elif is_instance(db, *DJANGO):
@@ -117,11 +126,14 @@ def execute(db: Any, statement: Statement) -> None:
         driver, remedy = db, "turn autocommit off, or begin a transaction first"
     engine = _engine_of(driver)
     markers = _markers(db if is_instance(db, *DJANGO) else driver, statement)
-    with statement.explaining(engine):
+    synced = _pipeline(driver, "psycopg.Connection")
+    with synced(), statement.explaining(engine):
         if not is_in_transaction(driver):
-            run(statement.empty_sql(engine))
+            with synced():
+                run(statement.empty_sql(engine))
         _require_transaction(driver, remedy)
-        run(statement.sql(engine, markers), tuple(statement.values))
+        with synced():
+            run(statement.sql(engine, markers), tuple(statement.values))
 
 
 async def execute_async(db: Any, statement: Statement) -> None:
@@ -133,11 +145,32 @@ async def execute_async(db: Any, statement: Statement) -> None:
     run: Callable[..., Awaitable[object]] = db.execute
     engine = _engine_of(db)
     values = statement.values if is_instance(db, _ASYNCPG) else [statement.values]
-    with statement.explaining(engine):
-        if not is_in_transaction(db):
-            await run(statement.empty_sql(engine))
-        _require_transaction(db, "post inside `async with connection.transaction():`")
-        await run(statement.sql(engine, _markers(db, statement)), *values)
+    synced = _pipeline(db, _ASYNC_PSYCOPG)
+    async with synced():
+        with statement.explaining(engine):
+            if not is_in_transaction(db):
+                async with synced():
+                    await run(statement.empty_sql(engine))
+            _require_transaction(
+                db, "post inside `async with connection.transaction():`"
+            )
+            async with synced():
+                await run(statement.sql(engine, _markers(db, statement)), *values)
+
+
+def _pipeline(driver: Any, cls: str) -> Any:
+    """Return what makes a block that waits for an open pipeline, at its start and end.
+
+    Until then, psycopg knows neither the errors nor whether a transaction is open.
+    """
+    is_open = is_instance(driver, cls) and driver.pgconn.pipeline_status
+    return driver.pipeline if is_open else nullcontext
+
+
+def has_raw_cursors(connection: object) -> bool:
+    """Return whether this is a connection of psycopg that takes `$1` in place of `%s`."""
+    bases = getattr(getattr(connection, "cursor_factory", None), "__mro__", ())
+    return any(base.__name__ in {"RawCursor", "AsyncRawCursor"} for base in bases)
 
 
 def sqlstate_of(error: BaseException) -> str | None:
@@ -170,7 +203,7 @@ def _engine_of(driver: object) -> str:
 
 def _markers(connection: object, statement: Statement) -> list[str]:
     count = len(statement.values)
-    if is_instance(connection, _ASYNCPG):
+    if is_instance(connection, _ASYNCPG) or has_raw_cursors(connection):
         return [f"${number + 1}" for number in range(count)]
     return ["?" if is_instance(connection, *_SQLITE) else "%s"] * count
 

@@ -3,11 +3,14 @@
 The row of an id commits in the same transaction as that SQL. Its insert comes first, so a
 second run waits there until the first has committed or rolled back. A row without a result
 counts as missing. The table is in the application's database, and is no part of a store.
+
+That transaction reads no other id, or unrelated runs would collide under SERIALIZABLE.
+So it writes only by upserts, and expired rows are deleted in a transaction of their own.
 """
 
 from __future__ import annotations
 
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from itertools import count
 from threading import Event
@@ -17,13 +20,18 @@ from clusterkit.errors import ConfigError
 from clusterkit.store.dialect import Dialect
 from clusterkit.transactions.drivers import (
     NO_PRIVILEGE,
+    READ_ONLY,
     WALL,
     is_missing_table,
     sqlstate_of,
 )
+from clusterkit.transactions.sql_text import (
+    MUST_NOT_COMMIT,
+    MUST_NOT_ROLL_BACK,
+)
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Iterator, Sequence
 
     from clusterkit.transactions.sources import AppTransaction, Source
 
@@ -48,10 +56,29 @@ _LOST_TABLE: Final = (
     "ExactlyOnce has created the table ck_once, but its next connection does not see it; "
     "give all connections the same database and search_path, and on SQLite use a file"
 )
-_ROLLED_BACK: Final = (
-    "a function that ExactlyOnce runs must not roll back; raise an exception of your own "
-    "instead, or use a savepoint"
+_NOT_SERIALIZABLE, _NO_CURSOR, _HAS_BEGUN = "40001", "34000", "25001"
+
+_NO_COMMIT: Final = "ExactlyOnce forbids this commit"
+_GUARD: Final = (
+    f"declare ck_once cursor with hold for select current_setting('{_NO_COMMIT}')"
 )
+"""PostgreSQL runs the query of such a cursor at the commit, and this query fails. So
+nothing commits or prepares while it is open, not even by text on a raw cursor."""
+
+_NAMES: Final = (
+    "session_authorization",
+    "role",
+    "search_path",
+)  # the first resets role
+_SETTINGS: Final = ", ".join(f"current_setting('{name}')" for name in _NAMES)
+_SET: Final = "select " + ", ".join(
+    f"set_config('{name}', ${number}, true)" for number, name in enumerate(_NAMES, 1)
+)
+_MARK: Final = f"select set_config('clusterkit.left', row({_SETTINGS})::text, false)"
+_IS_MARKED: Final = (
+    f"select current_setting('clusterkit.left', true) = row({_SETTINGS})::text"
+)
+"""Whether a function's settings have outlived it. A second table would forget the ids."""
 
 
 def is_inside_once() -> bool:
@@ -85,6 +112,8 @@ class OnceTable:
         token = _run_ended.set(ended := Event())  # also for hooks of the last flush
         try:
             with suppress(_NoTable):
+                if next(self._uses) % SWEEP_EVERY == 0:
+                    await self._sweep(key)
                 return await self._run(key, work)
             await self._create()
             return await self._run(key, work)
@@ -96,41 +125,60 @@ class OnceTable:
 
     async def _run(self, key: str, work: Work) -> bytes:
         async with self._source.begin() as transaction:
-            if (result := await self._claim(transaction, key)) is None:
-                result = await work(transaction)
-                store = "update ck_once set result = $1 where id = $2 returning 1"
-                if not await transaction.fetch(store, result, key):
-                    raise ConfigError(_ROLLED_BACK)
-            if next(self._uses) % SWEEP_EVERY == 0:
-                await _sweep(transaction)
+            result, *settings = await self._claim(transaction, key)
+            if result is None and transaction.engine == "postgresql":
+                result = await _work_guarded(transaction, work)
+                await _store_with(settings, transaction, key, result)
+            elif result is None:
+                await _store(transaction, key, result := await work(transaction))
         if result is None:  # the block has swallowed a `psycopg.Rollback`
-            raise ConfigError(_ROLLED_BACK)
+            raise ConfigError(MUST_NOT_ROLL_BACK)
         return bytes(result)
 
     async def _claim(self, transaction: AppTransaction, key: str) -> Any:
-        """Insert or renew the row of an id, which locks it. Return its result or None."""
-        if transaction.engine not in WALL:
-            raise ConfigError(
-                f"ExactlyOnce does not support {transaction.engine}; use PostgreSQL or SQLite"
-            )
-        try:
-            return await transaction.fetch(
+        """Insert or renew the row of an id, which locks it.
+
+        Return its result or None, and on PostgreSQL also the settings.
+        """
+        settings = f", {_SETTINGS}" * (transaction.engine == "postgresql")
+        with _using_table(transaction):
+            [row] = await transaction.rows(
                 "insert into ck_once (id, expires) "  # noqa: S608 - of constants
                 f"values ($1, {WALL[transaction.engine]} + $2) on conflict (id) "
-                "do update set expires = excluded.expires returning result",
+                f"do update set expires = excluded.expires returning result{settings}",
                 key,
                 self._keep,
             )
+        return row
+
+    async def _sweep(self, key: str) -> None:
+        """Delete expired rows of other ids. It waits for no row, so it cannot deadlock."""
+        try:
+            async with self._source.begin() as transaction:
+                skip = "for update skip locked" * (transaction.engine == "postgresql")
+                with _using_table(transaction):
+                    await transaction.fetch(
+                        "delete from ck_once where id in (select id from ck_once "  # noqa: S608 - of constants
+                        f"where expires < {WALL[transaction.engine]} and id <> $1 "
+                        f"order by expires limit {SWEEP_ROWS} {skip})",
+                        key,
+                    )
         except Exception as error:
-            if is_missing_table(error, "ck_once"):
-                raise _NoTable from error
-            _explain(error, "use", _GRANT)
-            raise
+            if (
+                sqlstate_of(error) != _NOT_SERIALIZABLE
+            ):  # the next sweep takes these rows
+                raise
 
     async def _create(self) -> None:
         async with self._source.begin() as transaction:
             statements = [*map(Dialect(transaction.engine, "ck_").render, _CREATE)]
             if transaction.engine == "postgresql":
+                if await transaction.fetch(_IS_MARKED):
+                    raise ConfigError(
+                        "an earlier function of ExactlyOnce has left its search_path or "
+                        "role on this connection, which hides ck_once; use SET LOCAL",
+                        may_pass=True,
+                    )
                 # `if not exists` fails in a race.
                 await transaction.fetch(_CREATION_LOCK)
                 if await transaction.fetch(_EXISTS):
@@ -143,21 +191,76 @@ class OnceTable:
                 raise
 
 
-async def _sweep(transaction: AppTransaction) -> None:
-    """Delete expired rows. It waits for no lock, so it cannot cause a deadlock."""
-    skip = "for update skip locked" if transaction.engine == "postgresql" else ""
+async def _work_guarded(transaction: AppTransaction, work: Work) -> bytes:
+    """Run work on PostgreSQL; raise a `ConfigError` if it tries to end the transaction."""
+    await transaction.fetch(_GUARD)
     try:
-        await transaction.fetch(
-            "delete from ck_once where id in (select id from ck_once where expires < "  # noqa: S608 - of constants
-            f"{WALL[transaction.engine]} order by expires limit {SWEEP_ROWS} {skip})"
-        )
+        result = await work(transaction)
+        await transaction.fetch("close ck_once")
     except Exception as error:
-        _explain(error, "delete from", _GRANT)
+        code = sqlstate_of(error)
+        if code and _NO_COMMIT in str(error):
+            raise ConfigError(MUST_NOT_COMMIT) from error
+        if code == _NO_CURSOR and "ck_once" in str(error):
+            raise ConfigError(MUST_NOT_ROLL_BACK) from error
+        if code == _HAS_BEGUN:
+            raise ConfigError(
+                "ExactlyOnce has begun the transaction, so its function cannot run this "
+                "statement; set an isolation level on the engine or pool"
+            ) from error
+        raise
+    return result
+
+
+async def _store_with(
+    settings: Sequence[str], transaction: AppTransaction, key: str, result: bytes
+) -> None:
+    """Store a result under the settings of its claim.
+
+    The function's settings then apply again, for the last flush and deferred triggers.
+    """
+    [[*changed]] = await transaction.rows(f"select {_SETTINGS}")
+    if changed != settings:
+        await transaction.fetch(_MARK)
+        await transaction.fetch(_SET, *settings)
+    await _store(transaction, key, result)
+    if changed != settings:
+        await transaction.fetch(_SET, *changed)
+
+
+async def _store(transaction: AppTransaction, key: str, result: bytes) -> None:
+    upsert = (
+        "insert into ck_once (id, expires) values ($1, 0) on conflict (id) "
+        "do update set result = $2 returning expires"
+    )
+    if not await transaction.fetch(upsert, key, result):  # the claim is gone
+        raise ConfigError(MUST_NOT_ROLL_BACK)
+
+
+@contextmanager
+def _using_table(transaction: AppTransaction) -> Iterator[None]:
+    """Raise `_NoTable` or a `ConfigError` if a transaction cannot use `ck_once`."""
+    if transaction.engine not in WALL:
+        raise ConfigError(
+            f"ExactlyOnce does not support {transaction.engine}; use PostgreSQL or SQLite"
+        )
+    try:
+        yield
+    except Exception as error:
+        if is_missing_table(error, "ck_once"):
+            raise _NoTable from error
+        _explain(error, "use", _GRANT)
         raise
 
 
 def _explain(error: Exception, verb: str, *remedy: str) -> None:
     """Raise a `ConfigError` if an error is about a missing right."""
+    if sqlstate_of(error) == READ_ONLY:
+        raise ConfigError(
+            "this transaction is read-only; give ExactlyOnce connections that write, on "
+            "the primary",
+            may_pass=True,
+        ) from error
     if sqlstate_of(error) in _NO_RIGHT:
         raise ConfigError(
             f"this database user may not {verb} the table ck_once, which ExactlyOnce "

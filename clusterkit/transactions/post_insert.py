@@ -25,6 +25,7 @@ from clusterkit.store.location import check_identifier
 from clusterkit.store.schema import SQL_SENDER
 from clusterkit.transactions.drivers import (
     NO_PRIVILEGE,
+    READ_ONLY,
     WALL,
     check_connection,
     is_missing_table,
@@ -134,7 +135,8 @@ class PostInsert:
             if is_missing_table(error, table):
                 raise ConfigError(
                     f"this database has no table {table}; connect to the database of the "
-                    "store, and pass the prefix= and schema= of its URL to using(); if the "
+                    "store, and pass the prefix= and schema= of its URL to using(); if your "
+                    'search_path leaves the store out, pass schema=, such as "public"; if the '
                     "store is new, first start a host of durable entities on it, or run "
                     "what `cluster-cli store sql` prints",
                     may_pass=True,
@@ -145,6 +147,11 @@ class PostInsert:
                 raise ConfigError(
                     f"this database user may not insert into {table}; let an "
                     f"administrator run `{usage}grant insert on {table} to USER`",
+                    may_pass=True,
+                ) from error
+            if sqlstate_of(error) == READ_ONLY:
+                raise ConfigError(
+                    "this transaction is read-only; post in one that writes, on the primary",
                     may_pass=True,
                 ) from error
             raise

@@ -9,17 +9,25 @@ A library is imported only after the application has passed one of its objects.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from clusterkit.errors import ConfigError
 from clusterkit.transactions.django_transactions import DJANGO, own_transaction
-from clusterkit.transactions.drivers import is_in_transaction, is_instance
+from clusterkit.transactions.drivers import (
+    has_raw_cursors,
+    is_in_transaction,
+    is_instance,
+)
+from clusterkit.transactions.sql_text import MUST_NOT_ROLL_BACK
+from clusterkit.transactions.sqlalchemy_transactions import (
+    connection_for_once,
+    refusing_commits,
+)
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+    from collections.abc import AsyncIterator, Awaitable, Callable
     from contextlib import AbstractAsyncContextManager
 
 _ASYNC: Final = "sqlalchemy.ext.asyncio"
@@ -34,13 +42,18 @@ class AppTransaction(NamedTuple):
     Attributes:
         db: The session or connection, which the application's function gets.
         engine: The kind of database, such as "postgresql" or "sqlite".
-        fetch: Runs SQL with values, and returns the first column of its first row, or
-            None. The markers are `$1`, `$2` and so on, each once and in this order.
+        rows: Runs SQL with values, and returns its rows. The markers are `$1`, `$2` and
+            so on, each once and in this order.
     """
 
     db: Any
     engine: str
-    fetch: Callable[..., Awaitable[Any]]
+    rows: Callable[..., Awaitable[Any]]
+
+    async def fetch(self, sql: str, *values: object) -> Any:
+        """Run SQL, and return the first column of its first row, or None."""
+        rows = await self.rows(sql, *values)
+        return rows[0][0] if rows else None
 
 
 class Source(NamedTuple):
@@ -80,46 +93,45 @@ def source_of(db: Any) -> Source:
 
 @asynccontextmanager
 async def _async_sqlalchemy(source: Any) -> AsyncIterator[AppTransaction]:
-    async with source.begin() as db:
-        guard = await db.run_sync(_GuardedConnection)
-        fetch = partial(db.run_sync, lambda _, *query: guard.fetch(*query))
-        yield AppTransaction(db, guard.engine, fetch)
-        guard.may_commit = True
+    with ExitStack() as stack:
+        async with source.begin() as db:
+            writer = await db.run_sync(_Writer, stack)
+            rows = partial(db.run_sync, lambda _, *query: writer.rows(*query))
+            with writer.guard:
+                yield AppTransaction(db, writer.engine, rows)
 
 
 @asynccontextmanager
 async def _sqlalchemy(source: Any) -> AsyncIterator[AppTransaction]:
-    async def fetch(sql: str, *values: object) -> Any:
-        return guard.fetch(sql, *values)
+    async def rows(sql: str, *values: object) -> Any:
+        return writer.rows(sql, *values)
 
-    with source.begin() as db:
-        guard = _GuardedConnection(db)
-        yield AppTransaction(db, guard.engine, fetch)
-        guard.may_commit = True
+    with ExitStack() as stack, source.begin() as db:
+        writer = _Writer(db, stack)
+        with writer.guard:
+            yield AppTransaction(db, writer.engine, rows)
 
 
-class _GuardedConnection:
-    """The connection of SQLAlchemy behind `db`. It refuses to commit half of the work.
+class _Writer:
+    """The connection of SQLAlchemy on which `db` writes. It is ours until `stack` ends."""
 
-    The other libraries do that themselves inside their blocks.
-    """
+    def __init__(self, db: Any, stack: ExitStack) -> None:
+        from sqlalchemy import orm, text  # noqa: PLC0415 - see the module
 
-    def __init__(self, db: Any) -> None:
-        from sqlalchemy import event, orm, text  # noqa: PLC0415 - see the module
-
-        self._connection: Any = db.connection() if isinstance(db, orm.Session) else db
+        self._connection, self._transaction = db, db.get_transaction()
+        if isinstance(db, orm.Session):
+            self._connection = stack.enter_context(connection_for_once(db))
         self._text = text
         self.engine: str = self._connection.dialect.name
-        self.may_commit = False
-        event.listen(self._connection, "commit", self._on_commit)
+        self.guard = refusing_commits(db, self._connection)
 
-    def fetch(self, sql: str, *values: object) -> Any:
-        """Do as `AppTransaction.fetch` does; raise a `ConfigError` in autocommit mode."""
-        if not self._connection.in_transaction():  # the function has rolled back
-            return None
+    def rows(self, sql: str, *values: object) -> Any:
+        """Do as `AppTransaction.rows` does; raise a `ConfigError` in autocommit mode."""
+        if not (self._transaction.is_active and self._connection.in_transaction()):
+            raise ConfigError(MUST_NOT_ROLL_BACK)
         named = {f"p{number + 1}": value for number, value in enumerate(values)}
         rows = self._connection.execute(self._text(_MARKER.sub(r":p\1", sql)), named)
-        found = rows.scalar() if rows.returns_rows else None
+        found = rows.all() if rows.returns_rows else []
         if values and not is_in_transaction(
             self._connection.connection.driver_connection
         ):
@@ -130,35 +142,29 @@ class _GuardedConnection:
             )
         return found
 
-    def _on_commit(self, connection: Any) -> None:
-        if not self.may_commit:
-            connection.connection.rollback()  # SQLAlchemy does not after a failed commit
-            raise ConfigError(
-                "a function that ExactlyOnce runs must not commit, so its SQL was rolled "
-                "back; call flush() instead, or nothing"
-            )
-
 
 @asynccontextmanager
 async def _asyncpg(pool: Any) -> AsyncIterator[AppTransaction]:
     async with pool.acquire() as db, db.transaction():
-        yield AppTransaction(db, "postgresql", db.fetchval)
+        yield AppTransaction(db, "postgresql", db.fetch)
 
 
 @asynccontextmanager
 async def _async_psycopg(pool: Any) -> AsyncIterator[AppTransaction]:
-    async def fetch(sql: str, *values: object) -> Any:
-        cursor = await db.execute(_MARKER.sub("%s", sql), values)
-        return _first(cursor.description and await cursor.fetchall())
+    async def rows(sql: str, *values: object) -> Any:
+        async with db.cursor(row_factory=lambda _: tuple) as cursor:
+            await cursor.execute(_with_markers(db, sql), values)
+            return await cursor.fetchall() if cursor.description else []
 
     async with pool.connection() as db, db.transaction():
-        yield AppTransaction(db, "postgresql", fetch)
+        yield AppTransaction(db, "postgresql", rows)
 
 
 @asynccontextmanager
 async def _psycopg(pool: Any) -> AsyncIterator[AppTransaction]:
     with pool.connection() as db, db.transaction():
-        yield AppTransaction(db, "postgresql", partial(_fetch_by_cursor, db))
+        rows = partial(_fetch_by_cursor, db, row_factory=lambda _: tuple)
+        yield AppTransaction(db, "postgresql", rows)
 
 
 @asynccontextmanager
@@ -167,14 +173,13 @@ async def _django(connection: Any) -> AsyncIterator[AppTransaction]:
         yield AppTransaction(db, db.vendor, partial(_fetch_by_cursor, db))
 
 
-async def _fetch_by_cursor(db: Any, sql: str, *values: object) -> Any:
-    with db.cursor() as cursor:
-        cursor.execute(_MARKER.sub("%s", sql), values)
-        return _first(cursor.description and cursor.fetchall())
+async def _fetch_by_cursor(
+    db: Any, sql: str, *values: object, **options: object
+) -> Any:
+    with db.cursor(**options) as cursor:
+        cursor.execute(_with_markers(db, sql), values)
+        return cursor.fetchall() if cursor.description else []
 
 
-def _first(rows: Sequence[Any] | None) -> Any:
-    """Return the first value. An application may let its pool make rows as mappings."""
-    if not rows:
-        return None
-    return next(iter(rows[0].values() if isinstance(rows[0], Mapping) else rows[0]))
+def _with_markers(db: object, sql: str) -> str:
+    return sql if has_raw_cursors(db) else _MARKER.sub("%s", sql)
