@@ -196,6 +196,7 @@ async def test_export_then_import_gives_the_same_rows(at_foo, foo, file, caplog)
         assert (await at_foo("entity", "import", kind, file)).data["created"] == count
         assert await values(foo, kind) == before
         assert (await at_foo("entity", "import", kind, file)).data["unchanged"] == count
+        file.unlink()
     assert await foo.entity(Account, KEY).call(Account.notes) == [HOSTILE]
     assert str(2**62) not in caplog.text
 
@@ -416,8 +417,12 @@ async def test_a_timeout_is_no_error_of_the_file(at_foo, file, monkeypatch):
 @pytest.mark.long
 async def test_mistakes_in_the_command_name_their_cause(at_foo, foo, file):
     file.write_text(line("a"))
+    (gone := file.with_name("gone")).write_text(
+        last := line("a").replace("account", "acount")
+    )
     for words, cause in [
-        (["export", "acount", file], "neither a host nor a stored key"),
+        (["export", "acount", file], "an export of the kind 'account'"),
+        (["export", "acount", gone], "neither a host nor a stored key"),
         (["export", "account", file / "x"], "cannot write"),
         (["import", "acount", file], "acount"),
         (["import", "account", file.parent], "Is a directory"),
@@ -431,7 +436,7 @@ async def test_mistakes_in_the_command_name_their_cause(at_foo, foo, file):
         ran = await at_foo("entity", *words)
         assert ran.status != 0
         assert cause in ran.err, words
-    assert file.read_text() == line("a")
+    assert (file.read_text(), gone.read_text()) == (line("a"), last)
 
 
 @pytest.mark.long
