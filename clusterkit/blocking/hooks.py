@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from functools import partial, wraps
+from functools import wraps
 from typing import Any
 
 import trio
+
+from clusterkit.runtime.django_connections import as_request
 
 
 def in_thread(function: Any) -> Any:
@@ -19,6 +21,6 @@ def in_thread(function: Any) -> Any:
 
     @wraps(function, updated=())  # so the hook ends with the actor that owns it
     async def wrapped(*args: Any) -> Any:
-        return await trio.to_thread.run_sync(partial(function, *args))
+        return await trio.to_thread.run_sync(as_request, function, *args)
 
     return wrapped

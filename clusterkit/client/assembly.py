@@ -25,6 +25,7 @@ from clusterkit.node import options
 from clusterkit.node.exception_groups import collapsed_groups
 from clusterkit.node.placeholders import DIGITS, filled_name, random_digits
 from clusterkit.node.startup_plan import encrypted
+from clusterkit.runtime.django_connections import close_connections
 from clusterkit.runtime.middleware.chain import checked_middleware
 from clusterkit.wire.codec import Codec
 from clusterkit.wire.handshake import Identity
@@ -124,6 +125,7 @@ async def running_client(
                 event_bus.close()
                 await _close(runtime, kernel)
                 parts.cancel()
+                await close_connections(runtime, platform.run_blocking)
 
 
 async def _run_parts(

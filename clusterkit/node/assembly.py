@@ -53,6 +53,7 @@ from clusterkit.node.overview.reporter import Reporter
 from clusterkit.node.overview.tracer import Tracer
 from clusterkit.node.service_assembly import Features
 from clusterkit.node.watchdog import Watchdog
+from clusterkit.runtime.django_connections import close_connections, in_node
 from clusterkit.runtime.runtime import Runtime
 from clusterkit.store.database import Database
 from clusterkit.store.store import Store
@@ -171,6 +172,7 @@ class Assembly:
             self._event_bus.close()
             if self._file is not None:
                 self._file.close()
+            await close_connections(self._runtime, plan.platform.run_blocking)
             if self._database is not None:
                 await self._database.aclose()
 
@@ -398,7 +400,7 @@ class Assembly:
         await nursery.start(self._runtime.run)
         await nursery.start(self.node.kernel.run)
         nursery.start_soon(self._work.run)
-        nursery.start_soon(self._hooks.run)
+        in_node(self._runtime, nursery.start_soon)(self._hooks.run)
         if self._plan.platform.watchdog:
             nursery.start_soon(self._watchdog.run)
         kernel, registry = self.node.kernel, self._runtime.registry

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from clusterkit.locks.grant import TIMEOUT, TTL
+from clusterkit.runtime.django_connections import in_node
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -15,6 +16,7 @@ if TYPE_CHECKING:
     from clusterkit.locks.jobs.registry import Job, Jobs
     from clusterkit.locks.lock import Lock
     from clusterkit.names import Duration
+    from clusterkit.runtime.runtime import Runtime
 
 
 class Coordination:
@@ -22,6 +24,7 @@ class Coordination:
 
     _locks: Locks
     _jobs: Jobs
+    _runtime: Runtime
 
     def lock(
         self,
@@ -191,7 +194,9 @@ class Coordination:
             goes back by more than a minute. A node can crash just before that save, so
             make `task` idempotent, or pass `attempts=1`.
         """
-        return self._jobs.start(name, task, every, zone, ttl, attempts, time_limit)
+        return in_node(self._runtime, self._jobs.start)(
+            name, task, every, zone, ttl, attempts, time_limit
+        )
 
 
 def locks_of(node: Coordination) -> Locks:

@@ -24,6 +24,7 @@ from clusterkit.actors.subscription import Subscription
 from clusterkit.actors.supervisor import Supervisor
 from clusterkit.actors.typecheck.handlers import check_arguments
 from clusterkit.errors import ConfigError, NodeDown, NoSuchActor
+from clusterkit.runtime.django_connections import in_node
 from clusterkit.runtime.drop_counts import DropCounts, DroppedCasts
 from clusterkit.runtime.fastpath.send import QuickSender, TurnSender
 from clusterkit.runtime.local_peer import LocalPeer
@@ -273,7 +274,7 @@ class Runtime:
     ) -> None:
         """Start a task that ends with the runtime; do nothing when that has ended."""
         if not self._ended:
-            self._nursery.start_soon(task, *args, name=name)
+            in_node(self, self._nursery.start_soon)(task, *args, name=name)
 
     def start(
         self, name: str, server: Callable[[], S] | S, *, reserved: bool = False

@@ -5,35 +5,112 @@ Django is imported only after the application has passed one of its connections.
 
 from __future__ import annotations
 
-from contextlib import contextmanager
+import logging
+import os
+import re
+from contextlib import ExitStack, contextmanager
+from functools import cache, partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
+from clusterkit.errors import ConfigError
+from clusterkit.logs import log
+from clusterkit.transactions.sql_text import is_write, refuse_end
+
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
+
+logger = logging.getLogger("clusterkit.store")
 
 DJANGO: Final = (
     "django.db.backends.base.base.BaseDatabaseWrapper",
     "django.utils.connection.ConnectionProxy",
 )
 
+_ENDS_TRANSACTION: Final = re.compile(
+    "A durable atomic block|This is forbidden when an"
+)
+"""Django's own refusals, which name no remedy."""
+
 
 @contextmanager
 def own_transaction(alias: str) -> Iterator[Any]:
-    """Yield this thread's connection for an alias, in a transaction that the block ends."""
-    db = import_module("django.db").connections[alias]
+    """Yield this thread's connection for an alias, in a transaction that the block ends.
+
+    Until the commit and its `on_commit` hooks, the other aliases refuse to write.
+    """
+    connections = import_module("django.db").connections
     atomic = import_module("django.db.transaction").atomic
+    db, guard = connections[alias], partial(_guard, alias)
     try:
         if not db.in_atomic_block and not db.get_autocommit():
             db.set_autocommit(True)  # or `atomic` would not commit
-        with atomic(using=alias, durable=True):
-            yield db
+        with atomic(using=alias, durable=True), ExitStack() as guards:
+            for each in connections.all():
+                each.execute_wrappers.insert(0, guard)
+                guards.callback(each.execute_wrappers.remove, guard)
+            try:
+                yield db
+            except Exception as error:
+                _explain(error, db)
+                raise
     finally:
-        if not db.in_atomic_block:  # in a simulation, this is the thread of the test
-            db.close()  # no request ends in this thread, so nothing else would
+        for used in connections.all(initialized_only=True):
+            if not used.in_atomic_block:  # in a simulation, this is the test's thread
+                used.close()  # no request ends in this thread
+
+
+def _guard(alias: str, execute: Callable[..., Any], sql: Any, *rest: Any) -> Any:
+    """Run a statement, unless it ends the transaction or writes outside of it."""
+    db = rest[-1]["connection"]
+    text = (
+        sql.as_string(db.connection) if hasattr(sql, "as_string") else os.fsdecode(sql)
+    )
+    if db.alias == alias:
+        refuse_end(text)
+    elif is_write(text):
+        raise ConfigError(
+            f"this ExactlyOnce commits on the database {alias!r}, so a write to "
+            f"{db.alias!r} could happen twice; move it to a function that "
+            f"ExactlyOnce(connections[{db.alias!r}]) runs"
+        )
+    return execute(sql, *rest)
+
+
+def _explain(error: Exception, db: Any) -> None:
+    """Raise a `ConfigError` if the function has tried to end the transaction."""
+    misuse = import_module("django.db.transaction").TransactionManagementError
+    is_doomed = isinstance(error, misuse) and db.needs_rollback
+    if is_doomed or _ENDS_TRANSACTION.match(str(error)):
+        raise ConfigError(
+            "a function that ExactlyOnce runs must not commit or roll back, so its SQL was "
+            "rolled back; use an inner atomic() without durable=True, and catch database "
+            "errors outside of that",
+            may_pass=is_doomed,  # the function may have caught a deadlock
+        ) from error
 
 
 def prepare_post(db: Any) -> tuple[Any, str]:
     """Return the driver's connection, and the remedy if it is in autocommit mode."""
+    db.close_if_health_check_failed()
     db.ensure_connection()
-    return db.connection, "post inside `with transaction.atomic():`"
+    if db.vendor == "sqlite" and db.in_atomic_block:
+        if not db.commit_on_exit:  # sqlite3 sends no BEGIN before a savepoint
+            raise ConfigError(
+                "on SQLite with autocommit off, the end of atomic() can commit the post "
+                "before your transaction ends; turn Django's AUTOCOMMIT on"
+            )
+        if getattr(db, "transaction_mode", None) in {None, "DEFERRED"}:
+            _advise_once(db.alias)
+    using = "" if db.alias == "default" else f"using={db.alias!r}"
+    return db.connection, f"post inside `with transaction.atomic({using}):`"
+
+
+@cache
+def _advise_once(alias: str) -> None:
+    """Log an error, since a program that has not configured logging shows no warnings."""
+    remedy = (
+        "set transaction_mode to IMMEDIATE in its OPTIONS (Django 5.1 or later), or a "
+        "transaction that reads first finds the database locked when a host commits"
+    )
+    log(logger, logging.ERROR, "django_sqlite_deferred", database=alias, remedy=remedy)

@@ -25,6 +25,7 @@ from clusterkit.errors import ActorDown, CallError, ConfigError, NodeDown
 from clusterkit.events import ActorGaveUp, ActorRestarted, ActorWaits
 from clusterkit.logs import log
 from clusterkit.runtime.crash_barrier import is_crash, split_crash
+from clusterkit.runtime.django_connections import enter_node
 from clusterkit.runtime.faults import describe
 from clusterkit.runtime.process.concurrent_handlers import ConcurrentHandlers
 from clusterkit.runtime.process.crash_hints import note_hint
@@ -250,6 +251,7 @@ class Process(Loop):
 
     def own_context(self) -> None:
         """Make the context variables of the current task those of an actor."""
+        enter_node(self.runtime)
         if self.runtime.binding is not None:
             self.runtime.binding.enter_actor()
         for inherited in (concurrent_caller, current_turn, current_run, waiting_task):
