@@ -8,6 +8,10 @@ Rows, locks and reminders run their SQL through it:
 
     await database.transact(release)
 
+PostgreSQL shows a commit too early if its wait for the synchronous standby was cut short, as
+by a restart. Each sign of that begins a new *epoch*. A request returns only after a write of
+its epoch has reached the standby, so a failover takes back nothing that it has shown.
+
 It also owns the store's background tasks. A node calls `open`, starts `run`, and at its
 end calls `drain`, `cut` and `aclose`.
 """
@@ -51,6 +55,11 @@ LISTEN_AGAIN: Final = 1.0
 
 PROBE_AGAIN: Final = 0.5
 """Seconds before each probe of a store that is down."""
+
+_NO_STANDBY: Final = (
+    "it answers reads, but confirms no write; see whether its synchronous standby is "
+    "connected"
+)
 
 
 class Database:
@@ -102,7 +111,7 @@ class Database:
         self._throttle = LogThrottle(trio.current_time)
         self._outage_logged = False
         self._is_probing = False
-        self._replicated_epoch: object = None
+        self._replicated_epoch = object()
 
     def __repr__(self) -> str:
         state = "closed" if self.is_closed else "down" if self.is_down else "open"
@@ -152,36 +161,17 @@ class Database:
         result, _ = await self.request(work, "background", timeout)
         return result
 
-    async def read_replicated(self, work: Callable[[Transaction], R]) -> R:
-        """Return the result of a read, once the synchronous standby has what it shows.
-
-        PostgreSQL shows a commit too early if its wait for the standby was cut short, as
-        by a restart. So the first read after any sign of that is followed by an empty
-        write, which waits for the standby. Other reads cost nothing more.
-        """
-        result, _ = await self.request(work, "read")
-        epoch = getattr(self._engine, "epoch", None)
-        if epoch is not self._replicated_epoch:
-            try:
-                await self.request(lambda _: None, "transaction", follows_doubt=True)
-            except StoreDown as error:
-                text = (
-                    f"the store {self.location} answers reads, but confirms no write; "
-                    "see whether its synchronous standby is connected"
-                )
-                raise StoreDown(text, "not done") from error
-            self._replicated_epoch = epoch
-        return result
-
     async def request(
         self,
         work: Callable[[Transaction], R],
         mode: Mode,
         timeout: float | None = None,
         *,
-        follows_doubt: bool = False,
+        needs_standby: bool = True,
     ) -> tuple[R, bool]:
-        """Repeat work until it succeeds; see `transact`, and `Attempt.follows_doubt`.
+        """Repeat work until it succeeds; see `transact`.
+
+        Without `needs_standby`, the result may show a commit that the standby lacks.
 
         Returns:
             Its result, and whether an earlier attempt may have been committed, too.
@@ -191,9 +181,11 @@ class Database:
             raise self.closed_error(in_doubt=False)
         seconds = self.timeout if timeout is None else max(0.0, timeout)
         backoff = Backoff(0.01, 0.25, inf, 0.25)
-        attempt = Attempt(follows_doubt=follows_doubt)
+        attempt = Attempt()
         failure = silence = Unavailable("no answer")
         in_doubt = False
+        is_guarded = needs_standby and self.id and self._epoch is not None
+        run = self._run_replicated if is_guarded else self._engine.run
         while True:
             began = trio.current_time()
             with trio.CancelScope(deadline=began + seconds) as scope:
@@ -201,7 +193,7 @@ class Database:
                 try:
                     while True:
                         try:
-                            result = await self._engine.run(work, mode, attempt)
+                            result = await run(work, mode, attempt)
                         except Unavailable as error:
                             failure = error
                         else:
@@ -209,7 +201,7 @@ class Database:
                             return result, in_doubt
                         self.retries += 1
                         in_doubt = in_doubt or attempt.in_doubt
-                        attempt = Attempt(follows_doubt=follows_doubt or in_doubt)
+                        attempt = Attempt(follows_doubt=in_doubt)
                         await trio.sleep(backoff.next_pause(0.0, self.rng))
                 except StoreError as error:
                     if in_doubt or attempt.in_doubt:
@@ -228,6 +220,7 @@ class Database:
                 break
             in_doubt = in_doubt or attempt.in_doubt
             attempt = Attempt(follows_doubt=in_doubt)
+        failure = attempt.delay or failure
         if mode == "background" and failure is silence and await self._is_up(began):
             text = f"a read in the store {self.location} took over {seconds:g} s"
             raise StoreDown(text, "not done")
@@ -251,7 +244,9 @@ class Database:
     async def probe(self, mode: Mode = "read") -> bool:
         """Return whether the store answers a trivial request in time."""
         try:
-            await self.request(lambda t: t.execute("select 1"), mode)
+            await self.request(
+                lambda t: t.execute("select 1"), mode, needs_standby=False
+            )
         except StoreError:
             return False
         return True
@@ -344,6 +339,32 @@ class Database:
         self.cut()
         with trio.move_on_after(CLOSE_WAIT, shield=True):
             await self._engine.aclose()
+
+    @property
+    def _epoch(self) -> object:
+        """The present epoch; None for an engine that cannot have a standby."""
+        return getattr(self._engine, "epoch", None)
+
+    async def _run_replicated(
+        self, work: Callable[[Transaction], R], mode: Mode, attempt: Attempt
+    ) -> R:
+        """Make one attempt, and return once the standby has what it has seen."""
+        epoch, attempt.replicated_epoch = self._epoch, self._replicated_epoch
+        result = await self._engine.run(work, mode, attempt)
+        if mode in READS and epoch is self._epoch is not self._replicated_epoch:
+            attempt.delay = Unavailable(_NO_STANDBY)
+            await self._await_standby()
+        if epoch is not self._epoch:
+            if mode in READS:  # the rows may be those of a former primary
+                raise Unavailable("a session has ended during the read")
+        elif mode != "save" or result:  # a refused save has waited for nothing
+            self._replicated_epoch = epoch
+        return result
+
+    async def _await_standby(self) -> None:
+        await self._engine.run(
+            lambda _: None, "transaction", Attempt(follows_doubt=True)
+        )
 
     async def _was_held_by_build(self) -> bool:
         """Return whether the build of an index explains why a write has timed out."""

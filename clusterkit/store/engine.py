@@ -28,7 +28,7 @@ Mode: TypeAlias = Literal["read", "background", "save", "transaction"]
 `read` only reads, and each statement sees the latest commit. `background` is a read that
 no call waits for. `transaction` is one transaction. `save` is one too, but on PostgreSQL it
 must be a single statement: without a pooler that takes one round trip, and holds no lock
-while the server waits for this node.
+while the server waits for this node. Its result is true only if it has written.
 """
 
 READS: Final = ("read", "background")
@@ -58,15 +58,20 @@ class Attempt:
     Attributes:
         given_up: Whether the task no longer waits.
         in_doubt: Whether the work may have been committed.
-        follows_doubt: Whether an earlier attempt may have been committed.
+        follows_doubt: Whether an earlier attempt may have been committed. A transaction
+            then waits for the standby, even if it writes nothing.
+        replicated_epoch: If it is not None, a transaction also does so in any other epoch.
+        delay: What the attempt waits for, if that is known.
     """
 
-    __slots__ = ("follows_doubt", "given_up", "in_doubt")
+    __slots__ = ("delay", "follows_doubt", "given_up", "in_doubt", "replicated_epoch")
 
     def __init__(self, *, follows_doubt: bool = False) -> None:
         self.follows_doubt = follows_doubt
         self.given_up = False
         self.in_doubt = False
+        self.replicated_epoch: object = None
+        self.delay: Unavailable | None = None
 
     def check(self) -> None:
         """Raise `Unavailable` if the attempt was given up."""

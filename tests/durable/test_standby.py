@@ -6,11 +6,14 @@ import pytest
 import trio
 from trio.to_thread import run_sync
 
-from clusterkit import Config, DurableEntity, call, create_cluster
-from clusterkit.errors import ClusterError
+from clusterkit import Config, DurableEntity, Log, call, create_cluster, feed
+from clusterkit.errors import ClusterError, StoreDown
+from clusterkit.store.database import Database
+from clusterkit.store.engine import Transaction
 from clusterkit.store.postgres.primary import Primary
+from tests.store.nodes import node_with, together
 from tests.store.postgres import replicated
-from tests.store.test_postgres_failover import WAITING
+from tests.store.test_postgres_failover import WAITING, url_of
 from tests.waiting import until
 
 from .tills import Money
@@ -19,9 +22,17 @@ pytestmark = pytest.mark.long
 
 
 class Till(DurableEntity[Money], kind="till", index=["cents"]):
+    sums = Log(int)
+
+    @feed
+    def cents(self) -> int:
+        return self.state.cents
+
     @call
     def add(self, cents: int) -> int:
         self.state.cents += cents
+        if cents:
+            self.sums.append(self.state.cents)
         return self.state.cents
 
 
@@ -86,3 +97,92 @@ async def test_a_commit_that_only_the_primary_has_is_not_shown(
         await run_sync(standby.start)
         assert await deposit.call(Till.add, 100) == 101
         assert await till.call(Till.add, 0) == 101
+
+
+async def test_reads_that_wait_for_the_standby_show_its_rows_once_it_is_promoted(
+    postgres_server, monkeypatch
+):
+    def host(url):
+        options = {"entities": [Till], "config": Config(store_timeout=60)}
+        return create_cluster("a", port=0, cookie="x", store=url, **options)
+
+    async def write(url, key, cents):
+        async with host(url) as writer:
+            await writer.entity(Till, "ann").call(Till.add, cents)
+            await writer.entity(Till, key).call(Till.add, 5)
+            await writer.store.table("t").set(key, cents)
+            await writer.find(Till, {"cents": 5})
+
+    async def snapshot():
+        async with till.subscribe(Till.cents) as updates:
+            return (await anext(updates)).value
+
+    async def wait_on_new_primary(database):
+        waits.append(database)
+        await promoted.wait()
+        await await_standby(database)
+
+    async def fail_over():
+        await until(lambda: len(waits) >= 7)  # six reads, and the host's poll
+        await run_sync(primary.stop)
+        await run_sync(standby.start)
+        await run_sync(standby.promote)
+        promoted.set()
+
+    waits, promoted, await_standby = [], trio.Event(), Database._await_standby
+    with replicated(postgres_server.programs) as (primary, standby):
+        await write(primary.url(), "kept", 1)
+        await run_sync(standby.stop)
+        primary.set("synchronous_standby_names", "")  # as if each wait were cut short
+        await write(primary.url(), "lost", 100)
+        async with host(url_of(primary.folder, standby.folder)) as node:
+            till, table = node.entity(Till, "ann").within(60), node.store.table("t")
+            await node.find(Till, {"cents": 5})
+            primary.set("synchronous_standby_names", "*")
+            monkeypatch.setattr(Database, "_await_standby", wait_on_new_primary)
+            primary.restart()
+            entries, found, keys, *others = await together(
+                till.read(Till.sums),
+                node.find(Till, {"cents": 5}, timeout=60),
+                node.keys(Till, timeout=60),
+                snapshot(),
+                table.get("lost"),
+                table.count(),
+                fail_over(),
+            )
+    assert [entry.value for entry in entries] == [1]
+    assert [item.key for item in found.items] == ["kept"]
+    assert list(keys.items) == ["ann", "kept"]
+    assert others == [1, None, 1, None]
+
+
+async def test_the_store_waits_for_the_standby_only_after_a_restart(
+    servers, monkeypatch
+):
+    primary, standby = servers
+    async with node_with(primary.fresh_url(), timeout=60) as node:
+        table, database = node.store.table("t"), node.store.database()
+        await table.set("a", 1)
+        await run_sync(standby.stop)
+        statements, execute = set(), Transaction.execute
+        monkeypatch.setattr(
+            Transaction,
+            "execute",
+            lambda t, text, **values: (
+                statements.add(text) or execute(t, text, **values)
+            ),
+        )
+        assert await table.get("a") == 1
+        assert len(statements) == 1
+
+        await run_sync(primary.restart)
+        assert await database.probe()
+        database.timeout = 2
+        errors = await together(
+            table.get("a"), database.transact(lambda t: t.execute("select 1"))
+        )
+        assert [type(error) for error in errors] == [StoreDown] * 2
+        assert "synchronous standby" in str(errors[0])
+        database.timeout = 60
+        await run_sync(standby.start)
+        assert await table.get("a") == 1

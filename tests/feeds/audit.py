@@ -75,7 +75,7 @@ class Tab:
     is_closed: bool = False
 
     def view(self):
-        """Return the journal and the drafts that it shows."""
+        """Return the journal, the drafts and the number of greetings that it shows."""
         snapshots = [n for n, seen in enumerate(self.seen) if seen.what == "snapshot"]
         if not snapshots:
             return None
@@ -88,7 +88,7 @@ class Tab:
                 drafts[seen.detail] = drafts.get(seen.detail, 0) + 1
             elif seen.what == "clear":
                 drafts.pop(seen.detail, None)
-        return journal, drafts
+        return journal, drafts, first.detail[2]
 
 
 @dataclass
@@ -113,9 +113,11 @@ class Record:
         now: Returns the time.
         tell: Adds a line to the story.
         is_stored: Returns whether the store has a text in the journal of a room.
+        greetings: Returns how many entries the store has in the log of a room.
     """
 
-    def __init__(self, now, tell, is_stored):
+    def __init__(self, now, tell, is_stored, greetings):
+        self.greetings = greetings
         self.now, self.tell, self.is_stored = now, tell, is_stored
         self.runs, self.tabs, self.attempts = [], [], []
         self.answered = []  # rooms, with lines that they have confirmed
@@ -180,7 +182,7 @@ def audit(record, journals, schedule, deaths):
 
 
 def _check_tab(tab, runs, journal, schedule):
-    ids, renewals = {}, 0
+    ids, renewals = {}, -schedule.greets
     for before, seen in pairwise([None, *tab.seen]):
         if ids.setdefault(seen.id.rpartition("-")[0], seen.run) != seen.run:
             yield "order", f"two runs share the epoch of {seen}"
@@ -195,7 +197,7 @@ def _check_tab(tab, runs, journal, schedule):
             yield "order", f"{before} is followed by the older {seen}"
         is_quick = not (tab.pause or tab.reloads or schedule.is_tight)
         if goes_on and is_quick and not schedule.faults:
-            renewals += 1  # each deletion causes one
+            renewals += 1  # each deletion causes one, and so does a greeting
             if renewals > sum(line.startswith("wipe") for line in seen.detail[0]):
                 yield "gaps", f"{before} is needlessly followed by {seen}"
 

@@ -17,6 +17,7 @@ from functools import partial
 from math import inf
 from random import Random
 
+import pytest
 import trio
 
 from clusterkit import GenServer, aio, task
@@ -26,6 +27,7 @@ from tests.durable.world import CLIENTS, FAULTS, HOSTS, LATE, World, play_seeds
 
 from .audit import WORDS, Record, Tab, audit, open_jobs
 from .rooms import MIX, Refused, draw_request, follow, may_fail, room_class
+from .standby import Standby
 
 ORDERLY = ("deploy", "join", "move", "restart")
 """Faults in which hosts hand their keys over."""
@@ -33,7 +35,7 @@ ORDERLY = ("deploy", "join", "move", "restart")
 DEADLY = ("crash", "cut", "isolate", "partition", "pause", "slow")
 """Faults in which a host dies, or may seem to."""
 
-STORE_FAULTS = ("late_commits", "lost_answers", "outage", "slow_store")
+STORE_FAULTS = ("failover", "late_commits", "lost_answers", "outage", "slow_store")
 """A host that gives up a key in one of these cannot record that it was alive."""
 
 AMPLE = 60.0
@@ -74,6 +76,8 @@ class Schedule:
     call_timeout: float = 5.0
     store_timeout: float = 4.5
     is_tight: bool = False
+    greets: bool = False
+    """Whether `init` appends to the log of a durable room. No request may wipe it then."""
     is_harsh: bool = False
     seconds: float = 12.0
     settled: float = 60.0
@@ -86,9 +90,13 @@ class Schedule:
         faults = rng.sample(FAULTS, rng.choice([0, 2, 2, 3, 3, 5, 5, 8, len(FAULTS)]))
         left_out = rng.sample(list(MIX), rng.choice([0, 0, 2, 4]))
         grace = rng.choice([0, 0, 1, 4, AMPLE])
+        if faults and seed % 3 == 0:
+            faults.append("failover")
         if seed % 5 == 4:
             faults, grace = rng.sample(ORDERLY, rng.randint(1, 3)), AMPLE
             left_out = ["crash"]
+        if greets := seed % 12 in {3, 8}:
+            left_out.append("wipe")
         return cls(
             seed,
             faults=tuple(sorted(faults)),
@@ -98,6 +106,7 @@ class Schedule:
             rooms=rng.choice([1, 2, 4]),
             tabs=rng.choice([0, 2, 2, 4, 4, 6]),
             grace=grace,
+            greets=greets,
             attempts=rng.choice([0, 1, 1, 2, 5]),
             idle=rng.choice([0.3, 3, 300]),
             rest=rng.choice([0, 0.6, 0.9]),
@@ -159,9 +168,11 @@ def viewer_class(world):
 class RoomWorld(World):
     """Plays one schedule."""
 
-    def __init__(self, sim, schedule):
+    def __init__(self, sim, schedule, patch):
         super().__init__(sim, schedule, **TIGHT if schedule.is_tight else {})
-        self.record = Record(lambda: sim.now, self.tell, self.is_stored)
+        self.record = Record(lambda: sim.now, self.tell, self.is_stored, self.greetings)
+        if "failover" in schedule.faults:
+            self.standby = Standby(self.store, patch)
         self.room = room_class(self.record, schedule)
         self.keys = [f"r{n}" for n in range(schedule.rooms)]
         self.begun = Counter()  # faults
@@ -181,6 +192,15 @@ class RoomWorld(World):
     async def fault(self, name):
         self.begun[name] += name not in self.lasting
         await super().fault(name)
+
+    async def failover(self):
+        with self.standby.promoted_afterwards():
+            await self.last("the standby is away, and is then promoted,", 0.3, 2, 9)
+
+    def greetings(self, key):
+        """Return how many entries the stored log of a room has."""
+        query = "select 1 from ck_log_entry where key = :key"
+        return self.schedule.greets and len(self.store.execute(query, key=key))
 
     def stored(self, key):
         rows = self.store.execute(_VALUE, key=key)
@@ -290,7 +310,11 @@ class RoomWorld(World):
                 yield "lost", attempt.room, f"{attempt} does not end"
         for tab in self.open_tabs():
             error = tab.updates.error if tab.updates else "it still reloads"
-            if error or tab.view() != (journals[tab.room], {}):
+            if error or tab.view() != (
+                journals[tab.room],
+                {},
+                self.greetings(tab.room),
+            ):
                 lines, last = len(journals[tab.room]), tab.seen and tab.seen[-1]
                 told = f"{tab.name} ends with {last}, not with {lines} lines; {error!r}"
                 yield "final", tab.room, told
@@ -328,13 +352,14 @@ def play(schedule):
     results = []
 
     async def main(sim):
-        world = RoomWorld(sim, schedule)
+        world = RoomWorld(sim, schedule, patch)
         with world.telling():
             violations = await world.run()
         counts = world.record.counts() + Counter(faults=world.begun.total())
         results.extend([violations, counts, world.explain(violations, __spec__.name)])
 
-    simulate(main, seed=schedule.seed)
+    with pytest.MonkeyPatch.context() as patch:
+        simulate(main, seed=schedule.seed)
     return results
 
 

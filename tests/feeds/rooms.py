@@ -13,6 +13,7 @@ from math import inf
 from clusterkit import (
     DurableEntity,
     Entity,
+    Log,
     WatchersChanged,
     aio,
     call,
@@ -86,6 +87,8 @@ def room_class(record, schedule):
 
     class Room(base, kind="room"):
         idle = schedule.idle
+        if schedule.greets:
+            greetings = Log(str)
 
         def __init__(self):
             self.drafts = {}  # tokens by the key of their job; never stored
@@ -106,6 +109,8 @@ def room_class(record, schedule):
             record.tell(f"{self.key} runs on {self.node.name} as run {self.number}")
             if not schedule.has_marks:
                 self.state.jobs.clear()
+            if schedule.greets and not self.greetings.last_number:
+                self.greetings.append("welcome")
 
         async def terminate(self, reason):
             record.tell(f"run {self.number} of {self.key} ends: {reason}")
@@ -125,7 +130,8 @@ def room_class(record, schedule):
         @feed
         def events(self) -> list:
             record.check(not self.is_in_turn, "turns", self.key, "a snapshot in a turn")
-            shown = [self.state.journal, self.drafts]
+            greetings = self.greetings.last_number if schedule.greets else 0
+            shown = [self.state.journal, self.drafts, greetings]
             return [self.number, len(self.published), "snapshot", shown]
 
         def publish(self, what, detail):
@@ -356,6 +362,8 @@ async def _read(record, tab, updates, rng):
             lines = detail[0] if what == "snapshot" else [detail] * (what == "line")
             if lines and not record.is_stored(tab.room, lines[-1]):
                 record.check(False, "committed", tab.room, f"{tab.name}: {seen}")
+            if what == "snapshot" and detail[2] > record.greetings(tab.room):
+                record.check(False, "readable", tab.room, f"{tab.name}: {seen}")
             if update.is_snapshot != (what == "snapshot"):
                 record.check(False, "order", tab.room, f"{tab.name} mistakes {seen}")
             if tab.pause and not record.is_calm:

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
+from clusterkit.entities.durable.logs import Logs
 from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
 from clusterkit.entities.durable.tasks.task_recovery import TaskRecovery
 from clusterkit.entities.handover.holds import Holds
@@ -23,6 +24,7 @@ from clusterkit.feeds.held_events import HeldEvents
 from clusterkit.feeds.topic import Topic
 from clusterkit.runtime.watch.replica import Replica
 from clusterkit.runtime.watch.update_buffer import UpdateBuffer
+from clusterkit.store.database import Database
 from tests.durable.rules import around, returns, returns_later
 
 from .room_world import AMPLE, Schedule, play
@@ -64,6 +66,18 @@ def let_tokens_overtake(held, add, outcome, send, size=0):
 @around(UpdateBuffer, "read")
 def skip_dropped_events(buffer, read, number):
     return read(buffer, max(number, buffer.events.dropped + 1))
+
+
+@around(Database, "_await_standby")
+async def overlook_failovers(database, wait):
+    epoch = database._epoch
+    await wait(database)
+    database._engine._store._run.__self__.epoch = epoch
+
+
+@around(Logs, "last_number")
+def show_withheld_entries(logs, _, name):
+    return logs._heads[name].last if name in logs._heads else 0
 
 
 RULES = {
@@ -118,6 +132,24 @@ RULES = {
     ),
     "a deploy uses up no attempt": Rule(
         returns(DurableTasks, "release"), "outcomes", "deploy", options={"attempts": 1}
+    ),
+    "a read waits for the standby": Rule(
+        returns_later(Database, "_await_standby"),
+        "committed",
+        "failover",
+        "note",
+        {"store_timeout": 0.5},
+    ),
+    "a read is repeated after a failover": Rule(
+        overlook_failovers, "committed", "failover", "note", {"is_durable": False}
+    ),
+    "a snapshot hides a withheld entry": Rule(
+        show_withheld_entries, "readable", options={"greets": True, "rest": 1}
+    ),
+    "the commit of a withheld entry brings a snapshot": Rule(
+        returns(Logs, "_renew_snapshots"),
+        "final",
+        options={"greets": True, "rest": 1, "idle": 300},
     ),
 }
 

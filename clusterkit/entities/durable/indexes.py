@@ -79,7 +79,7 @@ class Indexes:
         read = partial(read_index, stored, codes, bounds=bounds)
         work = partial(read, descending=descending, after=after, limit=limit)
         deadline = trio.current_time() + PATIENCE
-        while (page := await self._database.read_replicated(work)) is None:
+        while (page := (await self._database.request(work, "read"))[0]) is None:
             self._begin(stored)  # a restore may have removed it
             if stored in self._refusals:
                 raise StoreError(self._refusals[stored])

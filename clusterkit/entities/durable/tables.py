@@ -235,7 +235,8 @@ class Tables:
         """
         asked_at = trio.current_time()
         work = OneStatement(read_versions, [one[:2] for one in expected])
-        found, _ = await self.database.request(work, "read")
+        # The standby has each version that a load or a commit has returned.
+        found, _ = await self.database.request(work, "read", needs_standby=False)
         self.clock.see(found[0][0], asked_at)
         return [
             holds(one[2], version, now)
@@ -256,7 +257,7 @@ class Tables:
         work = OneStatement(
             read_snapshots, keys, self._subqueries, self._loads.limit.room
         )
-        found = await self.database.read_replicated(work)
+        found, _ = await self.database.request(work, "read")
         self.clock.see(found[0].now, asked_at)
         return [
             Loaded(-now if version is None else version, data, rows, now, is_deleted)
@@ -270,7 +271,8 @@ class Tables:
         return (await self.database.request(work, "read"))[0]
 
     async def _page_batch(self, requests: list[PageRequest]) -> list[list[Row]]:
-        return await self.database.read_replicated(OneStatement(read_pages, requests))
+        work = OneStatement(read_pages, requests)
+        return (await self.database.request(work, "read"))[0]
 
     async def _addition_batch(self, additions: list[Addition]) -> list[bool]:
         def check(transaction: Transaction) -> list[bool]:

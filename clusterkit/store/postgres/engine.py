@@ -55,7 +55,8 @@ where name in ('lock_timeout', 'statement_timeout', 'transaction_timeout')"""
 
 # Only a commit that has written something waits for the standby. No lock has such a name.
 _WRITE_NOTHING: Final = (
-    "insert into ck_lock (name, size, last) values (:name, 0, 0)",
+    """insert into ck_lock (name, size, last) select :name, 0, 0
+    where current_setting('synchronous_standby_names') <> ''""",
     "delete from ck_lock where name = :name",
 )
 
@@ -77,7 +78,7 @@ class PostgresEngine(Pool):
 
     @property
     def epoch(self) -> object:
-        """See `Primary.epoch` and `Database.read_replicated`."""
+        """See `Primary.epoch`, and `database` for its use."""
         return self._primary.epoch
 
     async def listen(self, deliver: Callable[[str], None]) -> None:
@@ -125,6 +126,8 @@ class _Connection:
     def run(self, work: Callable[[Transaction], R], mode: Mode, attempt: Attempt) -> R:
         session = self._connected()
         session.attempt = attempt
+        if attempt.replicated_epoch not in {None, self._primary.epoch}:
+            attempt.follows_doubt = True
         transaction = Transaction(
             self._dialect, partial(_execute, session), partial(_by_index, session)
         )
@@ -254,7 +257,7 @@ def _transact(
         result = work(transaction)
         for notice in transaction.notices:
             transaction.execute("select pg_notify('ck_notice', :text)", text=notice)
-        # The work may have found the commit of an earlier attempt, which the standby lacks.
+        # The work may have found a commit that the standby lacks.
         if mode == "transaction" and session.attempt.follows_doubt:
             for statement in _WRITE_NOTHING:
                 transaction.execute(statement, name=f"\n{session.tag}")
