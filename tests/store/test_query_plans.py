@@ -38,6 +38,9 @@ NOT_RUN = {
     r"^store/dialect.py": "It is a part of other statements.",
     r"^cli/entity/spool.py": "It runs on a temporary file, not on the store.",
     r"^transactions/": "It runs on the application's connection.",
+    r"^store/sequences.py\S+ (select moved|select max.id. from ck_|update)": (
+        "It runs once, after logical replication."
+    ),
     r"insert into ck_format": "It runs before the tables have rows.",
     r"max\(due\) - … from ck_post": "Only the simulator runs it.",
     r"select 1 from ck_answer limit 1 offset": "It needs a store without the index.",
