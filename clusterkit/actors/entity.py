@@ -285,6 +285,7 @@ class Entity(GenServer):
             It is delivered at least once, and never early by the store's clock. If that
             clock was ahead and is corrected, periods, cron lines and delays count from now
             again, and the host logs `reminder_clock_went_back`. An `at` stays as it is.
+            If it falls behind for up to 20 s, new reminders count from the right time.
 
         Cancellation:
             The reminder may be set or not.

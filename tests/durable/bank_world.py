@@ -174,7 +174,9 @@ class BankWorld(World):
             return is_hidden and self.refusals.are_allowed(
                 operation.account, began, ended
             )
-        jumps = {"clock", "store_clock"}.intersection(self.schedule.faults)
+        jumps = {"clock", "store_clock", "wrong_clock"}.intersection(
+            self.schedule.faults
+        )
         return (
             jumps and "WrongTime" in request.error
         ) or "lost their host" in request.error

@@ -231,9 +231,11 @@ class Audit:
 
     def _check_waits(self):
         saga, stored = self._saga, self._stored
+        first = min(run.began for run in self._runs)
         approved = self._world.approvals.get(saga.number, inf)
         for name, (at, _, step) in stored.items():
             began = step.began / 1e6 - self._world.epoch
+            began = min(max(began, first), at)  # it may come from a wrong clock
             if step.verb == "sleep":
                 due = began + saga.rest
             elif step.status == TIMED_OUT:

@@ -22,6 +22,8 @@ from clusterkit.entities.durable.tasks.parking import Parking, tasks_of
 from clusterkit.entities.durable.tasks.step_runner import StepRunner
 from clusterkit.entities.durable.tasks.stored_steps import StoredSteps
 from clusterkit.entities.durable.tasks.takeover import Takeover
+from clusterkit.entities.reminders.clock_watch import ClockWatch
+from clusterkit.store.clock_guard import ClockGuard
 from clusterkit.store.step_rows import DONE, parse_step
 
 from . import saga_world
@@ -90,6 +92,8 @@ def saga(seconds, /, **plan):
 
 TRIALS = saga(25) | {"trials": 4, "tempo": 5, "settled": 60}
 
+AHEAD = saga(0.01, seconds=1, rest=60) | {"settled": 200}
+
 RULES = {
     "steps are loaded with the state": SagaRule(
         returns(StoredSteps, "load"), "repeat", options=saga(0, rest=4)
@@ -135,6 +139,24 @@ RULES = {
     ),
     "a deletion removes the tasks of its class": SagaRule(
         returns(DurableTasks, "clear"), "deleted", options=TRIALS
+    ),
+    "only a steady time sets or ends a deadline": SagaRule(
+        replaces(ClockGuard, "is_steady", True),
+        "early",
+        "wrong_clock",
+        options=saga(1, rest=30) | {"settled": 90},
+    ),
+    "a pause from a clock that was ahead is over": SagaRule(
+        replaces(step_runner, "TOLERANCE", inf),
+        "progress",
+        "wrong_clock",
+        options=saga(1, failing="charge", failures=5) | {"settled": 90},
+    ),
+    "a deadline from a clock that was ahead counts again": SagaRule(
+        returns(StepRunner, "_is_ahead", False), "progress", "fast_clock", options=AHEAD
+    ),
+    "an alarm from a clock that was ahead counts again": SagaRule(
+        returns(ClockWatch, "see"), "progress", "fast_clock", options=AHEAD
     ),
     "a step has one message id": SagaRule(
         new_step_ids, "once", options=saga(0, failing="charge", failures=1)

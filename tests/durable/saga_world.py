@@ -241,6 +241,12 @@ class SagaWorld(World):
             self.sim.resume(host)
             self.free.append(host)
 
+    async def fast_clock(self):
+        """The store's clock is ahead for so long that the hosts believe it."""
+        self.store.set_clock(7200)
+        await self.last("the clock of the store is two hours ahead", 50)
+        self.store.set_clock(0)
+
     async def split(self):
         """A long partition, with a client on each side."""
         await self.divide([self.victim(), CLIENTS[1]], seconds=(30, 60))

@@ -43,7 +43,7 @@ UNCOUNTED = 2.0
 
 REPEATS = {
     "crash": 2, "kill": 2, "restart": 2, "move": 2, "join": 2, "deploy": 6, "pause": 2,
-    "cut": 2, "reset": 1, "partition": 6, "split": 8, "isolate": 2,
+    "cut": 2, "reset": 1, "partition": 6, "split": 8, "isolate": 2, "wrong_clock": 2,
     "outage": 2, "slow_store": 4, "lost_answers": 6, "late_commits": 6,
 }  # fmt: skip
 """How often one fault may make one handler or step run again, however long it lasts."""

@@ -29,7 +29,7 @@ CLIENTS = ("c0", "c1")
 FAULTS = (
     "crash", "restart", "pause", "partition", "cut", "slow", "move", "join", "deploy",
     "outage", "lost_answers", "late_commits", "slow_store", "clock", "store_clock",
-    "isolate",
+    "isolate", "wrong_clock",
 )  # fmt: skip
 
 LATE = 8.0
@@ -345,6 +345,13 @@ class World(ABC):
         self.store_ahead = max(ahead, self.store_ahead)
         self.tell(f"the clock of the store is {ahead:+} s off")
         self.store.set_clock(ahead)
+
+    async def wrong_clock(self):
+        """The store's clock is wrong for up to ten seconds, and is then put right."""
+        error = self.rng.choice([-1, 1]) * self.rng.uniform(10, self.pick(60, 7200))
+        self.store.set_clock(self.store_ahead + error)
+        await self.last(f"the clock of the store is {error:+.0f} s wrong", 1, 10)
+        self.store.set_clock(self.store_ahead)
 
 
 async def insist(send, *args, **options):

@@ -239,7 +239,11 @@ async def test_a_hook_that_began_while_the_clock_was_ahead_leaves_no_silence(
 async def test_a_clock_that_is_behind_for_a_while_makes_no_reminder_early(sim):
     world = await World().start(sim)
     await world.call("set", after=3600)
+    await trio.sleep(2)
     world.store.set_clock(-YEAR)
+    for name in "before a poll", "after a poll":
+        await world.call("set", name, after=3600)
+        await trio.sleep(2)
     await trio.sleep(12)
     world.store.set_clock(0)
     await trio.sleep(12)

@@ -12,10 +12,12 @@ from clusterkit.entities.durable.answers.caller_row import EXPIRY_GRAIN, CallerR
 from clusterkit.entities.durable.answers.expiry import add_index, prune
 from clusterkit.entities.durable.answers.statements import ANSWERED
 from clusterkit.store import sweep
-from clusterkit.store.clock_guard import ClockGuard
+from clusterkit.store.clock_guard import PROBATION, ClockGuard
 from clusterkit.store.dialect import Dialect
 from clusterkit.store.engine import Transaction
 from clusterkit.store.schema import script
+from clusterkit.testing import simulated
+from tests.durable.answers.test_answers import Shop
 from tests.durable.test_tables import commit, opened
 
 ROWS = [(f"k{n}", [2**62, 1, 2**61, 1][n % 4], b"") for n in range(6)]
@@ -110,3 +112,17 @@ def test_sqlite_reads_no_live_answer_to_find_the_expired():
         transaction = Transaction(dialect, lambda *a: file.execute(*a).fetchall())
         assert expiry._EXPIRED.remove(expiry._OLDEST, transaction) == 10
     assert len(steps) < 50
+
+
+@simulated(seeds=[0])
+async def test_no_answer_goes_while_the_clock_is_briefly_ahead(sim):
+    shop = await Shop.open(sim)
+    await shop.send(1, "add")
+    [node] = sim.nodes.values()
+    database = node.store.database()
+    database.spawn(expiry.prune_regularly, database, ClockGuard(database), 1)
+    shop.store.set_clock(86_400)
+    await trio.sleep(10)
+    assert shop.store.execute("select id from ck_answer")
+    await trio.sleep(PROBATION)
+    assert not shop.store.execute("select id from ck_answer")
