@@ -286,6 +286,7 @@ class Entity(GenServer):
             clock was ahead and is corrected, periods, cron lines and delays count from now
             again, and the host logs `reminder_clock_went_back`. An `at` stays as it is.
             If it falls behind for up to 20 s, new reminders count from the right time.
+            After a jump, those of a durable entity wait until it is back, or for 20 s.
 
         Cancellation:
             The reminder may be set or not.

@@ -144,7 +144,7 @@ RULES = {
         replaces(ClockGuard, "is_steady", True),
         "early",
         "wrong_clock",
-        options=saga(1, rest=30) | {"settled": 90},
+        options=saga(1, rest=90) | {"settled": 150},
     ),
     "a pause from a clock that was ahead is over": SagaRule(
         replaces(step_runner, "TOLERANCE", inf),

@@ -267,6 +267,9 @@ class Scheduler:
         if not self._may_claim():
             return
         wait = await self.table.next_claim()
+        is_durable = self._host.kinds[self._entity_kind].is_durable
+        if is_durable and not self.table.guard.is_steady:
+            wait = POLL
         while wait <= 0 and self._may_claim():
             self._is_claiming = True
             try:

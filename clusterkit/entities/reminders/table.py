@@ -37,7 +37,7 @@ class ReminderTable:
 
     Attributes:
         clock: Estimates the store's time, counting from the request of each reading.
-        guard: Knows the time while the store's clock is behind.
+        guard: Tells whether the store's time can be trusted.
         clock_watch: Watches the store's time in each answer for jumps.
     """
 
@@ -102,10 +102,11 @@ class ReminderTable:
         work = partial(sql.of_ids_now, self._kind, [*filter(None, dict.fromkeys(ids))])
         asked_at = trio.current_time()
         (found, now), _ = await self._database.request(work, "read")
-        self._set_clock(asked_at, now)
+        self.set_clock(asked_at, now)
         return [(None if at is None else found[at], now) for at in ids]
 
-    def _set_clock(self, asked_at: float, now: int) -> None:
+    def set_clock(self, asked_at: float, now: int) -> None:
+        """Take the store's time from the answer to a request."""
         self.guard.see(now, asked_at)
         if self.clock.update(now, asked_at):
             self.clock_watch.see(now)
@@ -120,7 +121,7 @@ class ReminderTable:
         """Return the seconds until a reminder can be claimed."""
         asked_at = trio.current_time()
         first, now = await self._polls.read_for(sql.next_claims, self._kind, 2)
-        self._set_clock(asked_at, now)
+        self.set_clock(asked_at, now)
         return inf if first is None else (first - now) / SECOND
 
     async def claim(self, most: int) -> dict[Id, Schedule]:

@@ -3,6 +3,7 @@
 import pytest
 import trio
 
+from clusterkit import DurableEntity, call
 from clusterkit.store.clock_guard import PROBATION
 from tests.durable.tasks.sagas import DAY, Saga, once
 from tests.marks import some_long
@@ -101,3 +102,29 @@ async def test_a_step_that_failed_at_a_wrong_time_is_tried_again(sim, ahead, sec
     saga.store.set_clock(0)
     await saga.end(within=2 * seconds)
     assert len(saga.calls) < 10
+
+
+@pytest.mark.parametrize("ahead", [30 * DAY, -30 * DAY])
+@once
+async def test_no_reminder_of_a_durable_entity_comes_early(sim, ahead):
+    due, late = {}, []
+
+    class Trial(DurableEntity[int], kind="trial"):
+        @call
+        async def begin(self, name):
+            due[name] = sim.now + WAIT
+            await self.remind(name, after=WAIT)
+
+        async def handle_reminder(self, reminder):
+            late.append(sim.now - due[reminder.name])
+
+    trial = await sim.entity(Trial, "k", store="db")
+    await trial.call(Trial.begin, "before")
+    sim.store("db").set_clock(ahead)
+    await trio.sleep(5)
+    await trial.call(Trial.begin, "during")
+    await trio.sleep(5)
+    sim.store("db").set_clock(0)
+    await trio.sleep(WAIT + 10)
+    assert len(late) == 2
+    assert min(late) >= 0

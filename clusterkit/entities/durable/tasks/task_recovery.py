@@ -25,7 +25,6 @@ from clusterkit.entities.durable.tasks.takeover import Takeover
 from clusterkit.errors import StoreError
 from clusterkit.logs import LogThrottle, log
 from clusterkit.runtime.faults import describe
-from clusterkit.store.clock_guard import PROBATION
 from clusterkit.store.step_rows import NOT_PARKED, task_name
 
 if TYPE_CHECKING:
@@ -311,10 +310,9 @@ class TaskRecovery:
                 self.report("tasks_not_read", error=describe(error))
             else:
                 self._rows = len(page) if after == _FIRST else PAGE
-                clock = self._durables.tables.clock
-                clock.see(now, asked_at)
-                self.alarms.table.clock_watch.see(now)
-                self.alarms.expect(wait if clock.is_steady else max(wait, PROBATION))
+                self._durables.tables.clock.see(now, asked_at)
+                self.alarms.table.set_clock(asked_at, now)
+                self.alarms.expect(wait)
                 return page
             await trio.sleep(RETRY)
 
