@@ -17,12 +17,12 @@ from contextvars import ContextVar, copy_context
 from functools import partial, wraps
 from importlib import import_module
 from threading import RLock, get_ident, main_thread
-from traceback import walk_stack
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 from weakref import WeakKeyDictionary
 
 import trio
 
+from clusterkit.introspection import stack_of
 from clusterkit.runtime.process.handler_code import waiting_task
 
 if TYPE_CHECKING:
@@ -154,8 +154,8 @@ def _close_when_idle(runtime: object) -> None:
 def _is_idle(db: Any) -> bool:
     """Return whether no other thread is amid a query or a transaction on a connection."""
     thread = _uses[db].thread
-    top = sys._current_frames().get(thread)  # noqa: SLF001 - it is documented
-    if top is None or thread == get_ident():
+    if thread == get_ident():  # in a simulation
         return True
-    modules = (frame.f_globals.get("__name__", "") for frame, _ in walk_stack(top))
-    return not (any(m.startswith("django.db.") for m in modules) or db.in_atomic_block)
+    modules = (frame.f_globals.get("__name__", "") for frame, _ in stack_of(thread))
+    is_in_query = any(name.startswith(("django.db.", "psycopg")) for name in modules)
+    return not (is_in_query or db.in_atomic_block)
