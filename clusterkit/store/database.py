@@ -185,13 +185,13 @@ class Database:
         failure = silence = Unavailable("no answer")
         in_doubt = False
         is_guarded = needs_standby and self.id and self._epoch is not None
-        run = self._run_replicated if is_guarded else self._engine.run
         while True:
             began = trio.current_time()
             with trio.CancelScope(deadline=began + seconds) as scope:
                 self._requests[scope] = None
                 try:
                     while True:
+                        run = self._run_replicated if is_guarded else self._engine.run
                         try:
                             result = await run(work, mode, attempt)
                         except Unavailable as error:
