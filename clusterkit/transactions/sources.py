@@ -130,7 +130,12 @@ class _Writer:
         if not (self._transaction.is_active and self._connection.in_transaction()):
             raise ConfigError(MUST_NOT_ROLL_BACK)
         named = {f"p{number + 1}": value for number, value in enumerate(values)}
-        rows = self._connection.execute(self._text(_MARKER.sub(r":p\1", sql)), named)
+        if values:
+            rows = self._connection.execute(
+                self._text(_MARKER.sub(r":p\1", sql)), named
+            )
+        else:
+            rows = self._connection.exec_driver_sql(sql)  # it skips the compiler
         found = rows.all() if rows.returns_rows else []
         if values and not is_in_transaction(
             self._connection.connection.driver_connection

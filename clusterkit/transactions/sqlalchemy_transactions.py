@@ -98,7 +98,7 @@ def refusing_commits(db: Any, connection: Any) -> Iterator[None]:
     if db is not connection:
         listeners.append((db, "before_commit", on_session_commit))
     for listener in listeners:
-        _library().event.listen(*listener)
+        _listen(*listener)
     try:
         yield
     finally:
@@ -122,6 +122,17 @@ def keep_savepoints(connection: Any) -> None:
 @cache
 def _library() -> Any:
     return import_module("sqlalchemy")
+
+
+def _listen(*listener: object, **options: bool) -> None:
+    """Add a listener, unless its target has it."""
+    try:
+        _library().event.listen(*listener, **options)
+    except _library().exc.InvalidRequestError as error:
+        raise ConfigError(
+            "this SQLAlchemy cannot guard a connection of engine.execution_options(); "
+            "upgrade to 2.0.38 or later, or pass the options to create_engine()"
+        ) from error
 
 
 @cache
@@ -166,7 +177,7 @@ def _only_writer(session: Any, bind: Any) -> Any:
             f"post; post before you use that one, or if it only reads, {_NAME_CONNECTION}"
         )
     _with_writer.add(session.get_transaction())
-    _library().event.listen(session, "after_begin", _on_further_connection)
+    _listen(session, "after_begin", _on_further_connection)
     return writer
 
 
@@ -179,8 +190,7 @@ def _on_further_connection(_: object, transaction: Any, connection: Any) -> None
 
 def _watch(connection: Any, transactions: WeakSet[Any]) -> None:
     transactions.add(connection.get_transaction())
-    listen = _library().event.listen  # it adds a listener only once
-    listen(connection, "before_cursor_execute", _checked, retval=True)
+    _listen(connection, "before_cursor_execute", _checked, retval=True)
 
 
 def _checked(
