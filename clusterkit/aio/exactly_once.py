@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 from contextvars import copy_context
 from datetime import timedelta
 from functools import partial
@@ -17,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, TypeVar, o
 import trio
 
 from clusterkit.actors.turn import current_turn
-from clusterkit.entities.durable.once_ids import check_id
+from clusterkit.entities.durable.once_ids import check_id, confirm_turn, overdue_work
 from clusterkit.entities.durable.tasks.step_try import StepTry, current_try
 from clusterkit.errors import ConfigError
 from clusterkit.names import Duration, to_seconds
@@ -38,6 +39,10 @@ R = TypeVar("R")
 MAX_ID: Final = 500
 MAX_KEEP: Final = timedelta(days=36_500).total_seconds()
 
+MAX_OVERTIME: Final = 30.0
+"""Seconds for which an async transaction that locks the store may outlive its step."""
+
+_TAKE_PERMIT: Final = "delete from ck_once where id = $1 returning 1"
 _SELECT_FILE: Final = "select file from pragma_database_list where name = 'main'"
 
 
@@ -57,15 +62,18 @@ class ExactlyOnce:
     its result. A repeat gets that result, and the function does not run. The first use
     creates the table in your database, which need not be the store's.
 
-    The SQL stays if the turn is undone. So use it only where the work is sure to come
-    again: in a post, a reminder or a step. Check before it, and never reject after it.
+    The SQL stays if the turn is undone. So check before it, and never reject after it.
+    A reminder that has used it is repeated before any other message, and cannot be
+    cancelled until it succeeds. A post, a step or a hook is repeated too, but other
+    messages may come first. A call is repeated only while its caller waits.
 
     Args:
         db: An engine or a sessionmaker of SQLAlchemy, a pool of asyncpg or psycopg, or
             `django.db.connection`; on PostgreSQL or SQLite. In the store's own SQLite
             file, a function stops all entities while it runs.
-        keep: How long an id is remembered after its last use. It must outlast the pauses
-            between the tries of a step. A post that is older is refused.
+        keep: How long an id is remembered after its last use. A post that is older is
+            refused. A step, reminder or hook that may have run before that time waits for
+            an operator, unless its id is still there.
 
     Raises:
         ConfigError: `db` is something else, or `keep` is not a positive duration.
@@ -112,8 +120,8 @@ class ExactlyOnce:
     ) -> Any:
         """Run `function(db, *args, **kwargs)` in a transaction, unless `key` has done so.
 
-        In a turn, it first waits until the earlier turns are committed. While another run
-        has the same id, it waits for that one's end.
+        In a turn, it first waits as `self.committed()` does, so it never acts on a stale
+        state. While another run has the same id, it waits for that one's end.
 
         Args:
             key: The id, usually `self.message_id`. Add a suffix for each further use in
@@ -126,9 +134,10 @@ class ExactlyOnce:
             kwargs: Its keyword arguments.
 
         Raises:
-            ConfigError: The id is random or used twice, the post is older than `keep`,
+            ConfigError: The id is random or used twice, the work is older than `keep`,
                 the engine is in autocommit mode, or the database user lacks a right.
                 After the last of these, a step is tried again.
+            NotSaved: The state is stale. The function has not run, and the turn runs again.
             EncodeError: The result does not fit its annotation; all is rolled back.
             Exception: Whatever the function or the driver raised. An error of the
                 function rolls back everything, so a repeat runs it again.
@@ -138,18 +147,25 @@ class ExactlyOnce:
             already returned, the transaction may still commit, and a repeat gets its result.
             A step's transaction in the store's own SQLite file can block its entity's commit.
             If that ends the entity, the transaction goes on, and the next attempt gets its
-            result or error. Only a timeout inside the function can then end it.
+            result or error. An async function then has 30 seconds left.
         """
         _check_call(function)
         key = _checked_key(key)
         register_annotations(function)
         codec = result_codec(function, is_secret=False)
 
-        use = _Use(key, current_try())
+        use = _Use(key, step := current_try(), is_blocking=self._source.is_blocking)
 
         async def work(transaction: AppTransaction) -> bytes:
             await use.begin(transaction)
+            # Only now, since the id may have expired while this waited for a connection.
+            overdue = overdue_work(step, turn, self._keep)
+            if overdue and not await transaction.fetch(_TAKE_PERMIT, f"run:{key}"):
+                overdue.hold(refusal := _forgotten(key, self._keep))
+                raise refusal
             result = await self._result(function(transaction.db, *args, **kwargs))
+            if turn is not None and turn.intent is not None:
+                turn.intent.may_stand = True
             if use.is_abandoned and not use.must_go_on():
                 raise asyncio.CancelledError  # nothing stops a thread, but it can roll back
             return codec.encode(result)
@@ -164,8 +180,8 @@ class ExactlyOnce:
         used = check_id(key, turn, self._keep)
         used.add(key)
         try:
-            if turn is not None and turn.is_held:
-                await _wait_for_earlier(turn)
+            if turn is not None:
+                await _confirm(turn)
             running = self._run(partial(use.run, self._table, work))
             if use.store_file:
                 running = self._shielded(running, use.must_go_on)
@@ -223,7 +239,9 @@ class _Use:
         is_abandoned: Whether the caller has stopped waiting.
     """
 
-    def __init__(self, key: str, step: StepTry | None) -> None:
+    def __init__(self, key: str, step: StepTry | None, *, is_blocking: bool) -> None:
+        self._is_blocking = is_blocking
+        self._limit: asyncio.Timeout | None = None
         self._key, self._step = key, step
         self.store_file = (
             None if step is None else step.runner.tasks.recovery.store_file
@@ -233,11 +251,15 @@ class _Use:
     async def run(self, table: OnceTable, work: Work) -> bytes:
         """Run the transaction. If it outlives its entity, keep its error for the step."""
         try:
-            return await table.run(self._key, work)
+            limit = nullcontext() if self._is_blocking else asyncio.timeout(None)
+            async with limit as self._limit:
+                return await table.run(self._key, work)
         except Exception as error:
             if self._step is not None and self.must_go_on():
                 self._step.keep_late_error(self._key, error)
             raise
+        finally:
+            self._limit = None
 
     async def begin(self, transaction: AppTransaction) -> None:
         """Note whether it locks the store; raise the error that an earlier attempt has kept."""
@@ -267,6 +289,17 @@ class _Use:
         if is_cancelled or not self._locks_store:
             self._must_roll_back = not self.must_go_on()
         self.is_abandoned = True
+        if self._limit is not None:
+            self._limit.reschedule(asyncio.get_running_loop().time() + MAX_OVERTIME)
+
+
+def _forgotten(key: str, keep: float) -> ConfigError:
+    return ConfigError(
+        f"ExactlyOnce may have run the id {key!r} more than keep={keep:g} s ago, and "
+        "forgotten it; check whether its SQL has taken effect. If so, insert the id and its "
+        "result into ck_once. If not, insert the id with `run:` before it. Then retry",
+        may_pass=True,
+    )
 
 
 def _checked_key(key: str) -> str:
@@ -289,14 +322,13 @@ def _check_call(function: object) -> None:
         )
 
 
-async def _wait_for_earlier(turn: Any) -> None:
-    runtime = turn.activation.runtime
+async def _confirm(turn: Any) -> None:
+    runtime, wait = turn.activation.runtime, partial(confirm_turn, turn)
     if runtime.binding and runtime.binding.loop is asyncio.get_running_loop():
-        await runtime.binding.run_on_trio(turn.wait_for_earlier)
+        await runtime.binding.run_on_trio(wait)
     else:  # a handler on trio has used `aio.run`
-        wait, token = turn.wait_for_earlier, runtime.durable.token
+        token = runtime.durable.token
         await asyncio.to_thread(trio.from_thread.run, wait, trio_token=token)
-    turn.raise_if_failed()
 
 
 def _complete(function: Callable[[], Coroutine[Any, Any, bytes]]) -> bytes:

@@ -54,6 +54,9 @@ OPEN: Final = "open"
 CANCELLED: Final = "cancelled"
 """The statuses of a step. A cancelled step is open, but its task does not wait for it."""
 
+HOOK: Final = "(hook)"
+"""The name of the open step that stands for a task's hook, once that has been held."""
+
 MAX_NAME: Final = 256
 """The most bytes in the name of a step."""
 
@@ -75,7 +78,7 @@ class Step(NamedTuple):
         took: The time from then until this row was written.
         tries: The tries that have failed.
         deadline: The end of a sleep, or the timeout of a condition.
-        retry: When the next try follows a failed one.
+        retry: When the next try follows a failed one; `NEVER` if it `is_held`.
         error_type: The class of the last error.
         error_message: Its text; empty if the entity's class has secrets.
         result: The result as JSON, or the encoded Fault of a rejection.
@@ -101,6 +104,11 @@ class Step(NamedTuple):
     def is_failing(self) -> bool:
         """Whether its last try has failed, and another one follows."""
         return self.status == OPEN and self.retry != 0
+
+    @property
+    def is_held(self) -> bool:
+        """Whether its next try waits for an operator's `tasks retry`."""
+        return self.retry == NEVER
 
     @property
     def due(self) -> int:

@@ -111,6 +111,31 @@ async def test_an_error_after_the_end_of_the_entity_counts_as_a_try(shop):  # no
     assert (shop.stock, shop.runs, unhandled) == (10, 1, [])
 
 
+@pytest.fixture
+def short_overtime(monkeypatch):
+    monkeypatch.setattr("clusterkit.aio.exactly_once.MAX_OVERTIME", 0.1)
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("short_overtime")
+@with_each(["async-maker-aiosqlite"])
+async def test_a_function_that_outlives_its_step_times_out(shop):  # noqa: F811
+    began = asyncio.Event()
+
+    async def hang(_):
+        began.set()
+        await asyncio.Event().wait()
+
+    async with (
+        shop.open() as once,
+        one_try(shop.url, lambda id_: once(id_, shop.selling(hang))) as (add, end),
+    ):
+        await began.wait()
+        await add()
+        assert "TimeoutError" in await end
+    assert (shop.stock, shop.runs) == (10, 1)
+
+
 @pytest.mark.long
 @with_each(["engine-pysqlite"])
 async def test_a_step_ends_although_its_timeout_cannot_be_stored(shop):  # noqa: F811

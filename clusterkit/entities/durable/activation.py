@@ -18,9 +18,10 @@ from clusterkit.actors.runner import call_method, run_method
 from clusterkit.actors.server import Caller, GenServer
 from clusterkit.actors.turn import WAKE, current_turn
 from clusterkit.entities.activation import Activation
-from clusterkit.entities.durable import creation, outcome, reminders
+from clusterkit.entities.durable import creation, intents, outcome, reminders
 from clusterkit.entities.durable.answers.call_attempt import unwrap
 from clusterkit.entities.durable.answers.deduplication_cache import DeduplicationCache
+from clusterkit.entities.durable.answers.statements import INTENTS
 from clusterkit.entities.durable.edit_turn import EditTurn
 from clusterkit.entities.durable.late_restart import restart_after_crash
 from clusterkit.entities.durable.logs import Logs, load_logs
@@ -54,6 +55,7 @@ if TYPE_CHECKING:
     from clusterkit.entities.durable.answers.call_attempt import CallAttempt
     from clusterkit.entities.durable.host import DurableHost
     from clusterkit.entities.durable.late_restart import LateRestart
+    from clusterkit.entities.durable.tables import Loaded
     from clusterkit.entities.kind import Kind
     from clusterkit.errors import CallError, RemoteFault, StoreError
     from clusterkit.wire.messages import Record
@@ -71,6 +73,7 @@ class DurableActivation(Activation):
         durables: What the durable entities of this host share.
         gate: Holds the turns that are not confirmed yet. Each run has a new one.
         inbox: Delivers the posts to this entity. It is None while none are known.
+        intents: The data of the stored intents by row id, or None; see `intents`.
         kept: The entity's `state`, and its encoding after the last turn. It exists only
             during a run.
         late_restart: After a crash, the restart that waits for the tasks of this run.
@@ -88,6 +91,7 @@ class DurableActivation(Activation):
         "durables",
         "gate",
         "inbox",
+        "intents",
         "kept",
         "late_restart",
         "logs",
@@ -108,6 +112,7 @@ class DurableActivation(Activation):
         self.durables = durables
         self.gate = OutputGate(self, 0)
         self.inbox: Inbox | None = None
+        self.intents: dict[str, bytes] | None = None
         self.late_restart: LateRestart | None = None
         self.mailbox = DurableMailbox(self.mailbox.mark, self.mailbox.byte_mark)
         self.logs: Logs | None = None
@@ -181,6 +186,20 @@ class DurableActivation(Activation):
             creation.withhold(self, turn)
         elif turn.has_effects:  # otherwise the load has confirmed it
             self.gate.add(turn)
+        if loaded.rows.get(INTENTS):
+            self._resume_intents(loaded)
+
+    def _resume_intents(self, loaded: Loaded) -> None:
+        """Repeat the reminders that have an intent, and drop the intents of lost hooks."""
+        self.intents = dict(loaded.rows[INTENTS])
+        hooks = {
+            f"{intents.OF_HOOK}{row[0]}" for row in loaded.rows.get(TASK_RECORDS, ())
+        }
+        for row_id in sorted(self.intents.keys() - hooks):
+            if row_id.startswith(intents.OF_REMINDER):
+                reminders.repeat_first(self, row_id.removeprefix(intents.OF_REMINDER))
+            elif TASK_RECORDS in loaded.rows:
+                intents.discard(self, row_id)
 
     def state_of(self, row: bytes | None) -> State:
         """Decode the state from a row. Without a row, return the initial state."""
@@ -437,7 +456,9 @@ class DurableActivation(Activation):
 
     async def cancel_reminder(self, entity: Entity, name: str) -> None:
         """Remove a reminder, with the commit of this turn."""
-        reminders.cancel(self.writing_turn(entity, "self.cancel_reminder()"), name)
+        await reminders.cancel(
+            self.writing_turn(entity, "self.cancel_reminder()"), name
+        )
 
     async def list_reminders(self) -> tuple[Reminder, ...]:
         """Return the reminders as this turn has left them so far."""
@@ -447,6 +468,10 @@ class DurableActivation(Activation):
     async def wait_committed(self, entity: DurableEntity[Any]) -> None:
         """Wait until the store confirms the earlier turns, and that the state is current."""
         self.open_turn(entity, "self.committed()")
+        await self.confirm_state()
+
+    async def confirm_state(self) -> None:
+        """Wait as `committed` does, and raise `NotSaved` also if the state is stale."""
         self.gate.add(Turn(self))  # it causes a version check, or joins a commit
         await self.committed()
 
@@ -529,7 +554,7 @@ class DurableActivation(Activation):
     def _lose(self, lost: tuple[int, int], reason: str) -> None:
         super()._lose(lost, reason)
         self._abort_turn()
-        inbox, self.inbox = self.inbox, None
+        inbox, self.inbox, self.intents = self.inbox, None, None
         self.deleting = self.late_restart = self.logs = self.withheld = None
         if inbox is not None and self.gate.failure is None:  # else the next poll does
             self.durables.posts.wake(self.name)

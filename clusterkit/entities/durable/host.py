@@ -15,6 +15,7 @@ from clusterkit.entities.durable.field_history import FieldHistory
 from clusterkit.entities.durable.indexes import Indexes
 from clusterkit.entities.durable.posts.post_poller import PostPoller
 from clusterkit.entities.durable.posts.sending import post_in_turn
+from clusterkit.entities.durable.reminders import has_reminders
 from clusterkit.entities.durable.tables import Tables
 from clusterkit.entities.durable.tasks.attempt_release import release_attempts
 from clusterkit.entities.durable.tasks.task_recovery import TaskRecovery
@@ -55,6 +56,7 @@ class DurableHost:
         self.tables = Tables(
             host.store,
             has_tasks=bool(self.task_recoveries),
+            has_reminders=any(map(has_reminders, host.kinds.values())),
             has_logs=any(logs_of(kind.cls) for kind in host.kinds.values()),
         )
         self.log_cleaner = host.store.log_cleaner()

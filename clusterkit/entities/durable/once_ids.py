@@ -1,4 +1,4 @@
-"""Checks the ids that a turn or a step passes to `ExactlyOnce`."""
+"""Checks the turn or step that uses `ExactlyOnce`: its ids, its state and its age."""
 
 from __future__ import annotations
 
@@ -10,6 +10,8 @@ from clusterkit.entities.durable.tasks.step_try import current_try
 from clusterkit.errors import ConfigError
 
 if TYPE_CHECKING:
+    from clusterkit.entities.durable.intents import Intent
+    from clusterkit.entities.durable.tasks.step_try import StepTry
     from clusterkit.entities.durable.turn import Turn
 
 _POST_ID: Final = re.compile(r"post-\d+-(?P<posted>[0-9a-f]+)")
@@ -35,6 +37,32 @@ def check_id(key: str, turn: Turn | None, keep: float) -> set[str]:
             'the second function; add a suffix, as in f"{self.message_id}/stock"'
         )
     return work.once_ids
+
+
+async def confirm_turn(turn: Turn) -> None:
+    """Store the turn's intent, and wait until the store confirms the state that it sees.
+
+    Raises:
+        NotSaved: The state is stale, or an earlier turn has failed.
+    """
+    if turn.intent is not None and not turn.has_ended:
+        turn.intent.store(turn)
+    await turn.activation.confirm_state()
+
+
+def overdue_work(
+    step: StepTry | None, turn: Turn | None, keep: float
+) -> StepTry | Intent | None:
+    """Return the step, reminder or hook, if it may have run more than `keep` ago."""
+    work: StepTry | Intent
+    if step is not None:
+        work, activation = step, step.runner.tasks.activation
+    elif turn is not None and turn.intent is not None:
+        work, activation = turn.intent, turn.activation
+    else:
+        return None
+    oldest = activation.durables.tables.now() - keep * SECOND
+    return work if work.since is not None and work.since < oldest else None
 
 
 def _check_message(key: str, turn: Turn, keep: float) -> None:

@@ -8,9 +8,12 @@ A read waits for the earlier turns, whose rows the store may not have yet.
 from __future__ import annotations
 
 from functools import partial
+from math import inf
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from clusterkit.actors.entity import REMIND, Entity
 from clusterkit.actors.runner import run_method
+from clusterkit.entities.durable import intents, outcome
 from clusterkit.entities.durable.answers.call_attempt import message_id
 from clusterkit.entities.reminders.arguments import checked_name, checked_timing
 from clusterkit.entities.reminders.reminders import listed, name_in
@@ -22,14 +25,19 @@ from clusterkit.entities.reminders.schedule import (
     replaced,
 )
 from clusterkit.errors import ConfigError, NoSuchHandler
+from clusterkit.runtime.local_peer import LocalPeer
+from clusterkit.runtime.process.loop import CALLBACK
 from clusterkit.store.schema import CRON, NEXT, SEPARATOR, extra_range
 from clusterkit.store.statements import CommitStatement, matching_ctids
+from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping, Sequence
 
     from clusterkit.actors.entity import Reminder
+    from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.entities.durable.turn import Turn
+    from clusterkit.entities.kind import Kind
     from clusterkit.entities.reminders.rows import Row as ReminderRow
     from clusterkit.entities.reminders.schedule import Schedule
     from clusterkit.entities.reminders.table import ReminderTable
@@ -172,16 +180,58 @@ async def remind(
     stamp = activation.host.store.database().rng.getrandbits(STAMP_BITS)
     new = (ensured if activation.is_in_init else replaced)(timing, stamp, kept, now)
     if new != kept:
+        await _require_no_intent(turn, name)
         _changes(turn).schedules[name] = new
     if activation.is_in_init and new.stamp == stamp:
         activation.host.reminders.warn_if_past(activation, name, new, now)
 
 
-def cancel(turn: Turn, name: str) -> None:
+async def cancel(turn: Turn, name: str) -> None:
     """Remove a reminder; see `Entity.cancel_reminder`."""
     _table(turn)
     name = checked_name(name)
+    await _require_no_intent(turn, name)
     _changes(turn).schedules[name] = None
+
+
+async def _require_no_intent(turn: Turn, name: str) -> None:
+    """Keep other turns from ending a reminder whose SQL may stand without its turn."""
+    activation, row_id = turn.activation, intents.OF_REMINDER + name
+    if row_id in (activation.intents or ()):
+        due, _ = await _current(turn, name)
+        message = _message_id(activation.name, name, due) if due else ""
+        is_own = turn.intent is not None and message == turn.message_id
+        if not is_own and intents.stored_since(activation, row_id, message):
+            raise ConfigError(
+                f"the reminder {name!r} of {activation.name} has failed after it used "
+                "ExactlyOnce, so it cannot be cancelled or set anew until it succeeds; "
+                "remove the cause that the log shows, or use `reminders drop`",
+                may_pass=True,
+            )
+
+
+def has_reminders(kind: Kind) -> bool:
+    """Return whether a kind is durable, and handles reminders."""
+    return kind.is_durable and kind.cls.handle_reminder is not Entity.handle_reminder
+
+
+def repeat_first(activation: DurableActivation, name: str) -> None:
+    """Deliver a reminder before all messages, which could overturn what it has decided."""
+
+    async def deliver() -> None:
+        record = [m.CALL, activation.name, REMIND, [name], {}, 0, None, None]
+        origin = LocalPeer(activation.runtime.name, "member")
+        activation.current = record, origin, 0, inf
+        await outcome.run_turn(turn := activation.begin(record, origin))
+        turn.crash = None  # a restart would deliver it again, and starve the mailbox
+        activation.end(turn)
+
+    if has_reminders(activation.kind):
+        activation.mailbox.put_first([CALLBACK, deliver])
+
+
+def _message_id(entity: str, name: str, due: Schedule) -> str:
+    return message_id("reminder", entity, name, due.stamp, due.due)
 
 
 def clear(turn: Turn) -> None:
@@ -204,16 +254,19 @@ async def handle(turn: Turn, args: list[Any]) -> bool:
         Exception: Whatever the hook raised.
     """
     name, activation = name_in(args), turn.activation
+    entity, row_id = activation.entity, intents.OF_REMINDER + name
     try:
         due, now = await _current(turn, name)
         if due is None or due.due > now:
+            if due is None:
+                intents.forget(turn, row_id)
             return True
         reminder, advanced = due.reminder(name, now), due.advanced(now)
     except ConfigError as error:
         raise NoSuchHandler(str(error)) from error
-    parts = "reminder", activation.name, name, due.stamp, due.due
-    turn.message_id = partial(message_id, *parts)
-    await run_method(activation.entity, activation.entity.handle_reminder, reminder)
+    turn.message_id = partial(_message_id, activation.name, name, due)
+    hook = partial(run_method, entity, entity.handle_reminder, reminder)
+    await intents.Intent(row_id).run(turn, hook)
     kept = _as_changed(turn, name, due)
     _changes(turn).schedules[name] = handled(due, advanced, kept, now)
     return True

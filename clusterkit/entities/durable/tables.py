@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 import trio
 
 from clusterkit.entities.durable.answers.expiry import prune_regularly
-from clusterkit.entities.durable.answers.statements import CALLERS, KEYS, PAGES
+from clusterkit.entities.durable.answers.statements import CALLERS, INTENTS, KEYS, PAGES
 from clusterkit.entities.durable.tasks.statements import STEPS, TASK_RECORDS
 from clusterkit.store.batch import BatchQueue
 from clusterkit.store.clock_guard import ClockGuard
@@ -122,11 +122,17 @@ class Tables:
     """One host's access to the stored rows of its durable entities.
 
     With `has_tasks`, it also creates and loads durable tasks and their steps. With `has_logs`,
-    it creates the tables of logs, and loads their heads.
+    it creates the tables of logs, and loads their heads. With tasks or reminders, it loads
+    intents.
     """
 
     def __init__(
-        self, store: Store, *, has_tasks: bool = False, has_logs: bool = False
+        self,
+        store: Store,
+        *,
+        has_tasks: bool = False,
+        has_logs: bool = False,
+        has_reminders: bool = False,
     ) -> None:
         self.has_logs = has_logs
         self.database = database = store.database()
@@ -136,6 +142,7 @@ class Tables:
             *_SUBQUERIES,
             *[TASK_RECORDS, STEPS] * has_tasks,
             *[HEADS] * has_logs,
+            *[INTENTS] * (has_tasks or has_reminders),
         )
         self._pages = BatchQueue(database, self._page_batch)
         self._addition_checks = BatchQueue(database, self._addition_batch)

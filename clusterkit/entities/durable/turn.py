@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping, Sequence
 
     from clusterkit.entities.durable.activation import DurableActivation
+    from clusterkit.entities.durable.intents import Intent
     from clusterkit.errors import NotSaved
     from clusterkit.store.engine import Row
     from clusterkit.store.statements import CommitStatement
@@ -65,6 +66,7 @@ class Turn:
         shares_state: Whether a task may have got parts of the state as arguments.
         has_stable_id: Whether `message_id` is the same if its work runs again.
         once_ids: The ids that `ExactlyOnce` has got in it; None before the first.
+        intent: In the turn of a reminder or of a durable task's hook, its `Intent`.
         has_ended: Whether its handler has returned or raised.
     """
 
@@ -81,6 +83,7 @@ class Turn:
         "error",
         "has_ended",
         "has_stable_id",
+        "intent",
         "is_call",
         "is_cast",
         "is_outside_post",
@@ -113,6 +116,7 @@ class Turn:
         self.has_ended = self.changes_value = self.shares_state = False
         self.has_stable_id = False
         self.once_ids: set[str] | None = None
+        self.intent: Intent | None = None
         self.answer: bytes | None = None
         self.error: BaseException | None = None
         self.crash: str | None = None

@@ -20,6 +20,7 @@ from clusterkit.actors.runner import run_method
 from clusterkit.actors.tasks import ATTEMPTS
 from clusterkit.entities.durable import outcome
 from clusterkit.entities.durable.answers.call_attempt import message_id
+from clusterkit.entities.durable.intents import OF_HOOK, Intent
 from clusterkit.entities.durable.tasks.parking import Parking
 from clusterkit.entities.durable.tasks.step_runner import StepRunner
 from clusterkit.entities.durable.tasks.stored_steps import StoredSteps
@@ -42,7 +43,7 @@ from clusterkit.runtime.process.loop import CALLBACK
 from clusterkit.runtime.process.task_run import Run
 from clusterkit.runtime.process.tasks import Tasks
 from clusterkit.store.rows import check_text
-from clusterkit.store.step_rows import PARKED, task_name
+from clusterkit.store.step_rows import HOOK, OPEN, PARKED, Step, task_name
 from clusterkit.wire.state.rename_detector import RenamedField
 
 if TYPE_CHECKING:
@@ -261,6 +262,8 @@ class DurableTasks(Tasks):
             is_refused = record.is_refused and record.is_running
             if progress.is_open or on_standby or is_refused or record.is_parked:
                 return
+            if (hook := record.open_steps.get(HOOK)) and hook.is_held:
+                return
             opened = progress.resumed(record.spec.attempts)
             if opened is None:
                 self.change(turn, record, None)
@@ -444,9 +447,16 @@ class DurableTasks(Tasks):
             turn.message_id = partial(message_id, "task", name, record.id)
         self.change(turn, record, None)
         if spec.hook is not None:
-            hook = getattr(self.server, spec.hook)
-            await outcome.run_info(turn, partial(run_method, self.server, hook, run))
-        if turn.error is not None:
+            hook = partial(
+                run_method, self.server, getattr(self.server, spec.hook), run
+            )
+            if spec.durable:
+                hook = partial(Intent(f"{OF_HOOK}{record.id}").run, turn, hook)
+            await outcome.run_info(turn, hook)
+        if turn.intent is not None and turn.intent.refusal is not None:
+            step = Step(OPEN, "hook", turn.intent.since or 0)
+            StepRunner(self, record, run).hold(HOOK, step, turn.intent.refusal, turn)
+        elif turn.error is not None:
             self.note_crash(turn, record)
         elif spec.durable and run.outcome == "failed" and progress.state != CANCELLED:
             self._note_retry(turn, record, progress)

@@ -15,6 +15,7 @@ from clusterkit.entities.durable.tasks.statements import ALARM_DELETED
 from clusterkit.entities.durable.tasks.step_runner import runner_of
 from clusterkit.errors import NoSuchHandler
 from clusterkit.names import OWNER
+from clusterkit.store.step_rows import HOOK
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
@@ -80,7 +81,8 @@ def _act(turn: Turn, action: str, task: int) -> bool:
         return tasks.parking.unpark(turn, record)
     if action == "cancel":
         return tasks.cancel_record(turn, record)
-    return action == "retry" and record.is_running and _retry(tasks, turn, record)
+    can_retry = record.is_running or (record.progress and HOOK in record.open_steps)
+    return action == "retry" and bool(can_retry) and _retry(tasks, turn, record)
 
 
 def _retry(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> bool:
@@ -91,6 +93,8 @@ def _retry(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> bool:
         tasks.steps.save(turn, record, name, step._replace(retry=now))
     if failing:
         tasks.parking.unpark(turn, record)
+        if HOOK in failing:
+            tasks.open_attempt(turn, record)
         if (runner := runner_of(record.run)) is not None:
             turn.after_commit(runner.wake)
     is_paused = record.progress is not None and record.progress.is_paused

@@ -30,6 +30,11 @@ def report_step(
     if name in runner.record.steps and step.is_open:
         event, level = "step_unreadable", logging.ERROR
         remedy = "the task waits for a release whose annotation fits the stored result"
+    elif step.is_held:
+        event, level = "step_held", logging.ERROR
+        remedy = (
+            f"remove the cause, then `tasks retry --of {runner.tasks.activation.name}`"
+        )
     elif step.is_open:
         event = "step_retried"
     runner.tasks.recovery.report(
@@ -53,5 +58,5 @@ def _count(runner: StepRunner, name: str, step: Step, *, has_failed: bool) -> No
     elif has_failed:
         counts["step_retries_total", task] += 1
         is_unreadable = name in runner.record.steps
-        if is_unreadable or step.tries >= STUCK_TRIES:
+        if is_unreadable or step.is_held or step.tries >= STUCK_TRIES:
             counts["step_stuck_retries_total", task] += 1

@@ -100,6 +100,9 @@ class StepRunner:
         record: The record of its task, which has the stored steps.
         run: The run of that task.
         new_event: Makes an event for `begin_turn`, which the task's own loop can await.
+        holds: The errors of `StepTry.hold` that are not stored yet, by step.
+        reached_at: For each open verb, the earliest time at which an earlier attempt may have
+            reached it; `NEVER` in the first attempt. A try that dies with its host stores none.
     """
 
     def __init__(self, tasks: DurableTasks, record: TaskRecord, run: Run) -> None:
@@ -113,6 +116,9 @@ class StepRunner:
         self._loop = tasks.server._clusterkit_runner  # noqa: SLF001
         self.new_event: Callable[[], Event] = self._loop.new_event
         self._ask = partial(self._loop.ask, tasks.server)
+        self.holds: dict[str, Exception] = {}
+        self.reached_at: dict[str, int] = {}
+        self._last_end = record.id if run.attempt > 1 else NEVER  # of the steps so far
         self._names: set[str] = set()
         self._unreached = record.steps.keys() | record.open_steps.keys()
         self._count = len(self._unreached)
@@ -158,7 +164,7 @@ class StepRunner:
                 is_final = tries is not None and step.tries + 1 >= tries
                 outcome: bytes | BaseException
                 try:
-                    with StepTry(self, name, "step", step.tries + 1):
+                    with StepTry(self, name, step):
                         value = await result_of(function(*args))
                         is_final = True  # a second try would repeat its effect
                         outcome = codec.encode(value)
@@ -224,10 +230,14 @@ class StepRunner:
         name = self._claim(name, functions)
         self._unreached.discard(name)
         self._open[name] = self._runtime.now()
+        self.reached_at[name] = self._last_end
         try:
             yield name
         finally:
             del self._open[name]
+            del self.reached_at[name]
+            if step := self.record.steps.get(name):
+                self._last_end = max(self._last_end, step.began + step.took)
             self._waiting.discard(name)
             self._note_change()
             if self._is_alive and name not in self.record.steps:
@@ -305,7 +315,7 @@ class StepRunner:
         is_valid = self._clock.is_steady or stored is not None or not step.deadline
 
         async def call() -> bytes | None:
-            with StepTry(self, name, step.verb, step.tries + 1):
+            with StepTry(self, name, step):
                 codec = result_codec(function, is_secret=self._is_secret)
                 value = await result_of(function(*args))
                 return None if is_condition and not value else codec.encode(value)
@@ -340,6 +350,9 @@ class StepRunner:
         is_final: bool = False,
     ) -> None:
         """Store the result or the error of a try."""
+        if name in self.holds:
+            self.hold(name, step, self.holds.pop(name), turn)
+            return
         is_full = self.record.result_bytes >= MAX_RESULT  # by steps beside this one
         if is_full and step.verb == "step" and isinstance(outcome, bytes):
             outcome = EncodeError(
@@ -362,6 +375,11 @@ class StepRunner:
         else:
             pause = retry_pause(step.tries, self._runtime.kernel.rng, LONGEST_PAUSE)
             step = step._replace(retry=self._now() + round(pause * SECOND))
+        self._save(name, step, turn, error)
+
+    def hold(self, name: str, step: Step, error: BaseException, turn: Turn) -> None:
+        """Store that a step waits for an operator. Its task does not see the error."""
+        step = self._with_error(step, error)._replace(retry=NEVER)
         self._save(name, step, turn, error)
 
     def _with_error(self, step: Step, error: BaseException) -> Step:

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.entities.durable.tasks.step_runner import StepRunner
     from clusterkit.entities.durable.turn import Turn
+    from clusterkit.store.step_rows import Step
 
 _current: Final[ContextVar[StepTry | None]] = ContextVar("step", default=None)
 
@@ -34,6 +35,7 @@ class StepTry:
         name: The name of the step.
         verb: The method of `TaskRun` that runs it.
         number: 1 at first. It rises with each failed try.
+        since: The earliest time of the store at which a try may have begun.
         is_open: Whether the block runs. A task that it has started may outlive it.
         once_ids: See `Turn`.
     """
@@ -41,11 +43,12 @@ class StepTry:
     has_stable_id: Final = True
     """See `Turn`."""
 
-    def __init__(self, runner: StepRunner, name: str, verb: str, number: int) -> None:
+    def __init__(self, runner: StepRunner, name: str, step: Step) -> None:
         self.runner = runner
         self.name = name
-        self.verb = verb
-        self.number = number
+        self.verb = step.verb
+        self.number = step.tries + 1
+        self.since = min(step.began, runner.reached_at[name])
         self.is_open = False
         self.once_ids: set[str] | None = None
         self._ends: list[Callable[[BaseException | None], None]] = []
@@ -74,6 +77,8 @@ class StepTry:
         while self._ends:
             with self._logging_errors():
                 self._ends.pop()(error)
+        if error is None and self.name in self.runner.holds:
+            raise self.runner.holds[self.name]
 
     @contextmanager
     def _logging_errors(self) -> Iterator[None]:
@@ -89,6 +94,11 @@ class StepTry:
                 handler=self.runner.run.name,
                 error=describe(error),
             )
+
+    def hold(self, error: Exception) -> None:
+        """Let the step wait for an operator with this error, however the try ends."""
+        if self.is_open:
+            self.runner.holds[self.name] = error
 
     @property
     def is_cut_by_outage(self) -> bool:

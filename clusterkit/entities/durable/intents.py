@@ -1,0 +1,99 @@
+"""`Intent`: a stored note that a reminder or a hook is about to use `ExactlyOnce`.
+
+    commit of the intent ──► the application's SQL ──► the turn's commit, which removes it
+
+So an intent that is left over means that SQL may stand without its turn, and says since
+when. The next run of the entity repeats such a reminder before any other message.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from clusterkit.entities.durable.answers.statements import ANSWERED, FORGOTTEN
+from clusterkit.entities.durable.turn import Turn
+from clusterkit.store.step_rows import NEVER
+from clusterkit.wire.frame import pack, unpack
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from clusterkit.entities.durable.activation import DurableActivation
+
+OF_REMINDER: Final = "ir"
+OF_HOOK: Final = "it"
+"""The id of an intent's row is one of these, and the reminder's name or the task's id."""
+
+
+class Intent:
+    """The intent of one turn. It is stored only if the turn uses `ExactlyOnce`.
+
+    Attributes:
+        since: The store's time when a try of this message first stored it; None before.
+        may_stand: Whether SQL of this or an earlier try may have been committed.
+        refusal: The error of `hold`.
+    """
+
+    def __init__(self, row_id: str) -> None:
+        self._id = row_id
+        self.since: int | None = None
+        self.may_stand = False
+        self.refusal: Exception | None = None
+
+    def __repr__(self) -> str:
+        return f"<Intent {self._id!r} since {self.since}>"
+
+    async def run(self, turn: Turn, handler: Callable[[], Awaitable[object]]) -> None:
+        """Run the handler of a turn, and remove the intent unless it is still needed."""
+        activation, turn.intent = turn.activation, self
+        if activation.intents:
+            self.since = stored_since(activation, self._id, turn.message_id)
+            self.may_stand = self.since is not None
+        try:
+            await handler()
+        except Exception:
+            if self.since is not None and not self.may_stand:
+                await activation.gate.wait_for_ended()
+                discard(activation, self._id)
+            raise
+        if self.refusal is not None:
+            raise self.refusal
+        if self.since is not None:
+            await activation.committed()  # one commit cannot change a row twice
+        forget(turn, self._id)
+
+    def store(self, turn: Turn) -> None:
+        """Queue the commit of the intent, ahead of its turn."""
+        if self.since is None:
+            activation, ahead = turn.activation, Turn(turn.activation)
+            self.since = activation.durables.tables.now()
+            data = pack({turn.message_id: self.since})
+            activation.intents = {**(activation.intents or {}), self._id: data}
+            ahead.add(ANSWERED, (self._id, NEVER, data))
+            activation.gate.add(ahead)
+
+    def hold(self, error: Exception) -> None:
+        """Let the turn fail, even if its handler catches this error."""
+        self.refusal = error
+
+
+def stored_since(
+    activation: DurableActivation, row_id: str, message: str
+) -> int | None:
+    """Return the time of a stored intent, if it is that of this message."""
+    data = (activation.intents or {}).get(row_id)
+    return unpack(data).get(message) if data else None
+
+
+def forget(turn: Turn, row_id: str) -> None:
+    """Let the commit of a turn remove an intent, if there is one."""
+    if (stored := turn.activation.intents) and row_id in stored:
+        turn.after_undo(partial(stored.__setitem__, row_id, stored.pop(row_id)))
+        turn.add(FORGOTTEN, (row_id,))
+
+
+def discard(activation: DurableActivation, row_id: str) -> None:
+    """Remove an intent, whatever becomes of the present turn."""
+    forget(turn := Turn(activation), row_id)
+    activation.gate.add(turn)
