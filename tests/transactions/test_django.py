@@ -389,10 +389,11 @@ def test_steps_and_reminders_reconnect(make_site, sqlite_url):
         @task(durable=True)
         async def work(self, run: TaskRun) -> None:
             await run.step("first", probe)
+            await run.step("second", probe)
 
     with blocking.create_cluster(**NODE, entities=[Report], store=sqlite_url) as node:
         node.entity(Report, "a").call(Report.begin)
-        assert [worked.get(timeout=60) for _ in range(3)] == [True] * 3
+        assert [worked.get(timeout=60) for _ in range(4)] == [True] * 4
     site.wait_until_closed()
 
 

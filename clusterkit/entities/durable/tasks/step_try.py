@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final, Self
 from clusterkit.actors.tasks import current_run
 from clusterkit.entities.durable.answers.call_attempt import message_id
 from clusterkit.errors import StoreDown
+from clusterkit.runtime.django_connections import begin_work
 from clusterkit.runtime.faults import describe
 
 if TYPE_CHECKING:
@@ -59,6 +60,7 @@ class StepTry:
     def __enter__(self) -> Self:
         self.is_open = True
         _current.set(self)
+        begin_work()
         if self.verb != "until":
             for middleware in self.runner.tasks.activation.runtime.middleware.installed:
                 if begin := getattr(middleware, "_clusterkit_begin_try", None):
