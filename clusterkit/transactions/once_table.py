@@ -163,10 +163,8 @@ class OnceTable:
                         f"order by expires limit {SWEEP_ROWS} {skip})",
                         key,
                     )
-        except Exception as error:
-            if (
-                sqlstate_of(error) != _NOT_SERIALIZABLE
-            ):  # the next sweep takes these rows
+        except Exception as error:  # after a collision, the next sweep takes the rows
+            if sqlstate_of(error) != _NOT_SERIALIZABLE:
                 raise
 
     async def _create(self) -> None:
