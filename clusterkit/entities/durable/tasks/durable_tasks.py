@@ -447,7 +447,7 @@ class DurableTasks(Tasks):
             turn.message_id = partial(message_id, "task", name, record.id)
         self.change(turn, record, None)
         if spec.hook is not None:
-            hook = partial(
+            hook: Callable[[], Any] = partial(
                 run_method, self.server, getattr(self.server, spec.hook), run
             )
             if spec.durable:

@@ -9,7 +9,8 @@ import logging
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.actors.time_limits import raising_line
-from clusterkit.store.step_rows import FAILED
+from clusterkit.entities.durable.answers.call_attempt import message_id
+from clusterkit.store.step_rows import FAILED, HOOK
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.tasks.step_runner import StepRunner
@@ -44,10 +45,19 @@ def report_step(
         entity=runner.tasks.activation.name,
         task=runner.record.label,
         step=name,
+        message_id=_held_id(runner, name) if step.is_held else None,
         tries=step.tries,
         error=": ".join(filter(None, (step.error_type, step.error_message))),
         at=raising_line(error),
         remedy=remedy,
+    )
+
+
+def _held_id(runner: StepRunner, name: str) -> str:
+    """Return the `message_id` of a step or hook, since secrets may hide the error's text."""
+    task = runner.tasks.activation.name, runner.record.id
+    return (
+        message_id("task", *task) if name == HOOK else message_id("step", *task, name)
     )
 
 
