@@ -23,7 +23,7 @@ from clusterkit.entities.durable.tasks.step_try import StepTry, current_try
 from clusterkit.errors import ConfigError
 from clusterkit.names import Duration, to_seconds
 from clusterkit.store.rows import check_text
-from clusterkit.transactions.once_table import OnceTable, is_inside_once
+from clusterkit.transactions.once_table import OnceTable, is_inside_once, take_permit
 from clusterkit.transactions.sources import AppTransaction, source_of
 from clusterkit.wire.state.result import result_codec
 from clusterkit.wire.values.registration import register_annotations
@@ -42,7 +42,6 @@ MAX_KEEP: Final = timedelta(days=36_500).total_seconds()
 MAX_OVERTIME: Final = 30.0
 """Seconds for which an async transaction that locks the store may outlive its step."""
 
-_TAKE_PERMIT: Final = "delete from ck_once where id = $1 returning 1"
 _SELECT_FILE: Final = "select file from pragma_database_list where name = 'main'"
 
 
@@ -160,7 +159,7 @@ class ExactlyOnce:
             await use.begin(transaction)
             # Only now, since the id may have expired while this waited for a connection.
             overdue = overdue_work(step, turn, self._keep)
-            if overdue and not await transaction.fetch(_TAKE_PERMIT, f"run:{key}"):
+            if overdue and not await take_permit(transaction, key):
                 overdue.hold(refusal := _forgotten(key, self._keep))
                 raise refusal
             result = await self._result(function(transaction.db, *args, **kwargs))

@@ -87,6 +87,12 @@ def is_inside_once() -> bool:
     return ended is not None and not ended.is_set()
 
 
+async def take_permit(transaction: AppTransaction, key: str) -> bool:
+    """Use up an operator's permit to run a forgotten id; return whether there was one."""
+    delete = "delete from ck_once where id = $1 returning 1"
+    return bool(await transaction.fetch(delete, f"run:{key}"))
+
+
 class _NoTable(Exception):
     """The database lacks `ck_once`."""
 

@@ -134,3 +134,16 @@ async def test_work_goes_on_if_it_is_new_or_still_remembered(sim, way, has_run):
     assert bool(World.seen) == has_run
     node = await outage(sim, sweeps=not has_run)
     assert (await results(node, way), World.runs) == ([9], 1)
+
+
+@one_seed
+async def test_an_entity_can_move_while_its_reminder_fails(sim):
+    await begin(sim, "reminder")
+    await until(lambda: World.seen)
+    node = await outage(sim)
+    assert await results(node, "reminder") == []
+    heir = await sim.start("heir", store="db", entities=[Payout], seeds=[node.address])
+    await sim.converged()
+    node.set_online(False)
+    await trio.sleep(1)
+    assert await heir.entity(Payout, "reminder").within(5).call(Payout.results) == []

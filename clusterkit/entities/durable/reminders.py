@@ -223,7 +223,9 @@ def repeat_first(activation: DurableActivation, name: str) -> None:
         origin = LocalPeer(activation.runtime.name, "member")
         activation.current = record, origin, 0, inf
         await outcome.run_turn(turn := activation.begin(record, origin))
-        turn.crash = None  # a restart would deliver it again, and starve the mailbox
+        if turn.crash is not None and activation.exit_reason is None:
+            # A restart would deliver it again, and starve the mailbox.
+            activation.state, activation.crash, turn.crash = "running", None, None
         activation.end(turn)
 
     if has_reminders(activation.kind):
