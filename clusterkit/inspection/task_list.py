@@ -9,7 +9,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from clusterkit.entities.durable.tasks.task_record import RUNNING
+from clusterkit.entities.durable.tasks.lifecycle import RUNNING
 from clusterkit.entities.reminders.schedule import SECOND
 from clusterkit.errors import DecodeError
 from clusterkit.inspection.activity import MAX_NAME, MAX_ROWS

@@ -39,8 +39,14 @@ from clusterkit.entities.durable.output_gate import OutputGate
 from clusterkit.entities.durable.posts import delivery
 from clusterkit.entities.durable.posts.inbox import Inbox
 from clusterkit.entities.durable.posts.post_poller import PostPoller
-from clusterkit.entities.durable.tasks import durable_tasks, takeover
-from clusterkit.entities.durable.tasks.task_record import TaskProgress
+from clusterkit.entities.durable.tasks import (
+    attempts,
+    durable_tasks,
+    hook_turn,
+    lifecycle,
+    takeover,
+)
+from clusterkit.entities.durable.tasks.lifecycle import TaskStatus
 from clusterkit.entities.durable.turn import Turn
 from clusterkit.entities.reminders import schedule as reminder_schedule, scheduler
 from clusterkit.errors import Stale
@@ -266,7 +272,7 @@ def cut_tasks_after_the_turn(patch):
 
 
 def new_hook_ids(patch):
-    patch.setattr(durable_tasks, "message_id", lambda *_: str(next(numbers)))
+    patch.setattr(hook_turn, "message_id", lambda *_: str(next(numbers)))
     numbers = iter(range(10**9))
 
 
@@ -453,7 +459,7 @@ RULES = {
         options=QUICK | {"fates": ("fails",), "seconds": 2},
     ),
     "a task that its hook restarts pauses": WorkRule(
-        returns(TaskProgress, "pause", 0.0),
+        returns(TaskStatus, "pause", 0.0),
         "pauses",
         mix="task",
         options=QUICK | {"fates": ("fails",), "seconds": 2},
@@ -465,16 +471,20 @@ RULES = {
         count_no_reminder_first, "pauses", mix="reminder", options=ONE_KILLER
     ),
     "a task that kills its host pauses": WorkRule(
-        returns(TaskProgress, "pause", 0.0), "pauses", mix="task", options=ONE_KILLER
+        returns(TaskStatus, "pause", 0.0), "pauses", mix="task", options=ONE_KILLER
     ),
     "a task outlasts a post that kills its host": WorkRule(
-        returns(TaskProgress, "pause", 0.0),
+        returns(TaskStatus, "pause", 0.0),
         "given-up",
         mix="task post",
         options={"lengths": (25,), "fates": ("kills",), "seconds": 2, "keys": 1},
     ),
     "a task is not given up before it has begun": WorkRule(
-        replaces(durable_tasks, "ATTEMPTS", 0),
+        replaces(
+            durable_tasks,
+            "started",
+            lambda _, failed: lifecycle.started(5, failed=failed),
+        ),
         "given-up",
         "crash",
         "task",
@@ -543,7 +553,7 @@ RULES = {
         options={"lengths": (0, 3), "tempo": 2},
     ),
     "a task that has crashed waits for no other": WorkRule(
-        returns(durable_tasks.DurableTasks, "_after_crash"),
+        returns(attempts, "reopen"),
         "progress",
         mix="task",
         options={"lengths": (0, 50), "fates": ("crashes",), "seconds": 3, "works": 6},

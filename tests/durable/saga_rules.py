@@ -65,8 +65,10 @@ def load_no_failure(steps, load, records, rows):
 
 @around(Parking, "unpark")
 def unpark_with_the_next_commit(parking, unpark, turn, record):
-    queue_turn = tasks_of(turn.activation)._queue_turn
-    turn.after_commit(lambda: queue_turn(lambda later: unpark(parking, later, record)))
+    queue_turn = tasks_of(turn.activation).queue_turn
+    turn.after_commit(
+        lambda: queue_turn(lambda _, later: unpark(parking, later, record))
+    )
 
 
 @around(DurableTasks, "close")

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 import pytest
 
 from clusterkit.entities.durable.logs import Logs
-from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
+from clusterkit.entities.durable.tasks import attempts
 from clusterkit.entities.durable.tasks.task_recovery import TaskRecovery
 from clusterkit.entities.handover.holds import Holds
 from clusterkit.feeds import host
@@ -131,7 +131,7 @@ RULES = {
         {"tabs": 0, "busy": 1, "rest": 0},
     ),
     "a deploy uses up no attempt": Rule(
-        returns(DurableTasks, "release"), "outcomes", "deploy", options={"attempts": 1}
+        returns(attempts, "release_all"), "outcomes", "deploy", options={"attempts": 1}
     ),
     "a read waits for the standby": Rule(
         returns_later(Database, "_await_standby"),

@@ -17,7 +17,8 @@ from clusterkit.actors.typecheck.handlers import checked
 from clusterkit.config import MAX_MESSAGE
 from clusterkit.entities.durable.field_history import retired_of
 from clusterkit.entities.durable.posts.post import Content
-from clusterkit.entities.durable.tasks.task_record import RUNNING, TaskRecord
+from clusterkit.entities.durable.tasks.lifecycle import RUNNING
+from clusterkit.entities.durable.tasks.task_record import TaskRecord
 from clusterkit.errors import DecodeError, NoSuchHandler
 from clusterkit.store.step_rows import PARKED, task_name
 from clusterkit.store.store import Store

@@ -30,7 +30,7 @@ from clusterkit.entities.durable.output_gate import OutputGate
 from clusterkit.entities.durable.outside_posts import store_beside_turn, store_post
 from clusterkit.entities.durable.posts.inbox import Inbox
 from clusterkit.entities.durable.shared_objects import constants_of
-from clusterkit.entities.durable.tasks import repairs
+from clusterkit.entities.durable.tasks import attempts, repairs, resumption
 from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
 from clusterkit.entities.durable.tasks.statements import STEPS, TASK_RECORDS
 from clusterkit.entities.durable.tasks.step_try import current_work
@@ -164,14 +164,14 @@ class DurableActivation(Activation):
         try:
             if recovery is not None and (records := loaded.rows[TASK_RECORDS]):
                 tasks = typed("DurableTasks", self.tasks_of(self.server))
-                tasks.resume(turn, records, loaded.rows[STEPS])
+                resumption.resume(tasks, turn, records, loaded.rows[STEPS])
             with in_scopes(self):
                 await run_method(self.server, self.server.init)
             await outcome.finish(turn)
         except BaseException:
             turn.drop_effects()
             if self.tasks is not None and self.runtime.ending is None:
-                self.tasks.request_recovery()
+                resumption.request_recovery(self.tasks)
             raise
         finally:
             self._leave(turn)
@@ -536,12 +536,12 @@ class DurableActivation(Activation):
         creation.discard(self)
         if (tasks := self.tasks) is not None:
             reason = await tasks.close(reason)
-            tasks.release()
+            attempts.release_all(tasks)
         if self.storing is not None:
             await self.storing.wait()
         await self.gate.wait_until_empty()
         if tasks is not None:
-            tasks.request_recovery()
+            resumption.request_recovery(tasks)
         return reason
 
     def _abort_turn(self) -> None:

@@ -62,7 +62,7 @@ class KindMeter:
             for runner in map(runner_of, of_actor.runs if is_entity else ()):
                 tasks[kind, runner is not None and runner.is_waiting] += 1
             if isinstance(of_actor, DurableTasks):  # those between two attempts
-                records = of_actor.records.values()
+                records = of_actor.records
                 tasks[kind, True] += sum(not (r.run or r.is_parked) for r in records)
         return tuple(self._row(kind, period, tasks) for kind in self._kinds)
 

@@ -13,6 +13,10 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
+from clusterkit.entities.durable.tasks.lifecycle import (
+    Event,
+    transition,
+)
 from clusterkit.errors import StoreError
 from clusterkit.logs import log
 from clusterkit.runtime.faults import describe
@@ -54,15 +58,14 @@ async def release_attempts(host: EntityHost) -> None:
         (
             (tasks.activation.kind.name, tasks.activation.key, record.id),
             record,
-            progress,
+            status,
         )
         for tasks in host.runtime.registry.tasks.values()
         if isinstance(tasks, DurableTasks)
         for record in tasks.records_of_runs.values()
         if record.spec.durable
-        and (progress := record.confirmed) is not None
-        and progress.is_open
-        and progress is not record.released_at_shutdown
+        and (status := record.committed) is not None
+        and status.is_open
     ]
     for start in range(0, len(running), BATCH):
         batch = running[start : start + BATCH]
@@ -73,9 +76,11 @@ async def release_attempts(host: EntityHost) -> None:
             fields = {"n": len(running) - start, "error": describe(error)}
             log(logger, logging.WARNING, "attempts_not_refunded", **fields)
             return
-        for row, record, progress in batch:
-            if row in done:
-                record.released_at_shutdown = progress
+        for row, record, status in batch:
+            if row in done and record.committed is status:
+                record.committed = transition(
+                    status, Event.RELEASE, record.spec.attempts
+                )
 
 
 def _release(given: list[Row], transaction: Transaction) -> set[Row]:

@@ -10,6 +10,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from clusterkit.entities.durable.tasks import attempts
+from clusterkit.entities.durable.tasks.lifecycle import (
+    Event,
+    allows,
+)
 from clusterkit.entities.durable.tasks.step_runner import SECOND, runner_of
 from clusterkit.store.log_rows import MOVED
 from clusterkit.store.step_rows import OPEN
@@ -19,7 +24,7 @@ if TYPE_CHECKING:
 
     from clusterkit.entities.durable.activation import DurableActivation
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
-    from clusterkit.entities.durable.tasks.task_record import TaskProgress, TaskRecord
+    from clusterkit.entities.durable.tasks.task_record import TaskRecord
     from clusterkit.entities.durable.turn import Turn
 
 DAY: Final = 86_400 * SECOND
@@ -50,7 +55,7 @@ class Parking:
         """Note the loaded tasks that a change has to unpark."""
         self._parked = [
             record
-            for record in tasks_of(self._activation).records.values()
+            for record in tasks_of(self._activation).records
             if record.is_parked
             and any(
                 s.verb == "until" and s.status == OPEN
@@ -62,7 +67,7 @@ class Parking:
         """Return whether there is a task that is not parked, and cannot be parked now."""
         return not all(
             record.is_parked or ((runner := runner_of(record.run)) and runner.may_park)
-            for record in tasks_of(self._activation).records.values()
+            for record in tasks_of(self._activation).records
         )
 
     def select(self) -> None:
@@ -70,23 +75,23 @@ class Parking:
         runners = filter(None, map(runner_of, tasks_of(self._activation).runs))
         self.selected = {one.record: one.due for one in runners if one.may_park}
 
-    def park(self, turn: Turn, record: TaskRecord, progress: TaskProgress) -> None:
+    def park(self, turn: Turn, record: TaskRecord) -> None:
         """Let a turn park a task that is selected."""
         activation, tasks = self._activation, tasks_of(self._activation)
         now, alarms = activation.durables.tables.now, tasks.recovery.alarms
         # It is random, so that tasks which are parked together do not wake together.
         latest = now() + round(DAY * activation.runtime.kernel.rng.uniform(0.5, 1.0))
         record.alarm = min(self.selected[record], latest)
-        tasks.change(turn, record, progress.parked())
+        tasks.apply(turn, record, Event.PARK)
         turn.after_commit(lambda: alarms.expect((record.alarm - now()) / SECOND))
 
     def unpark(self, turn: Turn, record: TaskRecord) -> bool:
         """Let a task begin again after the commit of a turn; return whether it was parked."""
-        if record.progress is None or not record.is_parked:
+        if not allows(record.status, Event.WAKE):
             return False
-        record.is_woken, tasks = True, tasks_of(self._activation)
-        tasks.change(turn, record, record.progress.unparked())
-        tasks.open_attempt(turn, record)
+        tasks = tasks_of(self._activation)
+        tasks.apply(turn, record, Event.WAKE)
+        attempts.open_next(tasks, turn, record)
         return True
 
     def wake_for(self, turn: Turn) -> None:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 
 from clusterkit.actors.turn import WAKE
 from clusterkit.entities.durable import outcome
+from clusterkit.entities.durable.tasks import attempts
 from clusterkit.entities.durable.tasks.statements import ALARM_DELETED
 from clusterkit.entities.durable.tasks.step_runner import runner_of
 from clusterkit.errors import NoSuchHandler
@@ -69,7 +70,7 @@ def handle(activation: DurableActivation, message: Record, origin: Any) -> None:
 
 def _act(turn: Turn, action: str, task: int) -> bool:
     tasks = turn.activation.tasks
-    record = None if tasks is None else tasks.records.get(task)
+    record = None if tasks is None else tasks.records.by_id.get(task)
     if tasks is None or record is None:
         # A task that this class lacks keeps its alarm, for a host whose class has it.
         if action == "alarm" and not (tasks and task in tasks.unknown_ids):
@@ -81,8 +82,10 @@ def _act(turn: Turn, action: str, task: int) -> bool:
         return tasks.parking.unpark(turn, record)
     if action == "cancel":
         return tasks.cancel_record(turn, record)
-    can_retry = record.is_running or (record.progress and HOOK in record.open_steps)
-    return action == "retry" and bool(can_retry) and _retry(tasks, turn, record)
+    can_retry = record.is_running or (
+        not record.has_ended and HOOK in record.open_steps
+    )
+    return action == "retry" and can_retry and _retry(tasks, turn, record)
 
 
 def _retry(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> bool:
@@ -94,10 +97,10 @@ def _retry(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> bool:
     if failing:
         tasks.parking.unpark(turn, record)
         if HOOK in failing:
-            tasks.open_attempt(turn, record)
+            attempts.open_next(tasks, turn, record)
         if (runner := runner_of(record.run)) is not None:
             turn.after_commit(runner.wake)
-    is_paused = record.progress is not None and record.progress.is_paused
+    is_paused = record.status.is_paused
     if is_paused:
-        tasks.end_pause(turn, record)
+        attempts.end_pause(tasks, turn, record)
     return is_paused or bool(failing)

@@ -22,6 +22,7 @@ from clusterkit.actors.callables import result_of
 from clusterkit.actors.ref import with_answer_type
 from clusterkit.actors.secrecy import is_secret
 from clusterkit.entities.durable.encoded_answer import encode_error, error_in
+from clusterkit.entities.durable.tasks import attempts
 from clusterkit.entities.durable.tasks.step_log import report_step
 from clusterkit.entities.durable.tasks.step_try import StepTry, current_try
 from clusterkit.entities.durable.tasks.step_turn import StepTurn
@@ -393,7 +394,7 @@ class StepRunner:
     def _save(
         self, name: str, step: Step, turn: Turn, error: BaseException | None = None
     ) -> None:
-        if self.record.progress is not None:  # or this turn has deleted the entity
+        if not self.record.has_ended:  # or this turn has deleted the entity
             step = step._replace(took=max(self._now() - step.began, 0))
             self.tasks.steps.save(turn, self.record, name, step)
             turn.after_commit(partial(report_step, self, name, step, error))
@@ -633,7 +634,7 @@ class StepRunner:
         self._changed_at = changed_at = self._now()
         if self.is_waiting:
             self.tasks.note_activity()
-            if self.record.progress is not None and self.record.progress.deaths:
+            if self.record.status.deaths:
                 forget = partial(self._forget_deaths, changed_at)
                 self._runtime.timers.call_after(SETTLED, forget)
 
@@ -641,7 +642,8 @@ class StepRunner:
         """Count a while of waiting as progress, since it is not what has killed the hosts."""
         if self.is_waiting and changed_at == self._changed_at:
             self._queue(
-                partial(self.tasks.reset_deaths, record=self.record), trio.Event()
+                partial(attempts.reset_deaths, self.tasks, record=self.record),
+                trio.Event(),
             )
 
 

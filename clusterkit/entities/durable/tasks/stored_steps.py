@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from clusterkit.entities.durable.answers.statements import ANSWERED, FORGOTTEN
+from clusterkit.entities.durable.tasks import attempts
 from clusterkit.entities.durable.tasks.parking import tasks_of
 from clusterkit.entities.durable.tasks.statements import (
     STEPS,
@@ -61,6 +62,9 @@ class StoredSteps:
         rows[step_id(record.id, name, is_open=step.is_open)] = step
         turn.size += len(step.result)
         turn.add_source(tasks)
+        if not record.has_steps:
+            tasks.rewrite(turn, record)  # its row gets another name
+            self._store_state(turn)
         if step.is_open:
             record.open_steps[name] = step
         else:
@@ -68,14 +72,9 @@ class StoredSteps:
             record.steps[name] = step
             if record.open_steps.pop(name, None) is not None:
                 rows[step_id(record.id, name, is_open=True)] = None
-        if not record.has_steps:
-            record.has_steps = True  # its row gets another name
-            # A copy, or it would be taken for the progress that a shutdown has released.
-            tasks.change(turn, record, record.progress and record.progress._replace())
-            self._store_state(turn)
         # An open step is no progress: each start may store it again.
-        if not step.is_open and record.progress and record.progress.is_open:
-            tasks.note_progress(turn, record)
+        if not step.is_open:
+            attempts.note_progress(tasks, turn, record)
 
     def _store_state(self, turn: Turn) -> None:
         """Let a turn write the state, with the version of this release.

@@ -12,6 +12,7 @@ import trio
 
 from clusterkit.actors.turn import current_turn
 from clusterkit.entities.durable import outcome
+from clusterkit.entities.durable.tasks import attempts
 from clusterkit.errors import Rejected
 from clusterkit.runtime.faults import ungrouped
 from clusterkit.runtime.process.task_turn import TaskTurn
@@ -79,9 +80,9 @@ class DurableTaskTurn(TaskTurn):
             turn.has_stable_id = False
         await outcome.run_info(turn, self._lend_block)
         if turn.error is None:
-            tasks.note_progress(turn, record)
+            attempts.note_progress(tasks, turn, record)
         else:
-            tasks.note_crash(turn, record)
+            attempts.note_crash(tasks, turn, record)
         self._has_succeeded = turn.error is None
         tasks.activation.end(turn)
 

@@ -1,0 +1,167 @@
+"""Opens, counts and releases the attempts of an entity's tasks, in its turns.
+
+An attempt is opened only when it has nothing left to wait for but that turn's commit. So a
+task that waits loses none when its host dies.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+from clusterkit.entities.durable.tasks.lifecycle import (
+    Event,
+    TaskStatus,
+    allows,
+    transition,
+)
+from clusterkit.entities.durable.tasks.task_record import (
+    TaskRecord,
+    attempt_of,
+)
+from clusterkit.entities.durable.turn import Turn
+from clusterkit.entities.retry_pause import LONGEST_PAUSE
+from clusterkit.store.step_rows import HOOK
+
+if TYPE_CHECKING:
+    from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
+
+
+def open_all(tasks: DurableTasks, turn: Turn) -> None:
+    """Open the next attempt of each queue."""
+    for record in tasks.records.heads():
+        open_next(tasks, turn, record)
+
+
+def open_next(tasks: DurableTasks, turn: Turn, queued: TaskRecord) -> None:
+    """Open the next attempt in the queue of a record, unless it has to wait."""
+    for record in tasks.records.queue_of(queued.spec, queued.key):
+        if allows(record.status, Event.OPEN) and not _must_wait(tasks, record):
+            _open(tasks, turn, record)
+        if not record.has_ended:
+            return
+
+
+def _must_wait(tasks: DurableTasks, record: TaskRecord) -> bool:
+    hook = record.open_steps.get(HOOK)
+    return (
+        (record.spec.durable and tasks.is_on_standby)
+        or (record.id in tasks.refused_ids and record.is_running)
+        or (hook is not None and hook.is_held)
+    )
+
+
+def _open(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
+    status = record.status
+    if pause := status.pause(tasks.activation.runtime.kernel.rng):
+        opened = transition(status, Event.OPEN, record.spec.attempts)
+        if opened.stored_state == status.stored_state:  # it gives up without a pause
+            turn.after_commit(partial(_pause, tasks, record, status, pause))
+            return
+    tasks.apply(turn, record, Event.OPEN)
+    if record.has_ended:
+        turn.after_commit(partial(_report_lost, tasks, record, "has not ended"))
+    else:
+        tasks.attempted_ids.add(record.id)
+
+
+def _pause(
+    tasks: DurableTasks, record: TaskRecord, status: TaskStatus, pause: float
+) -> None:
+    if not status.attempt:  # it has waited since its start, on any host
+        pause -= max(tasks.activation.durables.tables.now() - record.id, 0) / 1e6
+    key = tasks.activation.name, attempt_of(record.id, status)
+    wake = partial(tasks.queue_turn, end_pause, record)
+    tasks.recovery.timers.start(key, pause, wake)
+
+
+def end_pause(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
+    """Open the attempt that has waited after a failure."""
+    if allows(record.status, Event.END_PAUSE):
+        # This alone is not stored: a commit would end a standby.
+        record.status = transition(record.status, Event.END_PAUSE, record.spec.attempts)
+        open_next(tasks, turn, record)
+
+
+async def note_begun(tasks: DurableTasks, record: TaskRecord) -> None:
+    """Commit that a task's method has begun. It does not wait for a slow handler."""
+    is_counted = record.committed is not None and record.committed.is_open
+    if is_counted and not tasks.is_closing and allows(record.status, Event.BEGIN):
+        turn = Turn(tasks.activation)
+        tasks.apply(turn, record, Event.BEGIN)
+        tasks.activation.gate.add(turn)
+
+
+def note_progress(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
+    """Forget the deaths of earlier hosts, if a turn of the task changes something."""
+    if turn.has_changes and record.status.is_open:
+        reset_deaths(tasks, turn, record)
+        if record.spec.durable:
+            note, name = tasks.recovery.takeover.note_progress, tasks.activation.name
+            turn.after_commit(partial(note, name, _age(tasks, record)))
+
+
+def reset_deaths(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
+    """Let a turn note that only the present attempt of a task is unfinished."""
+    if record.status.deaths:
+        tasks.apply(turn, record, Event.PROGRESS)
+    reset_failures(tasks, turn, record)
+
+
+def reset_failures(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
+    """Let a turn forget the failures of a task whose run has outlasted any pause."""
+    if record.status.failures and _age(tasks, record) >= LONGEST_PAUSE:
+        tasks.apply(turn, record, Event.RECOVER)
+
+
+def _age(tasks: DurableTasks, record: TaskRecord) -> float:
+    return tasks.activation.runtime.now() - record.run.began if record.run else 0.0
+
+
+def note_crash(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
+    """Count a crash against the attempts of a task, in the turn that was undone."""
+    if allows(record.status, Event.CRASH):
+        tasks.apply(turn, record, Event.CRASH)
+        if record.has_ended:
+            turn.after_commit(partial(_report_lost, tasks, record, "has crashed"))
+
+
+def reopen(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
+    """Replace the attempt of a crashed task, while the entity still runs other tasks."""
+    if record.status.is_open:
+        turn.after_commit(partial(setattr, record, "run", None))
+        tasks.apply(turn, record, Event.RELEASE if record.spec.durable else Event.END)
+        open_next(tasks, turn, record)
+
+
+def release_all(tasks: DurableTasks) -> None:
+    """Commit that the open attempts have ended in good order, so they do not count.
+
+    It parks the tasks that only waited when the entity went idle.
+    """
+    selected, changed = tasks.parking.selected, tasks.changed_records()
+    left = [
+        record
+        for record in tasks.records
+        if record.spec.durable
+        and record.status.is_open
+        # Otherwise `attempt_release` has released it in the store.
+        and (
+            record.status is record.committed or record in changed or record in selected
+        )
+    ]
+    if not left:
+        return
+    turn = tasks.activation.begin()
+    for record in left:
+        if record in selected and record.is_running:
+            tasks.parking.park(turn, record)
+        else:
+            tasks.apply(turn, record, Event.RELEASE if record.run else Event.WITHDRAW)
+    tasks.activation.end(turn)
+
+
+def _report_lost(tasks: DurableTasks, record: TaskRecord, what: str) -> None:
+    tasks.activation.report_lost(
+        f"its task {record.label} is dropped: it gave up, and then its hook {what}"
+    )

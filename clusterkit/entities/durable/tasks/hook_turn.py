@@ -1,0 +1,68 @@
+"""The last turn of a task: it runs the hook, and removes the record."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from clusterkit.actors.runner import run_method
+from clusterkit.entities.durable import outcome
+from clusterkit.entities.durable.answers.call_attempt import message_id
+from clusterkit.entities.durable.intents import OF_HOOK, Intent
+from clusterkit.entities.durable.tasks import attempts
+from clusterkit.entities.durable.tasks.lifecycle import (
+    CANCELLED,
+    Event,
+    TaskStatus,
+)
+from clusterkit.entities.durable.tasks.step_runner import StepRunner
+from clusterkit.store.step_rows import HOOK, OPEN, Step
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
+    from clusterkit.entities.durable.tasks.task_record import (
+        TaskRecord,
+    )
+    from clusterkit.entities.durable.turn import Turn
+    from clusterkit.runtime.process.task_run import Run
+
+
+async def run_hook(tasks: DurableTasks, run: Run) -> None:
+    """Run the hook and remove the record, as one turn."""
+    record = tasks.records_of_runs[run]
+    if record.has_ended:  # the entity was deleted
+        return
+    spec = run.spec
+    turn = tasks.begin_turn(spec.hook or run.name)
+    if spec.durable:
+        name = tasks.activation.name
+        turn.message_id = partial(message_id, "task", name, record.id)
+    attempts.reset_failures(tasks, turn, record)
+    status = record.status
+    tasks.apply(turn, record, Event.END)
+    if spec.hook is not None:
+        hook: Callable[[], Any] = partial(
+            run_method, tasks.server, getattr(tasks.server, spec.hook), run
+        )
+        if spec.durable:
+            hook = partial(Intent(f"{OF_HOOK}{record.id}").run, turn, hook)
+        await outcome.run_info(turn, hook)
+    if turn.intent is not None and turn.intent.refusal is not None:
+        step = Step(OPEN, "hook", turn.intent.since or 0)
+        StepRunner(tasks, record, run).hold(HOOK, step, turn.intent.refusal, turn)
+    elif turn.error is not None:
+        attempts.note_crash(tasks, turn, record)
+    elif spec.durable and run.outcome == "failed" and status.stored_state != CANCELLED:
+        _note_retry(tasks, turn, record, status)
+    attempts.open_next(tasks, turn, record)
+    tasks.activation.end(turn)
+
+
+def _note_retry(
+    tasks: DurableTasks, turn: Turn, failed: TaskRecord, status: TaskStatus
+) -> None:
+    """Carry the count of failures over, if the hook has started its task again."""
+    if (record := tasks.records.running(failed.spec, failed.key)) is not None:
+        tasks.start_record(turn, record, failed=status)

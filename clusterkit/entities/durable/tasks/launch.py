@@ -1,0 +1,72 @@
+"""Begins the run of a task, once its attempt is committed."""
+
+from __future__ import annotations
+
+import logging
+from typing import TYPE_CHECKING
+
+from clusterkit.entities.durable.tasks import attempts
+from clusterkit.entities.durable.tasks.lifecycle import (
+    CANCELLED,
+    RUNNING,
+    TaskStatus,
+)
+from clusterkit.entities.durable.tasks.step_runner import StepRunner
+from clusterkit.entities.durable.tasks.task_record import (
+    TaskRecord,
+    gave_up,
+)
+from clusterkit.errors import DecodeError
+from clusterkit.logs import log
+from clusterkit.runtime.process.task_run import Run
+
+if TYPE_CHECKING:
+    from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
+
+logger = logging.getLogger("clusterkit.entities")
+
+
+def begin(tasks: DurableTasks, record: TaskRecord, status: TaskStatus) -> Run:
+    """Start the method. A task that is ending gets a run which only leads to its hook."""
+    spec, attempt = record.spec, status.attempt
+    if status.stored_state == CANCELLED:
+        run = Run(tasks, spec, record.key, attempt)
+        run.outcome, tasks.runs[run] = "cancelled", None
+        run.stopped.set()
+        tasks.stopped(run)
+        return run
+    error: Exception
+    if status.stored_state == RUNNING:
+        try:
+            args, kwargs = record.decode(tasks.activation.host.store)
+        except DecodeError as undecodable:
+            error = undecodable
+        else:
+            if attempt > 1 and status.cause != "wake":
+                _report_restart(tasks, record, status)
+            if status.is_new:
+                tasks.activation.runtime.spawn(attempts.note_begun, tasks, record)
+            run = tasks.launch(spec, record.key, args, kwargs, attempt)
+            run.steps = StepRunner(tasks, record, run) if spec.durable else None
+            return run
+    else:
+        error = gave_up(record, status)
+    failing = spec._replace(function=_raise)
+    return tasks.launch(failing, record.key, (error,), {}, attempt)
+
+
+def _report_restart(
+    tasks: DurableTasks, record: TaskRecord, status: TaskStatus
+) -> None:
+    level, reason = logging.INFO, "its entity has moved or started anew"
+    if status.cause == "failure":
+        level, reason = logging.WARNING, "it has crashed, or its host has died"
+    fields = {"entity": tasks.activation.name, "task": record.label}
+    log(
+        logger, level, "task_restarted", **fields, attempt=status.attempt, reason=reason
+    )
+
+
+async def _raise(_: object, __: object, error: Exception) -> None:
+    """Stand in for the method of a task that cannot begin."""
+    raise error

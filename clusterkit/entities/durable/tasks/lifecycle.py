@@ -1,0 +1,260 @@
+"""The life of a task: its states, and `transition`, which makes each change of them.
+
+                      ┌─── WAKE ─── parked ◄─── PARK ───┐
+                      ▼                                 │
+    started() ──►   ready ──────────── OPEN ───────► running ── END ──► ended
+                      │   ◄─────── RELEASE, LOAD ───────┤                 ▲
+                      └─ OPEN, no attempt left ─► ending ◄─ CANCEL        │
+                                                     └──────── END ───────┘
+
+An attempt is counted before it begins, and is then *open*. A host that ends it in good order
+releases it, which takes the count back. So only the death of a host uses up an attempt.
+
+This module does no I/O. `task_record` stores a status, and `DurableTasks.apply` ties each
+transition to a turn.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple
+
+from clusterkit.actors.tasks import ATTEMPTS
+from clusterkit.entities.retry_pause import retry_pause
+from clusterkit.store.step_rows import PARKED
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from random import Random
+
+RUNNING: Final = "running"
+CANCELLED: Final = "cancelled"
+GAVE_UP: Final = "gave up"
+"""The values of the column `state`, beside `PARKED`."""
+
+_NO_ROW: Final = ""
+
+
+class State(Enum):
+    """Where a task is in its life."""
+
+    READY = auto()  # it waits for its next attempt
+    RUNNING = auto()  # an attempt is open
+    PARKED = auto()  # it waits in the store, and on no host
+    ENDING = auto()  # only its hook is left; that has attempts, too
+    ENDED = auto()
+
+
+class Event(Enum):
+    """What can happen to a task."""
+
+    LOAD = auto()  # a host reads it, so the host of an open attempt has died
+    RELOAD = auto()  # the same, on a host that could not commit the end of its attempt
+    OPEN = auto()  # the next attempt is counted
+    BEGIN = auto()  # its method has begun
+    PROGRESS = auto()  # it has changed something, so it is not what kills its hosts
+    RECOVER = auto()  # its run has outlasted any pause
+    CRASH = auto()  # its own code has crashed the entity
+    RELEASE = auto()  # the attempt has ended while its host lives
+    WITHDRAW = auto()  # the same, before its method has begun
+    END_PAUSE = auto()  # the pause after a failure is over
+    PARK = auto()  # it has only waited until its entity went idle
+    WAKE = auto()
+    CANCEL = auto()
+    END = auto()  # its hook has run, or its entity is deleted
+
+
+class TaskStatus(NamedTuple):
+    """The fields of a task record that change. All but the last are stored.
+
+    Attributes:
+        stored_state: `RUNNING`, `PARKED`, `CANCELLED` or `GAVE_UP`.
+        attempt: How often the task has begun.
+        unfinished: Attempts that no host has ended in good order, since the task has last
+            changed something.
+        crashes: How often its own turns or its hook have crashed the entity. Nothing resets
+            this, or a task that commits a turn and then crashes would go on for ever.
+        deaths: The unfinished attempts that are known to be over: their host has died.
+        failures: Consecutive deaths, crashes and failed starts. Only a long run resets this.
+        is_paused: Whether the next attempt follows a failure.
+        is_new: Whether its method may not have begun. It then has at least `ATTEMPTS` attempts.
+        cause: Why the method starts again, for the log.
+    """
+
+    stored_state: str = RUNNING
+    attempt: int = 0
+    unfinished: int = 0
+    crashes: int = 0
+    deaths: int = 0
+    failures: int = 0
+    is_paused: bool = False
+    is_new: bool = False
+    cause: Literal["move", "failure", "wake"] = "move"
+
+    @property
+    def state(self) -> State:
+        """Where the task is in its life."""
+        if self.stored_state == RUNNING:
+            return State.RUNNING if self.is_open else State.READY
+        if self.stored_state == PARKED:
+            return State.PARKED
+        return State.ENDED if self.stored_state == _NO_ROW else State.ENDING
+
+    @property
+    def is_open(self) -> bool:
+        """Whether an attempt is counted, and no host has noted its end."""
+        return self.unfinished > self.deaths
+
+    def pause(self, rng: Random) -> float:
+        """Return the seconds before the next attempt; a single failure causes none."""
+        if not self.is_paused or self.failures <= 1:
+            return 0.0
+        pause = retry_pause(self.failures - 1, rng)
+        if self.deaths > 1:
+            # A post or reminder may be what kills the hosts, and those have more tries. So
+            # these pauses grow faster: the one before the fifth attempt outlasts theirs.
+            pause = max(pause, 2 * retry_pause(4 * self.deaths - 6, rng))
+        return pause
+
+
+ENDED: Final = TaskStatus(_NO_ROW)
+
+
+def started(attempts: int, *, failed: TaskStatus | None = None) -> TaskStatus:
+    """Return the first status. A task that repeats a `failed` one takes over its failures."""
+    status = TaskStatus(is_new=attempts < ATTEMPTS)
+    return _fail(status._replace(failures=failed.failures)) if failed else status
+
+
+def allows(status: TaskStatus, event: Event) -> bool:
+    """Return whether an event can happen to a task."""
+    return _TRANSITIONS[event][0](status)
+
+
+def transition(status: TaskStatus, event: Event, attempts: int) -> TaskStatus:
+    """Return the status after an event, for a task that has so many `attempts`.
+
+    Raises:
+        RuntimeError: The event cannot happen in this state.
+    """
+    is_allowed, change = _TRANSITIONS[event]
+    if not is_allowed(status):
+        raise RuntimeError(f"{event} cannot happen in {status.state}: {status}")
+    if event is Event.OPEN and not _has_attempt_left(status, attempts):
+        return _give_up(status)
+    return change(status)
+
+
+def _has_attempt_left(status: TaskStatus, attempts: int) -> bool:
+    # A low `attempts` applies only to a method that has begun. A method that kills its
+    # host at once is never recorded as begun, so the default limit applies to it.
+    if status.state is State.ENDING or status.is_new:
+        attempts = max(attempts, ATTEMPTS)
+    crashes = 0 if status.stored_state == GAVE_UP else status.crashes
+    return status.unfinished + crashes < attempts
+
+
+def _give_up(status: TaskStatus) -> TaskStatus:
+    if status.stored_state == GAVE_UP:  # its hook has used up its attempts, too
+        return ENDED
+    return status._replace(
+        stored_state=GAVE_UP, unfinished=1, deaths=0, is_paused=False
+    )
+
+
+def _fail(status: TaskStatus) -> TaskStatus:
+    return status._replace(
+        failures=status.failures + 1, is_paused=True, cause="failure"
+    )
+
+
+def _load(status: TaskStatus) -> TaskStatus:
+    return _close(_fail(status) if status.is_open else status, status.unfinished)
+
+
+def _reload(status: TaskStatus) -> TaskStatus:
+    return _close(status, max(status.unfinished - 1, 0))
+
+
+def _release(status: TaskStatus) -> TaskStatus:
+    return _close(status, status.deaths)
+
+
+def _withdraw(status: TaskStatus) -> TaskStatus:
+    attempt = status.attempt - (status.state is State.RUNNING)
+    return _release(status._replace(attempt=attempt))
+
+
+def _close(status: TaskStatus, deaths: int) -> TaskStatus:
+    return status._replace(
+        unfinished=deaths,
+        deaths=deaths,
+        cause="failure" if status.is_paused else "move",
+    )
+
+
+def _open(status: TaskStatus) -> TaskStatus:
+    return status._replace(
+        attempt=status.attempt + (status.state is State.READY),
+        unfinished=status.unfinished + 1,
+        is_paused=False,
+    )
+
+
+def _crash(status: TaskStatus) -> TaskStatus:
+    if status.stored_state == GAVE_UP:  # it was the hook's last run
+        return ENDED
+    return _fail(status)._replace(crashes=status.crashes + 1, is_new=False)
+
+
+def _park(status: TaskStatus) -> TaskStatus:
+    return TaskStatus(PARKED, status.attempt, crashes=status.crashes)
+
+
+def _wake(status: TaskStatus) -> TaskStatus:
+    """The next attempt gets the same number."""
+    return status._replace(
+        stored_state=RUNNING, attempt=status.attempt - 1, cause="wake"
+    )
+
+
+def _cancel(status: TaskStatus) -> TaskStatus:
+    """The attempts of its hook count from here."""
+    return TaskStatus(CANCELLED, max(status.attempt, 1), int(status.is_open))
+
+
+def _in(*states: State) -> Callable[[TaskStatus], bool]:
+    return lambda status: status.state in states
+
+
+def _exists(status: TaskStatus) -> bool:
+    return status.state is not State.ENDED
+
+
+def _has_attempt(status: TaskStatus) -> bool:
+    return status.is_open
+
+
+def _needs_attempt(status: TaskStatus) -> bool:
+    return not status.is_open and status.state in (State.READY, State.ENDING)
+
+
+_TRANSITIONS: Final[
+    dict[Event, tuple[Callable[[TaskStatus], bool], Callable[[TaskStatus], TaskStatus]]]
+] = {
+    Event.LOAD: (_exists, _load),
+    Event.RELOAD: (_exists, _reload),
+    Event.OPEN: (_needs_attempt, _open),
+    Event.END_PAUSE: (_needs_attempt, lambda s: s._replace(is_paused=False)),
+    Event.BEGIN: (_in(State.RUNNING), lambda s: s._replace(is_new=False)),
+    Event.PROGRESS: (_has_attempt, lambda s: s._replace(unfinished=1, deaths=0)),
+    Event.RECOVER: (_has_attempt, lambda s: s._replace(failures=0)),
+    Event.CRASH: (_has_attempt, _crash),
+    Event.RELEASE: (_has_attempt, _release),
+    Event.WITHDRAW: (_has_attempt, _withdraw),
+    Event.PARK: (_in(State.RUNNING), _park),
+    Event.WAKE: (_in(State.PARKED), _wake),
+    Event.CANCEL: (_in(State.READY, State.RUNNING, State.PARKED), _cancel),
+    Event.END: (_exists, lambda _: ENDED),
+}
+"""For each event: where it can happen, and what it changes."""

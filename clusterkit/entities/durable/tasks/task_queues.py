@@ -1,0 +1,69 @@
+"""`TaskQueues`: the task records of one entity.
+
+The records with the same task name and key form a queue: a task begins when the one before
+it is over.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from clusterkit.actors.tasks import TaskSpec
+    from clusterkit.entities.durable.tasks.task_record import (
+        TaskRecord,
+    )
+
+
+class TaskQueues:
+    """The records of one activation, from their start until their end is committed.
+
+    Attributes:
+        by_id: All records.
+    """
+
+    def __init__(self) -> None:
+        self.by_id: dict[int, TaskRecord] = {}
+        self._queues: dict[str, dict[str, list[TaskRecord]]] = {}  # by name and key
+
+    def __repr__(self) -> str:
+        return f"<TaskQueues of {len(self.by_id)} records>"
+
+    def __iter__(self) -> Iterator[TaskRecord]:
+        return iter(self.by_id.values())
+
+    def add(self, record: TaskRecord) -> None:
+        """Put a record at the end of its queue."""
+        self.by_id[record.id] = record
+        queues = self._queues.setdefault(record.spec.name, {})
+        queues.setdefault(record.key, []).append(record)
+
+    def drop(self, record: TaskRecord) -> None:
+        """Forget a record."""
+        queue = self.queue_of(record.spec, record.key)
+        queue.remove(record)
+        del self.by_id[record.id]
+        if not queue:
+            del self._queues[record.spec.name][record.key]
+
+    def queue_of(self, spec: TaskSpec, key: str) -> list[TaskRecord]:
+        """Return the records of a task under one key, oldest first."""
+        return self._queues.get(spec.name, {}).get(key, [])
+
+    def heads(self) -> list[TaskRecord]:
+        """Return the first record of each queue."""
+        return [
+            queue[0] for queues in self._queues.values() for queue in queues.values()
+        ]
+
+    def running(self, spec: TaskSpec, key: str) -> TaskRecord | None:
+        """Return the record that no turn has cancelled or removed."""
+        queue = self.queue_of(spec, key)
+        return queue[-1] if queue and queue[-1].is_running else None
+
+    def keys(self, spec: TaskSpec) -> tuple[str, ...]:
+        """Return the keys for which `running` returns a record."""
+        queues = self._queues.get(spec.name, {})
+        return tuple(key for key, queue in queues.items() if queue[-1].is_running)
