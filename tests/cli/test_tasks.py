@@ -9,7 +9,7 @@ import trio
 
 from clusterkit import Config, DurableEntity, Middleware, call, task
 from clusterkit.cli.entity import check
-from clusterkit.entities.durable.tasks import step_runner
+from clusterkit.entities.durable.tasks import step_outcomes
 from clusterkit.errors import Rejected
 from clusterkit.inspection import task_list
 from clusterkit.node.commands import tasks as command
@@ -105,7 +105,7 @@ def guard():
 async def foo(start_node, request, engine, guard, config, monkeypatch):
     monkeypatch.setattr(check, "_checked", set())
     monkeypatch.setattr(command, "BATCH", 2)
-    monkeypatch.setattr(step_runner, "retry_pause", lambda *_: 3600.0)
+    monkeypatch.setattr(step_outcomes, "retry_pause", lambda *_: 3600.0)
     OUTAGE[:] = ["no route to postgresql://me:sesame@db/shop"]
     async with start_node(
         "foo",

@@ -15,11 +15,15 @@ from math import inf
 
 from clusterkit.entities.durable import deletion
 from clusterkit.entities.durable.answers.statements import ANSWERED
-from clusterkit.entities.durable.tasks import step_runner, step_try, task_record
+from clusterkit.entities.durable.tasks import (
+    step_commits,
+    step_try,
+    step_waits,
+    task_record,
+)
 from clusterkit.entities.durable.tasks.alarms import AlarmScheduler
 from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
 from clusterkit.entities.durable.tasks.parking import Parking, tasks_of
-from clusterkit.entities.durable.tasks.step_runner import StepRunner
 from clusterkit.entities.durable.tasks.stored_steps import StoredSteps
 from clusterkit.entities.durable.tasks.takeover import Takeover
 from clusterkit.entities.reminders.clock_watch import ClockWatch
@@ -104,17 +108,21 @@ RULES = {
         returns(AlarmScheduler, "expect"), "progress", options=saga(0, rest=5)
     ),
     "a try begins with a check of the revision": SagaRule(
-        returns_later(StepRunner, "_check"), "repeat", "freeze", "updates", saga(0.5)
+        returns_later(step_commits.StepCommits, "check"),
+        "repeat",
+        "freeze",
+        "updates",
+        saga(0.5),
     ),
     "a slow check is repeated": SagaRule(
-        replaces(step_runner, "SLOW_CHECK", inf),
+        replaces(step_commits, "SLOW_CHECK", inf),
         "repeat",
         "freeze",
         "updates",
         saga(0.5),
     ),
     "a stored failure cancels the other branches before they try": SagaRule(
-        returns_later(StepRunner, "_check"),
+        returns_later(step_commits.StepCommits, "check"),
         "resumes",
         options=saga(0, seconds=1.5, timeout=0.5, action="", rest=4) | {"settled": 30},
     ),
@@ -149,13 +157,16 @@ RULES = {
         options=saga(1, rest=90) | {"settled": 150},
     ),
     "a pause from a clock that was ahead is over": SagaRule(
-        replaces(step_runner, "TOLERANCE", inf),
+        replaces(step_waits, "TOLERANCE", inf),
         "progress",
         "wrong_clock",
         options=saga(1, failing="charge", failures=5) | {"settled": 90},
     ),
     "a deadline from a clock that was ahead counts again": SagaRule(
-        returns(StepRunner, "_is_ahead", False), "progress", "fast_clock", options=AHEAD
+        returns(step_waits.StepWaits, "_is_ahead", False),
+        "progress",
+        "fast_clock",
+        options=AHEAD,
     ),
     "an alarm from a clock that was ahead counts again": SagaRule(
         returns(ClockWatch, "see"), "progress", "fast_clock", options=AHEAD

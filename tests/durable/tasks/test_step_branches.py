@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from clusterkit import StepFailed
-from clusterkit.entities.durable.tasks import step_runner
+from clusterkit.entities.durable.tasks import step_outcomes
 from clusterkit.inspection import ending
 
 from .sagas import Saga, events, on_both_loops, once
@@ -130,7 +130,7 @@ async def test_a_timeout_around_a_step_is_no_failed_try(sim):
 
 @once
 async def test_steps_that_run_together_keep_the_limit_of_bytes(sim, monkeypatch):
-    monkeypatch.setattr(step_runner, "MAX_RESULT", 1000)
+    monkeypatch.setattr(step_outcomes, "MAX_RESULT", 1000)
 
     async def script(order, run):
         steps = (run.step(str(n), saga.effect, "x" * 600) for n in range(5))

@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from clusterkit import GenServer, Rejected, StepFailed, TaskRun, call, task
-from clusterkit.entities.durable.tasks import step_runner
+from clusterkit.entities.durable.tasks import replay
 from clusterkit.entities.durable.tasks.step_try import current_work
 from clusterkit.errors import ConfigError, DecodeError, TaskGaveUp
 from clusterkit.store.database import Database
@@ -471,8 +471,8 @@ async def test_only_a_durable_task_has_steps(sim):
 @pytest.mark.parametrize(("size", "n"), [(0, 5), (400, 3)])
 @once
 async def test_a_task_has_a_limit_of_steps_and_of_bytes(sim, monkeypatch, size, n):
-    monkeypatch.setattr(step_runner, "MAX_STEPS", 6)
-    monkeypatch.setattr(step_runner, "MAX_RESULT", 1000)
+    monkeypatch.setattr(replay, "MAX_STEPS", 6)
+    monkeypatch.setattr(replay, "MAX_RESULT", 1000)
     monkeypatch.setattr(result, "MAX_RESULT", 1000)
 
     async def script(order, run):

@@ -6,7 +6,7 @@ import trio
 from clusterkit import DurableEntity, call, task
 from clusterkit.entities.durable.tasks import (
     repairs,
-    step_runner,
+    step_waits,
     task_recovery,
 )
 from clusterkit.errors import Rejected
@@ -61,7 +61,7 @@ async def expect(node, counts):
 
 @pytest.mark.long
 async def test_parked_tasks_outlast_a_host_and_leave_no_rows(store_url, monkeypatch):
-    monkeypatch.setattr(step_runner, "SETTLED", 0.01)
+    monkeypatch.setattr(step_waits, "SETTLED", 0.01)
     CALLS.clear()
     keys = [KEY, "removed", "erased", "cancelled", "due"]
     async with node_with(store_url, entities=[Parcel]) as node:
@@ -135,7 +135,7 @@ class OtherKind(Parcel, kind="letter"):
 async def test_a_deletion_removes_the_tasks_that_its_class_lacks(
     store_url, monkeypatch, classes
 ):
-    monkeypatch.setattr(step_runner, "SETTLED", 0.01)
+    monkeypatch.setattr(step_waits, "SETTLED", 0.01)
     async with node_with(store_url, entities=[Parcel]) as node:
         for key in KEY, "kept":
             await node.entity(Parcel, key).call(Parcel.send, 600)

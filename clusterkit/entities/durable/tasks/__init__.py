@@ -1,8 +1,11 @@
 """The tasks of durable entities. They start and end with the commits of their entity.
 
 A turn only changes the `task_record` of a task, and `durable_tasks` starts or stops the
-task after the commit. The record of a durable task is a row in the store. An entity
-that is loaded resumes its recorded tasks with the turn of `init`, and `task_recovery`
+task after the commit. `lifecycle` has the states, and `attempts` counts the runs. `launch`
+begins one, and `hook_turn` ends the task.
+
+The record of a durable task is a row in the store. An entity
+that is loaded resumes its recorded tasks with the turn of `init` (`resumption`), and `task_recovery`
 starts the entities that have such rows.
 
 `takeover` holds an attempt back while another host runs the task. `attempt_release`

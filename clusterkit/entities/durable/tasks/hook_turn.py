@@ -9,7 +9,7 @@ from clusterkit.actors.runner import run_method
 from clusterkit.entities.durable import outcome
 from clusterkit.entities.durable.answers.call_attempt import message_id
 from clusterkit.entities.durable.intents import OF_HOOK, Intent
-from clusterkit.entities.durable.tasks import attempts
+from clusterkit.entities.durable.tasks import attempts, step_outcomes
 from clusterkit.entities.durable.tasks.lifecycle import (
     CANCELLED,
     Event,
@@ -51,7 +51,9 @@ async def run_hook(tasks: DurableTasks, run: Run) -> None:
         await outcome.run_info(turn, hook)
     if turn.intent is not None and turn.intent.refusal is not None:
         step = Step(OPEN, "hook", turn.intent.since or 0)
-        StepRunner(tasks, record, run).hold(HOOK, step, turn.intent.refusal, turn)
+        step_outcomes.hold(
+            StepRunner(tasks, record, run), HOOK, step, turn.intent.refusal, turn
+        )
     elif turn.error is not None:
         attempts.note_crash(tasks, turn, record)
     elif spec.durable and run.outcome == "failed" and status.stored_state != CANCELLED:

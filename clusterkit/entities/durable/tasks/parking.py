@@ -15,7 +15,8 @@ from clusterkit.entities.durable.tasks.lifecycle import (
     Event,
     allows,
 )
-from clusterkit.entities.durable.tasks.step_runner import SECOND, runner_of
+from clusterkit.entities.durable.tasks.step_runner import runner_of
+from clusterkit.entities.durable.tasks.step_waits import SECOND
 from clusterkit.store.log_rows import MOVED
 from clusterkit.store.step_rows import OPEN
 
@@ -66,14 +67,17 @@ class Parking:
     def keeps_entity(self) -> bool:
         """Return whether there is a task that is not parked, and cannot be parked now."""
         return not all(
-            record.is_parked or ((runner := runner_of(record.run)) and runner.may_park)
+            record.is_parked
+            or ((runner := runner_of(record.run)) and runner.waits.may_park)
             for record in tasks_of(self._activation).records
         )
 
     def select(self) -> None:
         """Choose the tasks to park, before the idle entity cancels them."""
         runners = filter(None, map(runner_of, tasks_of(self._activation).runs))
-        self.selected = {one.record: one.due for one in runners if one.may_park}
+        self.selected = {
+            one.record: one.waits.due for one in runners if one.waits.may_park
+        }
 
     def park(self, turn: Turn, record: TaskRecord) -> None:
         """Let a turn park a task that is selected."""

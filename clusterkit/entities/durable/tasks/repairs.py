@@ -99,7 +99,7 @@ def _retry(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> bool:
         if HOOK in failing:
             attempts.open_next(tasks, turn, record)
         if (runner := runner_of(record.run)) is not None:
-            turn.after_commit(runner.wake)
+            turn.after_commit(runner.waits.wake)
     is_paused = record.status.is_paused
     if is_paused:
         attempts.end_pause(tasks, turn, record)

@@ -49,7 +49,7 @@ class StepTry:
         self.name = name
         self.verb = step.verb
         self.number = step.tries + 1
-        self.since = min(step.began, runner.reached_at[name])
+        self.since = min(step.began, runner.replay.reached_at[name])
         self.is_open = False
         self.once_ids: set[str] | None = None
         self._ends: list[Callable[[BaseException | None], None]] = []

@@ -39,7 +39,7 @@ class StepTurn(TaskTurn):
         self._conclude = conclude
         self._outcome: bytes | BaseException | None = None
         self._has_outcome = False
-        self._settled = runner.new_event()
+        self._settled = runner.commits.new_event()
 
     async def call(self, function: Callable[[], Awaitable[bytes | None]]) -> None:
         """Run the function in the turn, and wait until the store confirms that."""
@@ -56,11 +56,11 @@ class StepTurn(TaskTurn):
         finally:
             current_turn.set(None)
             await self.__aexit__(None, None, None)
-        await self._runner.wait_for(self._settled)
+        await self._runner.commits.wait_for(self._settled)
 
     async def run_block(self) -> None:
         """Let the function run, and queue its turn for the commit."""
-        if (turn := self._runner.begin_turn(self._settled)) is None:
+        if (turn := self._runner.commits.begin_turn(self._settled)) is None:
             self.refuse()
             return
         self._turn = turn

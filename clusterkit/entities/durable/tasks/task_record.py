@@ -132,6 +132,10 @@ class TaskRecord:
         """The task and its key, as messages name them."""
         return label(self.spec.name, self.key)
 
+    def label_of(self, step: str) -> str:
+        """Return how messages name one of its steps."""
+        return f"the step {step!r} of the task {self.label}"
+
     @property
     def is_running(self) -> bool:
         """Whether no turn has cancelled or removed it so far."""

@@ -1,0 +1,207 @@
+"""`StepWaits`: the deadlines and pauses of one run of a task, and whether it can be parked."""
+
+from __future__ import annotations
+
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from clusterkit.entities.durable.tasks import attempts
+from clusterkit.entities.retry_pause import full_pause
+from clusterkit.errors import (
+    ConfigError,
+)
+from clusterkit.names import to_seconds
+from clusterkit.store.clock_guard import RECHECK, TOLERANCE, horizon
+from clusterkit.store.step_rows import (
+    NEVER,
+    OPEN,
+    Step,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
+    from clusterkit.entities.durable.tasks.step_commits import StepCommits
+    from clusterkit.entities.durable.tasks.task_record import TaskRecord
+
+SECOND: Final = 1_000_000
+
+LONGEST_PAUSE: Final = 3600
+"""The most seconds between two tries of a step."""
+
+UNREADABLE_PAUSE: Final = 600
+"""Seconds after which a task tries again to decode a stored result."""
+
+CLOCK_CHECK: Final = 60.0
+"""Seconds after which a wait compares its deadline with the store's clock again."""
+
+SETTLED: Final = 1.0
+"""Seconds for which a task must only wait, until it can be parked. A branch that is between
+two steps needs a moment to begin the next one."""
+
+
+class StepWaits:
+    """Lets the verbs of a run wait until their steps are due.
+
+    Args:
+        ask: See `Replay`.
+
+    Attributes:
+        open: When each verb under way began.
+    """
+
+    def __init__(
+        self,
+        tasks: DurableTasks,
+        record: TaskRecord,
+        commits: StepCommits,
+        ask: Callable[..., Any],
+    ) -> None:
+        self._tasks = tasks
+        self._record = record
+        self._commits = commits
+        self._ask = ask
+        self._runtime = tasks.activation.runtime
+        self._clock = tasks.activation.durables.tables.clock
+        self._now = self._clock.now
+        self.open: dict[str, float] = {}
+        self._waiting: set[str] = set()  # those of them that pause, sleep or watch
+        self._blocked: dict[str, trio.Event] = {}  # those that are blocked in `wait`
+        self._changed_at = 0
+
+    def __repr__(self) -> str:
+        return f"<StepWaits of {self._record.label} in {sorted(self._waiting)}>"
+
+    def enter(self, name: str) -> None:
+        """Note that a verb begins."""
+        self.open[name] = self._runtime.now()
+
+    def resume(self, name: str) -> None:
+        """Note that a verb no longer waits."""
+        self._waiting.discard(name)
+
+    def leave(self, name: str) -> None:
+        """Note that a verb has ended."""
+        del self.open[name]
+        self._waiting.discard(name)
+        self._note_change()
+
+    def current(self, name: str, verb: str, seconds: float = inf) -> Step:
+        """Return the open step with this name, or a new one with a deadline."""
+        step, now = self._record.open_steps.get(name), self._now()
+        if step is not None and step.verb == verb:
+            if not self._is_ahead(step):
+                return step._replace(status=OPEN)
+            deadline = now + step.deadline - step.began
+            return step._replace(status=OPEN, began=now, deadline=deadline)
+        if seconds < inf:  # it may have waited for a steady time
+            now -= int((self._runtime.now() - self.open[name]) * SECOND)
+        end = now + seconds * SECOND
+        return Step(OPEN, verb, now, deadline=round(end) if end < NEVER else 0)
+
+    def _is_ahead(self, step: Step) -> bool:
+        """Return whether a deadline was counted from a time that has not come yet."""
+        if not (step.deadline and self._clock.is_steady):
+            return False
+        database = self._tasks.activation.durables.tables.database
+        return step.began > horizon(database, self._now())
+
+    def pause_left(self, name: str) -> int:
+        """Return the time until the next try; 0 if no right clock can have set it."""
+        step = self._record.open_steps[name]
+        left, longest = step.retry - self._now(), full_pause(step.tries, LONGEST_PAUSE)
+        if name in self._record.steps:
+            longest = UNREADABLE_PAUSE
+        went_back = step.began + step.took > self._now() + TOLERANCE
+        is_too_long = step.retry < NEVER and left > longest * SECOND
+        return 0 if went_back and is_too_long else left
+
+    def _time_left(self, name: str) -> float:
+        """Return the microseconds for which a verb has nothing to do."""
+        step = self._record.open_steps.get(name)
+        if step is not None and step.retry:
+            return self.pause_left(name)
+        if not self._clock.is_steady:
+            return RECHECK * SECOND
+        return 0 if step is None or self._is_ahead(step) else step.due - self._now()
+
+    async def wait(self, name: str, woken: trio.Event) -> None:
+        """Wait until an open step is due, or until an event is set."""
+        self._blocked[name] = woken
+        if name not in self._waiting:
+            self._waiting.add(name)
+            self._note_change()
+        try:
+            await self._ask(self._block, name, woken)
+        finally:
+            del self._blocked[name]
+        self._commits.require_alive()
+
+    async def _block(self, name: str, woken: trio.Event) -> None:
+        timers = self._tasks.recovery.timers
+        while not woken.is_set() and (left := self._time_left(name)) > 0:
+            with timers.timeout(left / SECOND), trio.move_on_after(CLOCK_CHECK):
+                await woken.wait()
+
+    def wake(self) -> None:
+        """Let all waits read their steps again."""
+        for woken in self._blocked.values():
+            woken.set()
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the task is in a verb, and each of its verbs only waits."""
+        return self._commits.is_alive and 0 < len(self.open) == len(self._waiting)
+
+    @property
+    def may_park(self) -> bool:
+        """Whether it has only waited for a while, and no wait is over."""
+        return (
+            self._has_settled()
+            and self._clock.is_steady
+            and all(self._time_left(name) > 0 for name in self._waiting)
+            and self._record.is_running
+            and len(self._blocked) == len(self.open)
+            and not any(woken.is_set() for woken in self._blocked.values())
+        )
+
+    @property
+    def due(self) -> int:
+        """When the first of its waits ends by itself."""
+        return min(self._record.open_steps[name].due for name in self._waiting)
+
+    def _has_settled(self) -> bool:
+        return (
+            self.is_waiting and abs(self._now() - self._changed_at) >= SETTLED * SECOND
+        )
+
+    def _note_change(self) -> None:
+        self._changed_at = changed_at = self._now()
+        if self.is_waiting:
+            self._tasks.note_activity()
+            if self._record.status.deaths:
+                forget = partial(self._forget_deaths, changed_at)
+                self._runtime.timers.call_after(SETTLED, forget)
+
+    def _forget_deaths(self, changed_at: int) -> None:
+        """Count a while of waiting as progress, since it is not what has killed the hosts."""
+        if self.is_waiting and changed_at == self._changed_at:
+            self._commits.queue(
+                partial(attempts.reset_deaths, self._tasks, record=self._record),
+                trio.Event(),
+            )
+
+
+def checked_seconds(duration: object, what: str) -> float:
+    """Return a duration as seconds. One below 0 is a time that has passed."""
+    seconds: Any = to_seconds(duration)
+    is_number = isinstance(seconds, int | float) and type(seconds) is not bool
+    if not is_number or not -inf <= seconds <= inf:  # NaN is not
+        raise ConfigError(
+            f"{what} must be seconds or a timedelta, not {duration!r:.100}"
+        )
+    return float(min(max(seconds, 0), NEVER))
