@@ -295,8 +295,8 @@ class _Use:
 def _forgotten(key: str, keep: float) -> ConfigError:
     return ConfigError(
         f"ExactlyOnce may have run the id {key!r} more than keep={keep:g} s ago, and "
-        "forgotten it; check whether its SQL has taken effect. If so, insert the id and its "
-        "result into ck_once. If not, insert the id with `run:` before it. Then retry",
+        "forgotten it; check whether its SQL has taken effect. If so, add the id and its "
+        "result to ck_once. If not, add the id with `run:` before it. Then retry",
         may_pass=True,
     )
 
