@@ -1,4 +1,4 @@
-"""Nothing shows what `init` has appended to a key without a state, until it is stored."""
+"""No snapshot shows what `init` has appended to a key without a state, until it is stored."""
 
 import pytest
 import trio
@@ -22,6 +22,10 @@ class Greets:
     @feed(read_only=True)
     def read_only_lines(self):
         return self.history.last_number
+
+    @feed
+    def visits(self):
+        return max(self.history.append("visit"), self.history.last_number)
 
     @feed
     def news(self):
@@ -65,6 +69,7 @@ async def follow(chat, cls, which, shown):
     ("cls", "which"),
     [
         (Chat, "lines"),
+        (Chat, "visits"),
         pytest.param(AioChat, "read_only_lines", marks=pytest.mark.trio_only),
     ],
 )
@@ -80,7 +85,7 @@ async def test_a_follower_shows_the_stored_entries(sim, cls, which, case):
     async with trio.open_nursery() as nursery:
         nursery.start_soon(follow, chat, cls, which, shown)
         await trio.sleep(1)
-        assert await chat.call(cls.look) == [0]
+        assert await chat.call(cls.look) == [1, "welcome"]
         await trio.sleep(3 * cls.idle * (case == "idle"))
         assert not shown
         assert not (await node.keys(cls)).items

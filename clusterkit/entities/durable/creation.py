@@ -4,7 +4,7 @@ The first turn of a key without a value would write what `init` has done, and an
 default. So that turn is withheld from the output gate. For a key that was never deleted,
 it joins the commit of the first message that is not read-only; a watcher of a feed sends
 none. For a deleted key, it joins only a turn that changes the state, a reminder or a
-durable task. Until then, snapshots and read-only calls find the logs empty; see `logs`.
+durable task. Until then, snapshots find the logs empty; see `logs`.
 """
 
 from __future__ import annotations

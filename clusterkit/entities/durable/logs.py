@@ -4,8 +4,8 @@ The entity loads only the heads of its logs, and numbers new entries itself. The
 revision covers those numbers, and what a turn has read. A read does not wait for earlier
 turns. It takes their entries from memory, and only older ones from the store.
 
-The entries of a withheld `init` may never be stored; see `creation`. So a turn that cannot
-commit them does not see them, and watchers get a new snapshot after their commit.
+The entries of a withheld `init` may never be stored; see `creation`. So a snapshot
+does not see them, and watchers get a new snapshot after their commit.
 """
 
 from __future__ import annotations
@@ -109,6 +109,8 @@ class Logs:
         """Add an entry, and return its number."""
         activation = self._activation
         turn = activation.writing_turn(activation.entity, f"self.{name}.append()")
+        if turn.is_snapshot:  # it is undone, so it must not show a new number
+            return self.last_number(name)
         entries, tables = self._join(turn), activation.durables.tables
         if len(entries) >= MAX_APPENDS or turn.size + len(data) > MAX_BYTES:
             raise past_limit(
@@ -180,9 +182,9 @@ class Logs:
     def _visible_head(self, name: str) -> Head:
         """Return the head of a log, as the open turn may see it."""
         first, turn = self._activation.withheld, self._activation.turn
-        if not (first and turn and (turn.is_snapshot or turn.is_read_only)):
+        if not (first and turn and turn.is_snapshot):
             return self._heads.get(name, _EMPTY)
-        if turn.is_snapshot and name in self._heads and not self._owes_snapshots:
+        if name in self._heads and not self._owes_snapshots:
             self._owes_snapshots = True
             first.after_commit(self._renew_snapshots)
         return _EMPTY
