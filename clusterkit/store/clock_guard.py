@@ -58,6 +58,14 @@ class ClockGuard(StoreClock):
         """Whether `now` may set or end a deadline."""
         return not self._jump
 
+    def at_least(self) -> int:
+        """Return the earlier of `now` and the last steady time, to tell what has expired."""
+        return self.now() - round(max(self._jump, 0))
+
+    def at_most(self) -> int:
+        """Return the later of the two, for a time from which an age counts."""
+        return self.now() - round(min(self._jump, 0))
+
     def earliest(self) -> int:
         """Return a time that has come, by the last steady time and the host's; or 0."""
         wall = self._database.wall_clock() * 1e6
@@ -81,11 +89,20 @@ class ClockGuard(StoreClock):
         lag = reading - self.now()
         return min(max(0, lag), lag + (self._local_time() - asked_at) * 1e6)
 
-    async def read(self) -> None:
-        """Read the store's time, or raise `StoreError`."""
+    async def read(self) -> int:
+        """Return the store's time, or raise `StoreError`."""
         asked_at = self._local_time()
         [(now,)] = await self._database.read("select {wall}")
         self.see(now, asked_at)
+        return int(now)
+
+    async def read_steady(self, *, trusts_start: bool = False) -> int:
+        """Read until the time is steady; with `trusts_start`, only if it once was."""
+        while True:
+            now = await self.read()
+            if self.is_steady or (trusts_start and not self._was_steady):
+                return now
+            await trio.sleep(RECHECK)
 
     async def _watch(self) -> None:
         while self._jump:

@@ -19,6 +19,7 @@ import trio
 
 from clusterkit.errors import StoreError
 from clusterkit.logs import log
+from clusterkit.store.clock_guard import ClockGuard
 from clusterkit.store.compare_and_set import KEPT_US
 from clusterkit.store.lease_clock import adopt_clock
 
@@ -108,9 +109,11 @@ _GARBAGE: Final = (
 
 async def sweep_hourly(database: Database) -> None:
     """Sweep until cancelled, first at a random time within the hour."""
+    clock = ClockGuard(database)
     await trio.sleep(database.rng.uniform(60.0, INTERVAL))
     while True:
         try:
+            await clock.read_steady()
             await sweep(database)
         except StoreError as error:
             log(logger, logging.WARNING, "store_not_swept", error=error)

@@ -16,6 +16,7 @@ from itertools import count
 from threading import Event
 from typing import TYPE_CHECKING, Any, Final
 
+from clusterkit.clock import now
 from clusterkit.errors import ConfigError
 from clusterkit.store.dialect import Dialect
 from clusterkit.transactions.drivers import (
@@ -147,12 +148,14 @@ class OnceTable:
         Return its result or None, and on PostgreSQL also the settings.
         """
         settings = f", {_SETTINGS}" * (transaction.engine == "postgresql")
+        most = "greatest" if transaction.engine == "postgresql" else "max"
         with _using_table(transaction):
             [row] = await transaction.rows(
                 "insert into ck_once (id, expires) "  # noqa: S608 - of constants
-                f"values ($1, {WALL[transaction.engine]} + $2) on conflict (id) "
+                f"values ($1, {most}({WALL[transaction.engine]}, $2) + $3) on conflict (id) "
                 f"do update set expires = excluded.expires returning result{settings}",
                 key,
+                _host_time(),
                 self._keep,
             )
         return row
@@ -166,8 +169,9 @@ class OnceTable:
                     await transaction.fetch(
                         "delete from ck_once where id in (select id from ck_once "  # noqa: S608 - of constants
                         f"where expires < {WALL[transaction.engine]} and id <> $1 "
-                        f"order by expires limit {SWEEP_ROWS} {skip})",
+                        f"and expires < $2 order by expires limit {SWEEP_ROWS} {skip})",
                         key,
+                        _host_time(),
                     )
         except Exception as error:  # after a collision, the next sweep takes the rows
             if sqlstate_of(error) != _NOT_SERIALIZABLE:
@@ -193,6 +197,11 @@ class OnceTable:
             except Exception as error:
                 _explain(error, "create", *statements, _GRANT)
                 raise
+
+
+def _host_time() -> int:
+    """Return this host's microseconds. An id expires only if both clocks agree."""
+    return int(now().timestamp() * 1_000_000)
 
 
 async def _work_guarded(transaction: AppTransaction, work: Work) -> bytes:

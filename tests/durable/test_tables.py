@@ -99,7 +99,8 @@ async def test_a_load_has_the_answers_that_have_not_expired(store_url):
         many = [(f"k{n}", LATER, b"") for n in range(KNOWN_KEYS + 1)]
         await commit(tables, "b", rows={ANSWERED: many})
         a, b = await together(tables.load("k", "a"), tables.load("k", "b"))
-        assert (sorted(a.rows[CALLERS]), a.rows[KEYS]) == (rows[1:3], [("kл",)])
+        assert sorted(a.rows[CALLERS]) == rows[1:3]
+        assert sorted(a.rows[KEYS]) == [("k-old",), ("kл",)]
         assert (b.rows[CALLERS], len(b.rows[KEYS])) == ([], KNOWN_KEYS)
         assert await together(
             tables.read_keys("k", "a", ["k1", "kл"]), tables.read_keys("k", "b", ["k1"])

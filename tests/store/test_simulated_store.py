@@ -6,6 +6,7 @@ import trio
 from clusterkit import Config
 from clusterkit.errors import ConfigError, Stale, StoreDown, StoreFull
 from clusterkit.store import batch
+from clusterkit.store.clock_guard import PROBATION
 from clusterkit.testing import simulate
 from tests.marks import few_seeds
 from tests.store.nodes import together
@@ -159,7 +160,7 @@ async def test_versions_grow_across_sweeps_and_a_clock_that_goes_back(sim, monke
     second = await store.save("k", "a", first, 2)
     deleted = await store.save("k", "a", second, None)
     database.set_clock(90_000)
-    await trio.sleep(62)
+    await trio.sleep(62 + PROBATION)
     assert database.execute("select * from ck_state") == []
     with pytest.raises(Stale):
         await store.save("k", "a", second, 3)

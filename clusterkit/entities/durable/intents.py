@@ -67,7 +67,7 @@ class Intent:
         """Queue the commit of the intent, ahead of its turn."""
         if self.since is None:
             activation, ahead = turn.activation, Turn(turn.activation)
-            self.since = activation.durables.tables.now()
+            self.since = activation.durables.tables.clock.at_most()
             data = pack({turn.message_id: self.since})
             activation.intents = {**(activation.intents or {}), self._id: data}
             ahead.add(ANSWERED, (self._id, NEVER, data))

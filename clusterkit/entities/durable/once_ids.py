@@ -61,7 +61,7 @@ def overdue_work(
         work, activation = turn.intent, turn.activation
     else:
         return None
-    oldest = activation.durables.tables.now() - keep * SECOND
+    oldest = activation.durables.tables.clock.at_least() - keep * SECOND
     return work if work.since is not None and work.since < oldest else None
 
 
@@ -73,7 +73,7 @@ def _check_message(key: str, turn: Turn, keep: float) -> None:
             "recognise a repeat; use it in a post, a reminder or run.step(…)"
         )
     post = turn.has_stable_id and _POST_ID.fullmatch(turn.message_id)
-    now = turn.activation.durables.tables.now
+    now = turn.activation.durables.tables.clock.at_least
     if post and now() - int(post["posted"], 16) > keep * SECOND:
         raise ConfigError(
             f"this post to {name} is older than keep={keep:g} s, so ExactlyOnce "

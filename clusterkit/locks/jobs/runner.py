@@ -29,6 +29,7 @@ from clusterkit.locks.lock import Lock
 from clusterkit.locks.schedule import as_datetime
 from clusterkit.logs import LogThrottle, log
 from clusterkit.runtime.crash_barrier import split_crash
+from clusterkit.store.clock_guard import ClockGuard
 from clusterkit.text.passwords import safe_head
 
 if TYPE_CHECKING:
@@ -87,6 +88,7 @@ class JobRunner:
         self.task: trio.lowlevel.Task | None = None
         self._store = store
         self._database = store.database()
+        self._clock = ClockGuard(self._database)
         self._mutex = Lock(locks, lock)
         self._work = work
         self._options = options
@@ -331,7 +333,7 @@ class JobRunner:
     async def _read(self) -> tuple[JobProgress, int]:
         """Return the progress and the store's time; save the first progress of a job."""
         progress = await self._row.load()
-        [(now,)] = await self._database.read(_NOW)
+        now = await self._clock.read_steady(trusts_start=True)
         is_single = self._schedule is None
         is_first = self._seen is None
         began = self._began(now) if is_first else now

@@ -299,7 +299,8 @@ class DeduplicationCache:
             return
         if attempt.takes_key and self._is_kept_by_key(turn) and keys and header.key:
             data = key_row(attempt, turn.answer)
-            keys.add(turn, header.key, _end_of(header) + KEY_LIFE, data)
+            end = max(_end_of(header), self._activation.durables.tables.clock.at_most())
+            keys.add(turn, header.key, end + KEY_LIFE, data)
         elif (
             turn.has_changes
             or self._may_have_rival(header)

@@ -33,9 +33,9 @@ PAGES: Final = LoadSubquery(
 KEYS: Final = LoadSubquery(
     {"id": str},
     f"""select id from ck_answer where kind = wanted.kind and key = wanted.key
-    and id >= 'k' and id < 'l' and expires > wanted.now limit {KNOWN_KEYS}""",  # noqa: S608
+    and id >= 'k' and id < 'l' limit {KNOWN_KEYS}""",  # noqa: S608
 )
-"""The ids of some idempotency keys that have not expired."""
+"""The ids of some idempotency keys; also expired ones, since the clock may be ahead."""
 
 INTENTS: Final = LoadSubquery(
     {"id": str, "data": bytes},

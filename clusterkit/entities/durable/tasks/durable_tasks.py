@@ -131,7 +131,7 @@ class DurableTasks(Tasks):
             turn.size += len(arguments)
         elif args or kwargs:
             turn.shares_state = True
-        self.last_id = max(self.last_id + 1, activation.durables.tables.now())
+        self.last_id = max(self.last_id + 1, activation.durables.tables.clock.at_most())
         record = TaskRecord(spec, key, self.last_id, arguments)
         self.records.add(record)
         turn.after_undo(partial(self._drop, record))

@@ -98,8 +98,10 @@ class StepWaits:
                 return step._replace(status=OPEN)
             deadline = now + step.deadline - step.began
             return step._replace(status=OPEN, began=now, deadline=deadline)
-        if seconds < inf:  # it may have waited for a steady time
-            now -= int((self._runtime.now() - self.open[name]) * SECOND)
+        if seconds == inf:
+            return Step(OPEN, verb, self._clock.at_most())
+        # It may have waited for a steady time.
+        now -= int((self._runtime.now() - self.open[name]) * SECOND)
         end = now + seconds * SECOND
         return Step(OPEN, verb, now, deadline=round(end) if end < NEVER else 0)
 
