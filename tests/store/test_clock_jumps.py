@@ -3,12 +3,14 @@
 import pytest
 import trio
 
-from clusterkit import aio, call, task
+from clusterkit import DurableEntity, aio, call, task
 from clusterkit.testing import simulated
 from tests.durable.answers.test_answers import Shop
 from tests.locks.jobs.test_jobs import DB, Work
+from tests.store.nodes import together
 from tests.transactions.test_exactly_once_holds import nothing
 from tests.transactions.test_exactly_once_simulated import World, open_shop, sell, sql
+from tests.waiting import until
 
 MONTH = 31 * 86_400
 once = simulated(seeds=[0])
@@ -94,8 +96,30 @@ async def test_a_job_runs_only_for_times_of_the_right_clock(sim, ahead, every):
     assert {due for due, _, _ in work.runs} == minutes
 
 
-async def jump(sim, ahead):
-    await trio.sleep(55)
+@once
+async def test_no_reminder_comes_early_behind_a_backlog(sim, monkeypatch, own_names):
+    monkeypatch.setattr("clusterkit.entities.reminders.scheduler.BATCH", 2)
+    seen = []
+
+    class Trial(DurableEntity[int], kind="trial"):
+        @call
+        async def begin(self) -> None:
+            await self.remind("soon", after=5)
+            await self.remind("late", after=3600)
+
+        async def handle_reminder(self, reminder) -> None:
+            seen.append(reminder.name)
+            await trio.sleep(0.5)
+
+    node = await sim.start("a", store=DB, entities=[Trial])
+    await together(*(node.entity(Trial, key).call(Trial.begin) for key in "abcdef"))
+    await until(lambda: len(seen) > 2)
+    await jump(sim, MONTH, after=0)
+    assert seen == ["soon"] * 6
+
+
+async def jump(sim, ahead, after=55):
+    await trio.sleep(after)
     sim.store(DB).set_clock(ahead)
     await trio.sleep(10)
     sim.store(DB).set_clock(0)

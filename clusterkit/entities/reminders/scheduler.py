@@ -271,6 +271,8 @@ class Scheduler:
         if is_durable and not self.table.guard.is_steady:
             wait = POLL
         while wait <= 0 and self._may_claim():
+            if is_durable and not self.table.guard.is_steady:
+                break  # another read has shown a jump
             self._is_claiming = True
             try:
                 found = await self.table.claim(BATCH)

@@ -10,6 +10,7 @@ the column `stamp`.
 from __future__ import annotations
 
 import json
+from math import inf
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from clusterkit.entities.reminders.rows import COUNTS, Row, rows_of, schedule_of
@@ -107,10 +108,13 @@ def next_claims(
     ]
 
 
-def claim(kind: str, most: int, transaction: Transaction) -> dict[Id, Schedule]:
+def claim(
+    kind: str, most: int, transaction: Transaction, latest: float = inf
+) -> dict[Id, Schedule]:
     """Take a lease on the reminders that have waited longest, and return them.
 
-    Those with and those without a cron line count separately toward `most`.
+    Those with and those without a cron line count separately toward `most`. None is due
+    after `latest`, in case the clock has jumped since the last poll.
     """
     now = _now(transaction)
     lock = "" if _is_sqlite(transaction) else "for update skip locked"
@@ -119,7 +123,8 @@ def claim(kind: str, most: int, transaction: Transaction) -> dict[Id, Schedule]:
         f"select * from ({_SELECT} where kind = :{name} and {due} {lock}) of_{name}"
         for name in ("kind", "cron")
     )
-    rows = _select(transaction, query, kind=kind, cron=kind + CRON, now=now, most=most)
+    end = min(now, latest)
+    rows = _select(transaction, query, kind=kind, cron=kind + CRON, now=end, most=most)
     if edited := [row.id for row in rows if "\r" in row.key]:
         _repair(transaction, kind, edited)  # the next claim takes them
         rows = [row for row in rows if "\r" not in row.key]

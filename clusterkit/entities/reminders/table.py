@@ -12,7 +12,7 @@ from clusterkit.entities.reminders import sql
 from clusterkit.entities.reminders.clock_watch import ClockWatch
 from clusterkit.entities.reminders.schedule import SECOND
 from clusterkit.store.batch import BatchQueue
-from clusterkit.store.clock_guard import ClockGuard
+from clusterkit.store.clock_guard import JUMP, ClockGuard
 from clusterkit.store.store_clock import StoreClock
 
 if TYPE_CHECKING:
@@ -126,4 +126,5 @@ class ReminderTable:
 
     async def claim(self, most: int) -> dict[Id, Schedule]:
         """Claim due reminders. If the answer is lost, they wait for the lease to end."""
-        return await self._database.transact(partial(sql.claim, self._kind, most))
+        work = partial(sql.claim, self._kind, most, latest=self.guard.now() + JUMP)
+        return await self._database.transact(work)
