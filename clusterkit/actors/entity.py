@@ -298,8 +298,8 @@ class Entity(GenServer):
     async def cancel_reminder(self, name: str) -> None:
         """Remove the reminder `name`, if there is one, even if it is due already.
 
-        If it has failed after it used `ExactlyOnce`, this raises `ConfigError`. Other errors
-        and cancellation are as for `remind`.
+        It raises `ConfigError` if the reminder has used `ExactlyOnce` and then failed. Other
+        errors and cancellation are as for `remind`.
         """
         backend = _backend(self)
         await self._clusterkit_runner.ask(self, backend.cancel_reminder, self, name)

@@ -71,7 +71,7 @@ def in_node(runtime: object, start: Callable[..., R]) -> Callable[..., R]:
 
 
 def begin_work() -> None:
-    """Begin what stands for a request, as each method on asyncio does by itself."""
+    """Let the next query check its connection, as at the start of a request."""
     if _runtime.get() is not None:
         _work.set(object())
 

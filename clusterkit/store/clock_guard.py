@@ -1,9 +1,9 @@
 """`ClockGuard`: tells whether the store's time can be trusted.
 
-The store's clock may be wrong for a while, and an answer may reach a frozen host late. The
-host's own clocks are the witnesses. After a jump against them, the time is not *steady*
+The store's clock may be wrong for a while, and an answer may reach a frozen host late. So the
+guard compares each reading with the host's clocks. After a jump, the time is not *steady*
 until the clock is back, or has kept its new time for `PROBATION`. Only a steady time sets
-or ends a deadline. `horizon` finds what a clock that was ahead has written nevertheless.
+or ends a deadline. A row from after the `horizon` was written while the clock was ahead.
 """
 
 from __future__ import annotations
@@ -63,11 +63,14 @@ class ClockGuard(StoreClock):
         return self.now() - round(max(self._jump, 0))
 
     def at_most(self) -> int:
-        """Return the later of the two, for a time from which an age counts."""
+        """Return the later of `now` and the last steady time, to count an age from."""
         return self.now() - round(min(self._jump, 0))
 
     def earliest(self) -> int:
-        """Return a time that has come, by the last steady time and the host's; or 0."""
+        """Return the earlier of the last steady time and the host's time.
+
+        It returns 0 if the time has never been steady.
+        """
         wall = self._database.wall_clock() * 1e6
         return round(min(self.now() - self._jump, wall)) if self._was_steady else 0
 
@@ -97,7 +100,10 @@ class ClockGuard(StoreClock):
         return int(now)
 
     async def read_steady(self, *, trusts_start: bool = False) -> int:
-        """Read until the time is steady; with `trusts_start`, only if it once was."""
+        """Wait until the store's time is steady, and return it.
+
+        With `trusts_start`, it does not wait if the time has never been steady.
+        """
         while True:
             now = await self.read()
             if self.is_steady or (trusts_start and not self._was_steady):

@@ -159,7 +159,7 @@ async def execute_async(db: Any, statement: Statement) -> None:
 
 
 def _pipeline(driver: Any, cls: str) -> Any:
-    """Return what makes a block that waits for an open pipeline, at its start and end.
+    """Return a factory of blocks that sync an open pipeline at their start and end.
 
     Until then, psycopg knows neither the errors nor whether a transaction is open.
     """

@@ -65,8 +65,7 @@ def inherited_descriptor(path: Path) -> int | None:
 
 async def check_replaceable(path: Path, kind: str) -> None:
     """Raise a `ClusterError` if an export to this absolute path would destroy something else."""
-    found = _NO_EXPORT if _is_foreign(path) else None
-    if found or (_is_stored(path) and (found := await _other_content(str(path), kind))):
+    if found := await _other_content(path, kind):
         raise ClusterError(
             f"{path} exists and {found}, so it is left as it is; name another file, "
             "or remove this one first"
@@ -82,14 +81,18 @@ def _is_stored(path: Path) -> bool:
     return path.is_file() and inherited_descriptor(path) is None
 
 
-async def _other_content(file: str, kind: str) -> str | None:
+async def _other_content(path: Path, kind: str) -> str | None:
     """Say what a file has besides an export of a kind, which may be empty or cut short.
 
     It reads all lines, since exports can be joined.
     """
+    if _is_foreign(path):
+        return _NO_EXPORT
+    if not _is_stored(path):
+        return None
     reader, is_empty, was_exported, has_lines = ObjectReader(), True, False, False
     with suppress(TooLong, ClusterError):
-        async with aclosing(read_pieces(file)) as pieces:
+        async with aclosing(read_pieces(str(path))) as pieces:
             async for data in pieces:
                 is_empty &= not data
                 for found in reader.feed(data):

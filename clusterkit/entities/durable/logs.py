@@ -84,7 +84,7 @@ class Logs:
         "_at",
         "_declared",
         "_heads",
-        "_owes_snapshots",
+        "_renews_snapshots",
         "_unconfirmed",
     )
 
@@ -95,7 +95,7 @@ class Logs:
         self._heads = heads
         self._declared = declared
         self._at = 0
-        self._owes_snapshots = False
+        self._renews_snapshots = False
         self._unconfirmed: dict[Turn, list[Row]] = {}  # with the entries of each
 
     def __repr__(self) -> str:
@@ -184,8 +184,8 @@ class Logs:
         first, turn = self._activation.withheld, self._activation.turn
         if not (first and turn and turn.is_snapshot):
             return self._heads.get(name, _EMPTY)
-        if name in self._heads and not self._owes_snapshots:
-            self._owes_snapshots = True
+        if name in self._heads and not self._renews_snapshots:
+            self._renews_snapshots = True
             first.after_commit(self._renew_snapshots)
         return _EMPTY
 

@@ -137,7 +137,8 @@ def replaced(timing: Timing, stamp: int, stored: Schedule | None, now: int) -> S
     """Set a reminder. Giving only the period or cron line that it has changes nothing."""
     if stored is not None:
         last = stored.then or stored
-        if last.stamp == stamp or timing[:4] == (None, None, last.every, last.cron):
+        is_same = (timing.every, timing.cron) == (last.every, last.cron)
+        if last.stamp == stamp or (is_same and not timing.has_first_time):
             return stored
     return timing.schedule(stamp, now)
 
