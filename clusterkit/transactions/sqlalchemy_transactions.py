@@ -98,12 +98,12 @@ def refusing_commits(db: Any, connection: Any) -> Iterator[None]:
     if db is not connection:
         listeners.append((db, "before_commit", on_session_commit))
     for listener in listeners:
-        _listen(*listener)
+        _event("listen", *listener)
     try:
         yield
     finally:
         for listener in listeners:
-            _library().event.remove(*listener)
+            _event("remove", *listener)
 
 
 def keep_savepoints(connection: Any) -> None:
@@ -124,15 +124,17 @@ def _library() -> Any:
     return import_module("sqlalchemy")
 
 
-def _listen(*listener: object, **options: bool) -> None:
-    """Add a listener, unless its target has it."""
+def _event(verb: str, target: object, *listener: object, **options: bool) -> None:
+    """Call `event.listen`, which adds no listener twice, or `event.remove`.
+
+    Before 2.0.38, both may reject a connection of `engine.execution_options()`.
+    """
+    event = _library().event
     try:
-        _library().event.listen(*listener, **options)
-    except _library().exc.InvalidRequestError as error:
-        raise ConfigError(
-            "this SQLAlchemy cannot guard a connection of engine.execution_options(); "
-            "upgrade to 2.0.38 or later, or pass the options to create_engine()"
-        ) from error
+        getattr(event, verb)(target, *listener, **options)
+    except _library().exc.InvalidRequestError:
+        key = event.registry._EventKey(target, *listener, target)  # noqa: SLF001
+        getattr(key, verb)(**options)
 
 
 @cache
@@ -177,7 +179,7 @@ def _only_writer(session: Any, bind: Any) -> Any:
             f"post; post before you use that one, or if it only reads, {_NAME_CONNECTION}"
         )
     _with_writer.add(session.get_transaction())
-    _listen(session, "after_begin", _on_further_connection)
+    _event("listen", session, "after_begin", _on_further_connection)
     return writer
 
 
@@ -190,7 +192,7 @@ def _on_further_connection(_: object, transaction: Any, connection: Any) -> None
 
 def _watch(connection: Any, transactions: WeakSet[Any]) -> None:
     transactions.add(connection.get_transaction())
-    _listen(connection, "before_cursor_execute", _checked, retval=True)
+    _event("listen", connection, "before_cursor_execute", _checked, retval=True)
 
 
 def _checked(

@@ -6,10 +6,11 @@ import asyncio  # noqa: TID251 - the libraries run on it
 from contextlib import suppress
 from contextvars import Context
 from functools import partial
+from unittest import mock
 
 import pytest
 import sqlalchemy as sa
-from sqlalchemy import orm
+from sqlalchemy import events, orm
 from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from sqlalchemy.ext.horizontal_shard import ShardedSession
 from sqlalchemy.util import await_only, greenlet_spawn
@@ -264,6 +265,16 @@ def test_autocommit_is_refused_before_the_flush(app):
     with orm.Session(engine) as db, pytest.raises(ConfigError, match="autocommit"):
         bill(db)
     assert app.count("bill") == [0, 0]
+
+
+@with_each(["pysqlite"])
+def test_the_guards_work_where_an_old_release_rejects_their_target(app):
+    sessions = orm.sessionmaker(app.main.execution_options(logging_token="a"))
+    with mock.patch.object(events.ConnectionEvents, "_accept_with", return_value=None):
+        with pytest.raises(ConfigError, match="must not commit"):
+            app.once(sessions, bill_and(sending("commit")))
+        app.once(sessions, bill)
+    assert app.count("bill") == [1, 0]
 
 
 @with_each(["psycopg", "psycopg2"])
