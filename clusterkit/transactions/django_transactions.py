@@ -32,6 +32,17 @@ _ENDS_TRANSACTION: Final = re.compile(
 )
 """Django's own refusals, which name no remedy."""
 
+_CALLS_FUNCTION: Final = re.compile(r'[\w"]\s*\(')
+_UNWRAPPED: Final = {
+    "callproc": "select function()",
+    "copy": None,
+    "copy_expert": None,
+    "copy_from": "copy",
+    "executescript": "commit",
+}
+"""Methods of cursors that skip `execute_wrappers`, and the SQL that each one amounts to.
+None stands for its first argument."""
+
 
 @contextmanager
 def own_transaction(alias: str) -> Iterator[Any]:
@@ -49,6 +60,9 @@ def own_transaction(alias: str) -> Iterator[Any]:
             for each in connections.all():
                 each.execute_wrappers.insert(0, guard)
                 guards.callback(each.execute_wrappers.remove, guard)
+                prepare = each._prepare_cursor  # noqa: SLF001 - no public way
+                vars(each)["_prepare_cursor"] = partial(_guard_cursor, alias, prepare)
+                guards.callback(setattr, each, "_prepare_cursor", prepare)
             try:
                 yield db
             except Exception as error:
@@ -61,11 +75,27 @@ def own_transaction(alias: str) -> Iterator[Any]:
 
 
 def _guard(alias: str, execute: Callable[..., Any], sql: Any, *rest: Any) -> Any:
+    return _run(alias, rest[-1]["connection"], sql, partial(execute, sql, *rest))
+
+
+def _guard_cursor(alias: str, prepare: Callable[[Any], Any], raw: Any) -> Any:
+    def call(name: str, /, *args: Any, **kwargs: Any) -> Any:
+        named = kwargs.get("statement", kwargs.get("sql"))
+        sql = _UNWRAPPED[name] or (args[0] if args else named)
+        method = getattr(unguarded, name)
+        return _run(alias, unguarded.db, sql, partial(method, *args, **kwargs))
+
+    cursor, unguarded = prepare(raw), prepare(raw)
+    for name in _UNWRAPPED:
+        if hasattr(raw, name):
+            setattr(cursor, name, partial(call, name))
+    return cursor
+
+
+def _run(alias: str, db: Any, sql: Any, execute: Callable[[], Any]) -> Any:
     """Run a statement, unless it ends the transaction or writes outside of it."""
-    db = rest[-1]["connection"]
-    text = (
-        sql.as_string(db.connection) if hasattr(sql, "as_string") else os.fsdecode(sql)
-    )
+    driver = db.connection
+    text = sql.as_string(driver) if hasattr(sql, "as_string") else os.fsdecode(sql)
     if db.alias == alias:
         refuse_end(text)
     elif is_write(text):
@@ -74,7 +104,20 @@ def _guard(alias: str, execute: Callable[..., Any], sql: Any, *rest: Any) -> Any
             f"{db.alias!r} could happen twice; move it to a function that "
             f"ExactlyOnce(connections[{db.alias!r}]) runs"
         )
-    return execute(sql, *rest)
+    elif (
+        db.vendor == "postgresql"
+        and db.autocommit
+        and not driver.info.transaction_status
+        and _CALLS_FUNCTION.search(text)
+    ):
+        with db.wrap_database_errors, driver.cursor() as cursor:
+            cursor.execute("begin read only")
+            try:
+                return execute()
+            finally:
+                if not driver.closed:
+                    cursor.execute("commit")
+    return execute()
 
 
 def _explain(error: Exception, db: Any) -> None:
@@ -95,15 +138,23 @@ def prepare_post(db: Any) -> tuple[Any, str]:
     db.close_if_health_check_failed()
     db.ensure_connection()
     if db.vendor == "sqlite" and db.in_atomic_block:
-        if not db.commit_on_exit:  # sqlite3 sends no BEGIN before a savepoint
-            raise ConfigError(
-                "on SQLite with autocommit off, the end of atomic() can commit the post "
-                "before your transaction ends; turn Django's AUTOCOMMIT on"
-            )
+        if not db.commit_on_exit and (first := next(filter(None, db.savepoint_ids), 0)):
+            db.clusterkit_skipped = db.ops.savepoint_commit_sql(first)
+            if _keep_savepoint not in db.execute_wrappers:
+                db.execute_wrappers.insert(0, _keep_savepoint)
         if getattr(db, "transaction_mode", None) in {None, "DEFERRED"}:
             _advise_once(db.alias)
     using = "" if db.alias == "default" else f"using={db.alias!r}"
     return db.connection, f"post inside `with transaction.atomic({using}):`"
+
+
+def _keep_savepoint(execute: Callable[..., Any], sql: Any, *rest: Any) -> Any:
+    """With autocommit off, sqlite3 sends no BEGIN before a savepoint: its release commits."""
+    db = rest[-1]["connection"]
+    if sql != db.clusterkit_skipped:
+        return execute(sql, *rest)
+    db.execute_wrappers.remove(_keep_savepoint)
+    return None
 
 
 @cache

@@ -18,10 +18,12 @@ MUST_NOT_ROLL_BACK: Final = (
 
 _NO_KEYWORDS: Final = re.compile(
     r"""(?is)'[^']*'|"[^"]*"|`[^`]*`|--[^\n]*|/\*.*?\*/|\bfor\s+(no\s+key\s+)?update\b"""
+    r"|(\$(?!\d)\w*\$).*?\2|%\(\w+\)s|\.\w+|\bas\s+(update|delete)\b"
 )
 _WRITE: Final = re.compile(
     r"(?i)\b(into|update|delete)\b|(^|;)[\s(]*(?!(select|with|values|table|show|explain"
-    r"|set|reset|pragma|begin|savepoint|release|rollback)\b)\w"
+    r"|set|reset|pragma|begin|savepoint|release|rollback|declare|fetch|move|close"
+    r"|copy\b[^;]*\bto\s+stdout)\b)\w"
 )
 _END: Final = re.compile(
     r"(?is)(?>\s|--[^\n]*|/\*.*?\*/)*(?:(commit|end)|abort|rollback(?!.*\bto\b))\b"

@@ -188,6 +188,34 @@ def test_a_raw_write_to_another_alias_is_refused(make_site):
     assert site.sold == 0
 
 
+@pytest.mark.parametrize("setup", ["defaults", "pool", "binding"])
+def test_copies_and_stored_functions_only_read_on_another_alias(make_site, setup):
+    site = make_site(**SETUPS[setup])
+    execute(f"create function sell() returns void language sql as '{SELL}'")
+    connection.close()
+
+    def other():
+        return connections["other"].cursor()
+
+    def read(db) -> int:
+        with db.cursor().copy("copy sale from stdin") as copy:
+            copy.write_row([7])
+        with other().copy("copy (select 1) to stdout") as copy:
+            assert [*copy.rows()] == [("1",)]
+        assert not [*site.sales.using("other").filter(id__in=[1, 2]).iterator()]
+        execute("select t.update, $$a; b$$ from (select 1 as update) t", "other")
+        (cursor := other()).callproc("abs", [-2])
+        return cursor.fetchone()[0]
+
+    with pytest.raises(ConfigError, match="could happen twice"):
+        once(lambda _: other().copy("copy sale from stdin"))
+    with pytest.raises(Error, match="read-only"):
+        once(lambda _: other().callproc("sell"))
+    with pytest.raises(Error, match="read-only"):
+        once(lambda _: execute("select sell()", "other"))
+    assert (once(read), site.sold) == (2, 1)
+
+
 def test_on_commit_runs_once_and_may_write_anywhere(make_site):
     site = make_site()
     for _ in range(2):
@@ -218,6 +246,8 @@ def test_a_commit_as_text_is_refused_on_sqlite(make_site, sqlite_url):
     execute("create table sale (id integer primary key)")
     with pytest.raises(ConfigError, match="must not commit"):
         once(lambda _: execute(SELL) or execute("commit"))
+    with pytest.raises(ConfigError, match="must not commit"):
+        once(lambda db: db.cursor().executescript(SELL))
     assert site.sales.count() == 0
 
 
@@ -251,9 +281,12 @@ def test_a_post_on_sqlite_names_the_settings(make_site, request, caplog, mode):
         post(store, 2)
     assert caplog.text.count("IMMEDIATE") == (mode != "immediate")
     transaction.set_autocommit(False)
-    with pytest.raises(ConfigError, match="AUTOCOMMIT on"), transaction.atomic():
-        post(store, 3)
-    assert store.items() == [1, 2]
+    for item, end in ((-1, transaction.rollback), (3, transaction.commit)):
+        with transaction.atomic(), transaction.atomic():
+            post(store, item)
+            post(store, item)
+        end()
+    assert (store.items(), connection.execute_wrappers) == ([1, 2, 3, 3], [])
 
 
 def with_handler(function, program, run=asyncio.run):
