@@ -130,7 +130,9 @@ async def _durable_warnings(database: Database) -> list[str]:
     """Return why a host of durable entities, tasks or logs could not start; other nodes can."""
 
     def examine(addition: schema.Addition, transaction: Transaction) -> None:
-        schema.prepare_addition(addition, transaction, str(database.location))
+        schema.prepare_addition(
+            addition, transaction, str(database.location), dry_run=True
+        )
         raise _RollBack
 
     for addition in schema.DURABLE, schema.TASKS, schema.LOGS:

@@ -309,8 +309,12 @@ def prepare(transaction: Transaction, store: str) -> str:
     return str(found[0][1])
 
 
-def prepare_addition(addition: Addition, transaction: Transaction, store: str) -> None:
+def prepare_addition(
+    addition: Addition, transaction: Transaction, store: str, *, dry_run: bool = False
+) -> None:
     """Add tables if the store lacks them, and check them.
+
+    A dry run leaves the sequences alone, since no rollback restores them.
 
     Raises:
         StoreError: They are incomplete or have a newer format, or this user cannot create
@@ -328,9 +332,9 @@ def prepare_addition(addition: Addition, transaction: Transaction, store: str) -
     _check_rights(transaction, addition.tables)
     if transaction.dialect.engine == "postgresql":
         for table in sequences.PROBES.keys() & addition.tables:
-            if drawn := sequences.lagging_id(transaction, table):
+            if drawn := sequences.lagging_id(transaction, table, dry_run=dry_run):
                 _lock_creation(transaction)
-                sequences.advance(transaction, table, drawn, store)
+                sequences.advance(transaction, table, drawn, store, dry_run=dry_run)
 
 
 def add_view(transaction: Transaction, *, with_logs: bool = False) -> bool:

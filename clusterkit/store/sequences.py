@@ -24,6 +24,11 @@ PROBES: Final = {
 _SEQUENCE: Final = """
 select name, has_sequence_privilege(name, 'update') from pg_get_serial_sequence(:table, 'id') name"""
 
+_NEXT: Final = """
+select case when has_sequence_privilege(name, 'select, usage')
+  then pg_sequence_last_value(cast(name as regclass)) + 1 end
+from pg_get_serial_sequence(:table, 'id') name"""
+
 # When the last copied post was written, if a later one stands before a copied one.
 _OVERTAKEN: Final = """
 select moved from (select max(posted) as moved from ck_post where id >= :drawn) copied
@@ -31,10 +36,11 @@ where exists (select from ck_post group by kind, key
   having max(posted) > moved and max(id) >= :drawn)"""
 
 
-def lagging_id(transaction: Transaction, table: str) -> int | None:
+def lagging_id(transaction: Transaction, table: str, *, dry_run: bool) -> int | None:
     """Return the next id of a table if its rows are ahead of that.
 
-    It compares only some rows, so that a long backlog does not delay the start.
+    It compares only some rows, so that a long backlog does not delay the start. Each id
+    that it draws hides some of the lag, so it draws only if it cannot read the sequence.
     """
     execute = transaction.execute
     [(seen,)] = execute(
@@ -42,17 +48,20 @@ def lagging_id(transaction: Transaction, table: str) -> int | None:
     )
     if seen is None:
         return None
-    probe = (
-        f"insert into ck_{table} {PROBES[table]} on conflict do nothing returning id"
-    )
-    [(drawn,)] = execute(probe) or [(seen,)]
-    execute(
-        f"delete from ck_{table} where kind = '' and key = '' and id = :id", id=drawn
-    )
-    return drawn if drawn <= seen else None
+    [(drawn,)] = execute(_NEXT, table=transaction.dialect.qualified(table))
+    if drawn is None and not dry_run:
+        probe = f"insert into ck_{table} {PROBES[table]} on conflict do nothing"
+        [(drawn,)] = execute(f"{probe} returning id") or [(seen,)]
+        execute(
+            f"delete from ck_{table} where kind = '' and key = '' and id = :id",
+            id=drawn,
+        )
+    return drawn if drawn and drawn <= seen else None
 
 
-def advance(transaction: Transaction, table: str, drawn: int, store: str) -> None:
+def advance(
+    transaction: Transaction, table: str, drawn: int, store: str, *, dry_run: bool
+) -> None:
     """Set a sequence to the last id of its table, given its `lagging_id`.
 
     Raises:
@@ -67,6 +76,8 @@ def advance(transaction: Transaction, table: str, drawn: int, store: str) -> Non
         remedy = (
             f"update {name} set id = id + {last} where posted > {found[0][0]}; {remedy}"
         )
+    elif may_update and dry_run:
+        return
     elif may_update:
         execute(
             "select setval(:name, :last) where nextval(:name) < :last",

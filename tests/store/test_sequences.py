@@ -8,6 +8,8 @@ import trio
 
 from clusterkit import DurableEntity, Log, blocking, call
 from clusterkit.errors import StoreError
+from clusterkit.store.check import check
+from clusterkit.store.location import parse_location
 from clusterkit.store.sequences import PROBES
 from tests.store.nodes import node_with
 from tests.store.postgres import Postgres
@@ -99,6 +101,14 @@ async def test_a_host_sets_the_sequences_or_names_the_remedy(
     assert {*sequences} == {(f"ck_{table}_id_seq",) for table in PROBES}
     url = server.url(moved, user)
     await post(server, moved, *early)
+    values = "select last_value from pg_sequences order by sequencename"
+    before = server.execute(values, moved)
+    report = await check(parse_location(url), 60)
+    assert ("is behind" in str(report)) == bool(early)
+    if early:
+        with pytest.raises(StoreError, match="is behind"):
+            await start(url)
+    assert server.execute(values, moved) == before
     for table in refused:
         with pytest.raises(StoreError, match=f"ck_{table}_id_seq is behind") as caught:
             await start(url)
@@ -112,3 +122,22 @@ async def test_a_host_sets_the_sequences_or_names_the_remedy(
     async with node_with(url, entities=[Ledger]):
         await until(lambda: len(ARRIVED) == 4 + len(early))
     assert [1, 2, 3, *early, 6] == ARRIVED
+
+
+@pytest.mark.parametrize("user", ["postgres", "app"])
+async def test_a_sound_sequence_passes_while_the_app_posts(server, moved, user):
+    async def keep_posting():
+        while True:
+            await post(server, moved, 4)
+
+    await start(server.url(moved))
+    server.execute("alter table ck_post alter id restart with 500", moved)
+    await start(server.url(moved, user))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(keep_posting)
+        for _ in range(5):
+            await start(server.url(moved, user))
+        nursery.cancel_scope.cancel()
+    assert server.execute("select count(*) from ck_post where id < 500", moved) == [
+        (3,)
+    ]
