@@ -57,7 +57,7 @@ _LOST_TABLE: Final = (
     "ExactlyOnce has created the table ck_once, but its next connection does not see it; "
     "give all connections the same database and search_path, and on SQLite use a file"
 )
-_NOT_SERIALIZABLE, _NO_CURSOR, _HAS_BEGUN = "40001", "34000", "25001"
+_NOT_SERIALIZABLE, _HAS_BEGUN = "40001", "25001"
 
 _NO_COMMIT: Final = "ExactlyOnce forbids this commit"
 _GUARD: Final = (
@@ -72,6 +72,8 @@ _NAMES: Final = (
     "search_path",
 )  # the first resets role
 _SETTINGS: Final = ", ".join(f"current_setting('{name}')" for name in _NAMES)
+_STATE: Final = f"txid_current(), {_SETTINGS}"
+_IS_GUARDED: Final = "exists (select from pg_cursors where name = 'ck_once')"
 _SET: Final = "select " + ", ".join(
     f"set_config('{name}', ${number}, true)" for number, name in enumerate(_NAMES, 1)
 )
@@ -132,10 +134,10 @@ class OnceTable:
 
     async def _run(self, key: str, work: Work) -> bytes:
         async with self._source.begin() as transaction:
-            result, *settings = await self._claim(transaction, key)
+            result, *state = await self._claim(transaction, key)
             if result is None and transaction.engine == "postgresql":
                 result = await _work_guarded(transaction, work)
-                await _store_with(settings, transaction, key, result)
+                await _store_with(state, transaction, key, result)
             elif result is None:
                 await _store(transaction, key, result := await work(transaction))
         if result is None:  # the block has swallowed a `psycopg.Rollback`
@@ -145,15 +147,15 @@ class OnceTable:
     async def _claim(self, transaction: AppTransaction, key: str) -> Any:
         """Insert or renew the row of an id, which locks it.
 
-        Return its result or None, and on PostgreSQL also the settings.
+        Return its result or None, and on PostgreSQL also the `_STATE`.
         """
-        settings = f", {_SETTINGS}" * (transaction.engine == "postgresql")
+        state = f", {_STATE}" * (transaction.engine == "postgresql")
         most = "greatest" if transaction.engine == "postgresql" else "max"
         with _using_table(transaction):
             [row] = await transaction.rows(
                 "insert into ck_once (id, expires) "  # noqa: S608 - of constants
                 f"values ($1, {most}({WALL[transaction.engine]}, $2) + $3) on conflict (id) "
-                f"do update set expires = excluded.expires returning result{settings}",
+                f"do update set expires = excluded.expires returning result{state}",
                 key,
                 _host_time(),
                 self._keep,
@@ -205,34 +207,36 @@ def _host_time() -> int:
 
 
 async def _work_guarded(transaction: AppTransaction, work: Work) -> bytes:
-    """Run work on PostgreSQL; raise a `ConfigError` if it tries to end the transaction."""
+    """Run work on PostgreSQL; raise a `ConfigError` if it tries to commit."""
     await transaction.fetch(_GUARD)
     try:
-        result = await work(transaction)
-        await transaction.fetch("close ck_once")
+        return await work(transaction)
     except Exception as error:
         code = sqlstate_of(error)
         if code and _NO_COMMIT in str(error):
             raise ConfigError(MUST_NOT_COMMIT) from error
-        if code == _NO_CURSOR and "ck_once" in str(error):
-            raise ConfigError(MUST_NOT_ROLL_BACK) from error
         if code == _HAS_BEGUN:
             raise ConfigError(
                 "ExactlyOnce has begun the transaction, so its function cannot run this "
                 "statement; set an isolation level on the engine or pool"
             ) from error
         raise
-    return result
 
 
 async def _store_with(
-    settings: Sequence[str], transaction: AppTransaction, key: str, result: bytes
+    state: Sequence[object], transaction: AppTransaction, key: str, result: bytes
 ) -> None:
-    """Store a result under the settings of its claim.
+    """Lift the guard, and store a result in the transaction and settings of its claim.
 
     The function's settings then apply again, for the last flush and deferred triggers.
     """
-    [[*changed]] = await transaction.rows(f"select {_SETTINGS}")
+    claimed_in, *settings = state
+    [row] = await transaction.rows(f"select {_IS_GUARDED}, {_STATE}")
+    is_guarded, now_in, *changed = row
+    if now_in != claimed_in:
+        raise ConfigError(MUST_NOT_ROLL_BACK)
+    if is_guarded:  # the function may have sent CLOSE ALL
+        await transaction.fetch("close ck_once")
     if changed != settings:
         await transaction.fetch(_MARK)
         await transaction.fetch(_SET, *settings)

@@ -45,6 +45,16 @@ async def test_a_function_cannot_end_its_transaction_by_text(shop):
     assert shop.stock == 9
 
 
+@with_each(POSTGRES)
+async def test_the_guard_against_commits_lets_other_statements_pass(shop):
+    shop.sql(f"alter table stock owner to {shop.user}")
+    others = "close all", "set constraints all immediate", "alter table stock add m int"
+    async with shop.open() as once:
+        for sql in 2 * others:
+            await once(sql, sending(shop, sql))
+    assert shop.stock == 7
+
+
 @with_each(["engine-psycopg"])
 async def test_a_function_cannot_commit_on_the_raw_connection(shop):
     async with shop.open() as once:
