@@ -75,6 +75,10 @@ async def test_no_statement_grows_with_the_tables(
     with Postgres(postgres.programs) as server:  # its log has only these plans
         assert await together(filled(file), filled(server.url())) == [None, None]
         server.execute("vacuum analyze")
+        # A host cannot read a sequence in this state, so it draws an id.
+        server.execute(
+            "select setval('ck_post_id_seq', nextval('ck_post_id_seq'), false)"
+        )
         for name, value in plans.AUTO_EXPLAIN.items():
             server.execute(f"alter database postgres set {name} = '{value}'")
         recorder = plans.Recorder(monkeypatch)
