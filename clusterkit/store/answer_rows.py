@@ -46,7 +46,7 @@ _ERASED: Final = pack(
 # It returns data only for the calls that may be open.
 _REMOVE: Final = f"""
 delete from ck_answer where kind = :kind and key = :key returning id, expires, case
-  when id >= 's' and id < 't' or id >= 'i' and id < 'j' then null
+  when id >= 's' and id < 't' then null
   when id < 'k' or id >= 'l' then case when expires > {{wall}} then data end
   when expires > {{wall}} + {KEY_LIFE - MARGIN}
   then substr(data, 1, {FIRST_CALL.size}) end"""  # noqa: S608
@@ -74,7 +74,7 @@ def erase_answers(kind: str, key: str, transaction: Transaction) -> int:
     elif kept:  # a round trip for each caller could outlast `store_timeout`
         ids, ends, contents = zip(*kept, strict=True)
         execute(_INSERT_ALL, ids=ids, ends=ends, data=contents)
-    return len({row for row in removed if row[0][0] not in "is"}.difference(kept))
+    return len({row for row in removed if row[0][0] != "s"}.difference(kept))
 
 
 def _without_content(rows: list[Row]) -> list[Row]:

@@ -135,13 +135,15 @@ async def _durable_warnings(database: Database) -> list[str]:
         )
         raise _RollBack
 
-    for addition in schema.DURABLE, schema.TASKS, schema.LOGS:
+    for addition in schema.ADDITIONS:
         try:
             with suppress(_RollBack):
                 await database.transact(partial(examine, addition))
         except StoreDown:
             raise
         except StoreError as error:
+            if addition.is_optional:
+                return [f"{addition.users} would not work: {error}"]
             return [f"a host of {addition.users} could not start: {error}"]
     return []
 

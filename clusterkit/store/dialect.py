@@ -81,7 +81,9 @@ TABLES: Final = ("format", "state", "lock", "claim", "reminder")
 DURABLE_TABLES: Final = ("answer", "post")
 TASK_TABLES: Final = ("task",)
 LOG_TABLES: Final = ("log", "log_entry", "log_removal")
-"""Those that durable entities add, and those that their tasks and their logs add."""
+INTENT_TABLES: Final = ("intent",)
+_ADDED: Final = (*DURABLE_TABLES, *TASK_TABLES, *LOG_TABLES, *INTENT_TABLES)
+"""Those that only some stores have; see `schema.Addition`."""
 
 _VIEW: Final = ("entity", "json", "position", "values", "entity_log", "log_values")
 """The views and the functions, which are in the schema as tables are."""
@@ -107,7 +109,7 @@ class Dialect:
 
     def qualified(self, name: str) -> str:
         """Return a name with the prefix, and that of a table also with the schema."""
-        is_table = name in (*TABLES, *DURABLE_TABLES, *TASK_TABLES, *LOG_TABLES, *_VIEW)
+        is_table = name in (*TABLES, *_ADDED, *_VIEW)
         schema = f'"{self.schema}".' if self.schema and is_table else ""
         return f"{schema}{self.prefix}{name}"
 

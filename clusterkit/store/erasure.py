@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from clusterkit.store.answer_rows import erase_answers
 from clusterkit.store.log_rows import discard
-from clusterkit.store.schema import CRON, NEXT, exists, extra_range
+from clusterkit.store.schema import CRON, INTENTS, NEXT, exists, extra_range, may_write
 from clusterkit.store.step_rows import ALARMS
 
 if TYPE_CHECKING:
@@ -18,6 +18,7 @@ _TABLES: Final = {"reminders": "reminder", "tasks": "task", "posts": "post"}
 _EXTRA_REMINDERS: Final = "delete from ck_reminder where kind in (:cron, :next) and key > :low and key < :high"
 
 _ALARMS: Final = "delete from ck_reminder where kind = :kind and key = :key"
+_INTENTS: Final = "delete from ck_intent where kind = :kind and key = :key"
 
 
 class Erasure:
@@ -53,6 +54,8 @@ class Erasure:
                 self.counts[name] = len(transaction.execute(sql, kind=kind, key=key))
         if exists(transaction, "answer"):
             self.counts["answers"] = erase_answers(kind, key, transaction)
+        if may_write(INTENTS, transaction):
+            transaction.execute(_INTENTS, kind=kind, key=key)
         if entries := discard(kind, key, transaction):
             self.counts["entries"] = entries
         transaction.execute(_ALARMS, kind=kind + ALARMS, key=key)

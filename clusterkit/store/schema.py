@@ -1,8 +1,8 @@
 """The SQL that creates all tables of a store, and the check of their format.
 
 Every node needs the tables for values, locks and reminders. Durable entities add
-`ck_answer` and `ck_post`, their tasks add `ck_task`, and their logs add three tables; see
-`Addition`.
+`ck_answer` and `ck_post`, their tasks add `ck_task`, and their logs add three tables.
+Reminders and tasks add `ck_intent`; see `Addition`.
 """
 
 from __future__ import annotations
@@ -12,7 +12,13 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from clusterkit.errors import StoreError, StoreReadOnly
 from clusterkit.store import sequences, view
-from clusterkit.store.dialect import DURABLE_TABLES, LOG_TABLES, TABLES, TASK_TABLES
+from clusterkit.store.dialect import (
+    DURABLE_TABLES,
+    INTENT_TABLES,
+    LOG_TABLES,
+    TABLES,
+    TASK_TABLES,
+)
 from clusterkit.store.indexes import partial_index
 from clusterkit.store.step_rows import ACTIVE_INDEX, FAILING_INDEX
 
@@ -151,6 +157,16 @@ create table ck_log_removal (
   {second_key} (id)
 ){large}"""
 
+_CREATE_INTENTS: Final = """\
+create table ck_intent (
+  kind {t} not null,
+  key {t} not null,
+  id {t} not null,
+  message_id {t} not null,
+  since {i} not null,
+  primary key (kind, key, id)
+){strict}"""
+
 
 class Addition(NamedTuple):
     """Tables that only some hosts need, and that the first of those creates.
@@ -166,6 +182,7 @@ class Addition(NamedTuple):
         users: What needs them, for messages.
         contents: What they hold, for messages.
         part: Their place in the `script`, for messages.
+        is_optional: Whether a host starts without them; see `Tables.missing`.
     """
 
     key: str
@@ -175,6 +192,7 @@ class Addition(NamedTuple):
     users: str
     contents: str
     part: str
+    is_optional: bool = False
 
     def statements(self) -> list[str]:
         """Return the templates that add the tables and their row."""
@@ -210,6 +228,17 @@ LOGS: Final = Addition(
     contents="entries",
     part="fourth",
 )
+INTENTS: Final = Addition(
+    key="intents",
+    version=1,
+    tables=INTENT_TABLES,
+    create=_CREATE_INTENTS,
+    users="reminders that use ExactlyOnce",
+    contents="intents",
+    part="fifth",
+    is_optional=True,
+)
+ADDITIONS: Final = (DURABLE, TASKS, LOGS, INTENTS)
 
 _VERSION: Final = "select version from ck_state where kind = '_format' and key = :key"
 
@@ -269,6 +298,7 @@ def script(dialect: Dialect) -> str:
         f"-- For durable entities; an older store needs only this part.\n{added(DURABLE)}",
         f"-- For their durable tasks; a store that has the rest needs only this part.\n{added(TASKS)}",
         f"-- For their logs; a store that has the rest needs only this part.\n{added(LOGS)}",
+        f"-- For ExactlyOnce in reminders and hooks; likewise.\n{added(INTENTS)}",
         (
             "-- For expired answers; in a PostgreSQL store that is in use, write `create "
             f"index concurrently`.\n{indexed(EXPIRES_INDEX)}"

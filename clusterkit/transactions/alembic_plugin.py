@@ -29,7 +29,15 @@ logger = logging.getLogger("alembic.autogenerate.clusterkit")
 TABLES: Final = ("format", "state", "lock", "claim", "reminder")
 """The tables of every store. A prefix that has all of them is the prefix of a store."""
 
-ADDED_TABLES: Final = ("answer", "post", "task", "log", "log_entry", "log_removal")
+ADDED_TABLES: Final = (
+    "answer",
+    "post",
+    "task",
+    "log",
+    "log_entry",
+    "log_removal",
+    "intent",
+)
 """The tables that only some stores have. Each has the columns `kind` and `key`."""
 
 VIEWS: Final = ("entity", "entity_log", "json", "position", "values", "log_values")

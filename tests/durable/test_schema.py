@@ -11,6 +11,7 @@ from clusterkit.errors import StoreError, StoreReadOnly
 from clusterkit.store.check import check
 from clusterkit.store.dialect import (
     DURABLE_TABLES,
+    INTENT_TABLES,
     LOG_TABLES,
     TABLES,
     TASK_TABLES,
@@ -97,6 +98,7 @@ async def test_the_documented_backup_has_all_tables(postgres):
         *DURABLE_TABLES,
         *TASK_TABLES,
         *LOG_TABLES,
+        *INTENT_TABLES,
     ]
 
     def run(program, *arguments, **options):

@@ -17,6 +17,7 @@ _COLUMNS = {
     "task": "kind, key, id, name, task_key, state, attempt, unfinished, crashes, data",
     "log": "kind, key, name, generation, first, last, declared",
     "log_entry": "kind, key, name, generation, number, at, data",
+    "intent": "kind, key, id, message_id, since",
     "lock": "name, size, last",
     "claim": "name, ticket, owner, weight, ttl, expires",
 }
@@ -80,6 +81,7 @@ def _groups(now):
         "its edited anchor": (
             "reminder", 1, "'gone/next', 'a' || {newline}, '1', 0, -1, 0, 0",
         ),
+        "intents": ("intent", 50_000, "'gone', 'o' || i, 'hook/1', 'm', 1"),
         "locks": ("lock", 200_000, f"'lock/o' || i, 1, {now}"),
         "claims": (
             "claim", 200_000, f"'lock/o' || i, 1, 'b', 1, {2 * HOUR}, {{now}} + {HOUR}",

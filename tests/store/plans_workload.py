@@ -7,7 +7,9 @@ from functools import partial
 import trio
 
 from clusterkit import DurableEntity, Entity, Log, call, feed, task
+from clusterkit.actors.turn import current_turn
 from clusterkit.entities.durable.answers.expiry import prune
+from clusterkit.entities.durable.once_ids import confirm_turn
 from clusterkit.entities.durable.posts import scan
 from clusterkit.entities.durable.posts.post import SET_ASIDE
 from clusterkit.entities.reminders import clock_watch
@@ -105,6 +107,7 @@ class Order(DurableEntity[State], kind="order", index=["user"]):
         await trio.sleep(seconds)
 
     async def handle_reminder(self, reminder):
+        await confirm_turn(current_turn.get())  # as ExactlyOnce does
         self.state.cents += 1
 
 

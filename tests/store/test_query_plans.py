@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from clusterkit.store.schema import DURABLE, LOGS, TASKS, prepare_addition
+from clusterkit.store.schema import ADDITIONS, prepare_addition
 from tests.cli.conftest import cli, home, start_node  # noqa: F401
 from tests.store import plans
 from tests.store.nodes import node_with, together
@@ -50,7 +50,7 @@ NOT_RUN = {
 
 async def filled(url):
     def work(transaction):
-        for addition in (DURABLE, TASKS, LOGS):
+        for addition in ADDITIONS:
             prepare_addition(addition, transaction, url)
         fill(transaction)
 

@@ -10,7 +10,7 @@ import trio
 
 from clusterkit import aio, call, task
 from clusterkit.entities.durable.tasks import repairs
-from clusterkit.errors import ConfigError
+from clusterkit.errors import ConfigError, RemoteFault
 from clusterkit.inspection import task_list
 from tests.marks import some_long
 from tests.waiting import until
@@ -120,7 +120,7 @@ async def test_only_an_operator_ends_the_hold(sim, caplog, way, prefix, left, st
     assert await results(node, way) == [left]
     assert await sql("select n from stock") == stock
     assert not sim.store("db").execute(
-        "select id from ck_answer where id like 'i%' or id like 's%'"
+        "select id from ck_intent union select id from ck_answer where id like 's%'"
     )
 
 
@@ -147,3 +147,54 @@ async def test_an_entity_can_move_while_its_reminder_fails(sim):
     node.set_online(False)
     await trio.sleep(1)
     assert await heir.entity(Payout, "reminder").within(5).call(Payout.results) == []
+
+
+class Monthly(Payout, kind="payout"):
+    @call
+    async def subscribe(self) -> None:
+        await self.remind("pay", after=0.01, every=10)
+
+    @call
+    def remove(self) -> None:
+        self.delete()
+
+
+class Retired(Monthly, kind="payout"):
+    async def init(self) -> None:
+        if self.key == "cancel":
+            await self.cancel_reminder("pay")
+        else:
+            await self.remind("pay", every=LONG)
+
+
+async def subscribe(sim, key):
+    await open_shop(sim)
+    await sim.stop("host")
+    node = await sim.start("payer", store="db", entities=[Monthly])
+    await node.entity(Monthly, key).call(Monthly.subscribe)
+    await until(lambda: World.seen)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("key", "left"), [("cancel", 0), ("replace", 1)])
+@one_seed
+async def test_init_changes_a_begun_reminder_only_after_its_repeat(sim, key, left):
+    await subscribe(sim, key)
+    await sim.crash("payer")
+    node = await sim.start("heir", store="db", entities=[Retired])
+    assert (await results(node, key), World.runs) == ([9], 1)
+    assert len(sim.store("db").execute("select 1 from ck_reminder")) == left
+
+
+@pytest.mark.long
+@one_seed
+async def test_a_deletion_is_refused_until_a_begun_reminder_is_gone(sim):
+    await subscribe(sim, "ann")
+    ann = (await outage(sim)).entity(Monthly, "ann")
+    with pytest.raises(RemoteFault, match="until it succeeds"):
+        await ann.call(Monthly.remove)
+    assert sim.store("db").execute("delete from ck_reminder returning 1")
+    with suppress(RemoteFault):  # the restart after it finds the reminder gone
+        await ann.call(Monthly.remove)
+    await ann.call(Monthly.remove)
+    assert not sim.store("db").execute("select 1 from ck_intent")

@@ -26,7 +26,7 @@ RULES = {
         {"faults": ("kill",), "ways": ("reminder",), "failures": 0, "cancels": False},
     ),
     "a reminder with an intent cannot be cancelled": (
-        returns_later(reminders, "_require_no_intent"),
+        returns_later(reminders, "_open_intent"),
         "confirmed 1",
         {"faults": (), "ways": ("reminder",), "failures": 0.7},
     ),

@@ -21,7 +21,6 @@ from clusterkit.entities.activation import Activation
 from clusterkit.entities.durable import creation, intents, outcome, reminders
 from clusterkit.entities.durable.answers.call_attempt import unwrap
 from clusterkit.entities.durable.answers.deduplication_cache import DeduplicationCache
-from clusterkit.entities.durable.answers.statements import INTENTS
 from clusterkit.entities.durable.edit_turn import EditTurn
 from clusterkit.entities.durable.late_restart import restart_after_crash
 from clusterkit.entities.durable.logs import Logs, load_logs
@@ -73,7 +72,7 @@ class DurableActivation(Activation):
         durables: What the durable entities of this host share.
         gate: Holds the turns that are not confirmed yet. Each run has a new one.
         inbox: Delivers the posts to this entity. It is None while none are known.
-        intents: The data of the stored intents by row id, or None; see `intents`.
+        intents: The stored intents by row id, or None; see `intents`.
         kept: The entity's `state`, and its encoding after the last turn. It exists only
             during a run.
         late_restart: After a crash, the restart that waits for the tasks of this run.
@@ -112,7 +111,7 @@ class DurableActivation(Activation):
         self.durables = durables
         self.gate = OutputGate(self, 0)
         self.inbox: Inbox | None = None
-        self.intents: dict[str, bytes] | None = None
+        self.intents: dict[str, intents.StoredIntent] | None = None
         self.late_restart: LateRestart | None = None
         self.mailbox = DurableMailbox(self.mailbox.mark, self.mailbox.byte_mark)
         self.logs: Logs | None = None
@@ -160,6 +159,10 @@ class DurableActivation(Activation):
         if self.runtime.copies:
             constants_of(self.kind.cls)
         self.answers = DeduplicationCache(self, loaded)
+        rows = loaded.rows.get(intents.STORED_INTENTS, ())
+        self.intents = {
+            r[0]: intents.StoredIntent(r[1], r[2], {}) for r in rows
+        } or None
         turn = self.begin()
         try:
             if recovery is not None and (records := loaded.rows[TASK_RECORDS]):
@@ -186,16 +189,15 @@ class DurableActivation(Activation):
             creation.withhold(self, turn)
         elif turn.has_effects:  # otherwise the load has confirmed it
             self.gate.add(turn)
-        if loaded.rows.get(INTENTS):
+        if self.intents:
             self._resume_intents(loaded)
 
     def _resume_intents(self, loaded: Loaded) -> None:
         """Repeat the reminders that have an intent, and drop the intents of lost hooks."""
-        self.intents = dict(loaded.rows[INTENTS])
         hooks = {
             f"{intents.OF_HOOK}{row[0]}" for row in loaded.rows.get(TASK_RECORDS, ())
         }
-        for row_id in sorted(self.intents.keys() - hooks):
+        for row_id in sorted(set(self.intents or ()) - hooks):
             if row_id.startswith(intents.OF_REMINDER):
                 reminders.repeat_first(self, row_id.removeprefix(intents.OF_REMINDER))
             elif TASK_RECORDS in loaded.rows:
@@ -434,9 +436,9 @@ class DurableActivation(Activation):
     def delete_state(self, entity: DurableEntity[Any]) -> None:
         """Reset the state, and let the commit remove all that the key has."""
         turn = self.writing_turn(entity, "self.delete()")
+        reminders.clear(turn)  # first, since it may refuse
         self.kept.reset(entity.initial)
         turn.deleted = self.kept.encode()
-        reminders.clear(turn)
         if self.logs is not None:
             self.logs.clear(turn)
         if self.tasks is not None:

@@ -13,6 +13,7 @@ import logging
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from clusterkit.entities.durable import intents
 from clusterkit.entities.durable.posts.post import event_of
 from clusterkit.entities.durable.posts.statements import CLEARED, SET_ASIDE_POSTS
 from clusterkit.entities.durable.tasks import statements as task_rows
@@ -49,6 +50,8 @@ async def finish_deletion(turn: Turn) -> None:
         activation.inbox.end()
     activation.deleting = turn
     turn.add(CLEARED, (activation.name,))
+    for row_id in list(activation.intents or ()):
+        intents.forget(turn, row_id)
     for task in unknown_tasks:
         turn.add(task_rows.DELETED, (task,))
         turn.add(task_rows.STEPS_DELETED, id_range(task))

@@ -9,21 +9,48 @@ when. The next run of the entity repeats such a reminder before any other messag
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-from clusterkit.entities.durable.answers.statements import ANSWERED, FORGOTTEN
 from clusterkit.entities.durable.turn import Turn
-from clusterkit.store.step_rows import NEVER
-from clusterkit.wire.frame import pack, unpack
+from clusterkit.errors import ConfigError
+from clusterkit.store.schema import INTENTS
+from clusterkit.store.statements import CommitStatement, LoadSubquery, given_ctids
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from clusterkit.entities.durable.activation import DurableActivation
+    from clusterkit.entities.reminders.schedule import Schedule
 
-OF_REMINDER: Final = "ir"
-OF_HOOK: Final = "it"
+OF_REMINDER: Final = "reminder/"
+OF_HOOK: Final = "hook/"
 """The id of an intent's row is one of these, and the reminder's name or the task's id."""
+
+STORED_INTENTS: Final = LoadSubquery(
+    {"id": str, "message_id": str, "since": int},
+    "select id, message_id, since from ck_intent where kind = wanted.kind and key = wanted.key",
+)
+_WRITTEN: Final = CommitStatement(
+    "intended",
+    {"id": str, "message_id": str, "since": int},
+    """insert into ck_intent (kind, key, id, message_id, since)
+    select kind, key, id, message_id, since from given where true on conflict (kind, key, id)
+    do update set message_id = excluded.message_id, since = excluded.since""",
+)
+_REMOVED: Final = CommitStatement(
+    "fulfilled",
+    {"id": str},
+    f"delete from ck_intent where {given_ctids('ck_intent', 'id')}",  # noqa: S608
+    sqlite="delete from ck_intent where (kind, key, id) in (select kind, key, id from given)",
+)
+
+
+class StoredIntent(NamedTuple):
+    """A row of `ck_intent`, and what `init` makes of its reminder once that has succeeded."""
+
+    message_id: str
+    since: int
+    deferred: dict[str, Schedule | None]
 
 
 class Intent:
@@ -64,13 +91,24 @@ class Intent:
         forget(turn, self._id)
 
     def store(self, turn: Turn) -> None:
-        """Queue the commit of the intent, ahead of its turn."""
-        if self.since is None:
-            activation, ahead = turn.activation, Turn(turn.activation)
+        """Queue the commit of the intent, ahead of its turn.
+
+        Raises:
+            ConfigError: It is that of a reminder, and the host cannot use the table.
+        """
+        activation, ahead = turn.activation, Turn(turn.activation)
+        if reason := activation.durables.tables.missing.get(INTENTS):
+            if not self._id.startswith(OF_HOOK):
+                self.refusal = ConfigError(
+                    f"{reason}; then restart the hosts", may_pass=True
+                )
+                raise self.refusal
+            self.since = int(self._id.removeprefix(OF_HOOK))  # the start of its task
+        elif self.since is None:
             self.since = activation.durables.tables.clock.at_most()
-            data = pack({turn.message_id: self.since})
-            activation.intents = {**(activation.intents or {}), self._id: data}
-            ahead.add(ANSWERED, (self._id, NEVER, data))
+            stored = StoredIntent(turn.message_id, self.since, {})
+            activation.intents = {**(activation.intents or {}), self._id: stored}
+            ahead.add(_WRITTEN, (self._id, turn.message_id, self.since))
             activation.gate.add(ahead)
 
     def hold(self, error: Exception) -> None:
@@ -82,15 +120,15 @@ def stored_since(
     activation: DurableActivation, row_id: str, message: str
 ) -> int | None:
     """Return the time of a stored intent, if it is that of this message."""
-    data = (activation.intents or {}).get(row_id)
-    return unpack(data).get(message) if data else None
+    stored = (activation.intents or {}).get(row_id)
+    return stored.since if stored and stored.message_id == message else None
 
 
 def forget(turn: Turn, row_id: str) -> None:
     """Let the commit of a turn remove an intent, if there is one."""
     if (stored := turn.activation.intents) and row_id in stored:
         turn.after_undo(partial(stored.__setitem__, row_id, stored.pop(row_id)))
-        turn.add(FORGOTTEN, (row_id,))
+        turn.add(_REMOVED, (row_id,))
 
 
 def discard(activation: DurableActivation, row_id: str) -> None:

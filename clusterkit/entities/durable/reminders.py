@@ -180,8 +180,7 @@ async def remind(
     stamp = activation.host.store.database().rng.getrandbits(STAMP_BITS)
     new = (ensured if activation.is_in_init else replaced)(timing, stamp, kept, now)
     if new != kept:
-        await _require_no_intent(turn, name)
-        _changes(turn).schedules[name] = new
+        await _replace(turn, name, new)
     if activation.is_in_init and new.stamp == stamp:
         activation.host.reminders.warn_if_past(activation, name, new, now)
 
@@ -189,25 +188,41 @@ async def remind(
 async def cancel(turn: Turn, name: str) -> None:
     """Remove a reminder; see `Entity.cancel_reminder`."""
     _table(turn)
-    name = checked_name(name)
-    await _require_no_intent(turn, name)
-    _changes(turn).schedules[name] = None
+    await _replace(turn, checked_name(name), None)
 
 
-async def _require_no_intent(turn: Turn, name: str) -> None:
-    """Keep other turns from ending a reminder whose SQL may stand without its turn."""
-    activation, row_id = turn.activation, intents.OF_REMINDER + name
-    if row_id in (activation.intents or ()):
+async def _replace(turn: Turn, name: str, new: Schedule | None) -> None:
+    """Change a reminder, unless its SQL may stand without its turn."""
+    if (intent := await _open_intent(turn, name)) is None:
+        _changes(turn).schedules[name] = new
+    elif turn.activation.is_in_init:  # after an error, the repeat could never run
+        intent.deferred[name] = new
+    else:
+        raise _unfinished(turn, name)
+
+
+async def _open_intent(turn: Turn, name: str) -> intents.StoredIntent | None:
+    """Return the intent that another turn has left for the present time of a reminder."""
+    activation = turn.activation
+    intent = (activation.intents or {}).get(intents.OF_REMINDER + name)
+    if intent is not None and not _is_own(turn, intent):
         due, _ = await _current(turn, name)
-        message = _message_id(activation.name, name, due) if due else ""
-        is_own = turn.intent is not None and message == turn.message_id
-        if not is_own and intents.stored_since(activation, row_id, message):
-            raise ConfigError(
-                f"the reminder {name!r} of {activation.name} has failed after it used "
-                "ExactlyOnce, so it cannot be cancelled or set anew until it succeeds; "
-                "remove the cause that the log shows, or use `reminders drop`",
-                may_pass=True,
-            )
+        if due and intent.message_id == _message_id(activation.name, name, due):
+            return intent
+    return None
+
+
+def _is_own(turn: Turn, intent: intents.StoredIntent) -> bool:
+    return turn.intent is not None and intent.message_id == turn.message_id
+
+
+def _unfinished(turn: Turn, name: str) -> ConfigError:
+    return ConfigError(
+        f"the reminder {name!r} of {turn.activation.name} has failed after it used "
+        "ExactlyOnce, so it cannot be cancelled, deleted or set anew until it succeeds; "
+        "remove the cause that the log shows, or use `reminders drop`",
+        may_pass=True,
+    )
 
 
 def has_reminders(kind: Kind) -> bool:
@@ -237,7 +252,20 @@ def _message_id(entity: str, name: str, due: Schedule) -> str:
 
 
 def clear(turn: Turn) -> None:
-    """Remove all reminders of the entity."""
+    """Remove all reminders of the entity.
+
+    Raises:
+        ConfigError: The SQL of one may stand without its turn.
+    """
+    activation = turn.activation
+    if (
+        activation.intents
+        and has_reminders(activation.kind)
+        and not activation.is_in_init
+    ):
+        for row_id, intent in activation.intents.items():
+            if row_id.startswith(intents.OF_REMINDER) and not _is_own(turn, intent):
+                raise _unfinished(turn, row_id.removeprefix(intents.OF_REMINDER))
     _changes(turn).clear()
 
 
@@ -259,8 +287,9 @@ async def handle(turn: Turn, args: list[Any]) -> bool:
     entity, row_id = activation.entity, intents.OF_REMINDER + name
     try:
         due, now = await _current(turn, name)
+        intent = await _open_intent(turn, name)
         if due is None or due.due > now:
-            if due is None:
+            if intent is None:
                 intents.forget(turn, row_id)
             return True
         reminder, advanced = due.reminder(name, now), due.advanced(now)
@@ -269,7 +298,7 @@ async def handle(turn: Turn, args: list[Any]) -> bool:
     turn.message_id = partial(_message_id, activation.name, name, due)
     hook = partial(run_method, entity, entity.handle_reminder, reminder)
     await intents.Intent(row_id).run(turn, hook)
-    kept = _as_changed(turn, name, due)
+    kept = _as_changed(turn, name, intent.deferred.get(name, due) if intent else due)
     _changes(turn).schedules[name] = handled(due, advanced, kept, now)
     return True
 

@@ -14,8 +14,10 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 import trio
 
 from clusterkit.entities.durable.answers.expiry import prune_regularly
-from clusterkit.entities.durable.answers.statements import CALLERS, INTENTS, KEYS, PAGES
+from clusterkit.entities.durable.answers.statements import CALLERS, KEYS, PAGES
+from clusterkit.entities.durable.intents import STORED_INTENTS
 from clusterkit.entities.durable.tasks.statements import STEPS, TASK_RECORDS
+from clusterkit.errors import StoreDown, StoreError
 from clusterkit.store.batch import BatchQueue
 from clusterkit.store.clock_guard import ClockGuard
 from clusterkit.store.compare_and_set import Save, holds, stamp_for
@@ -24,6 +26,7 @@ from clusterkit.store.log_rows import HEADS, read_pages
 from clusterkit.store.rows import MAX_KIND, check_text
 from clusterkit.store.schema import (
     DURABLE,
+    INTENTS,
     LOGS,
     TASKS,
     Addition,
@@ -38,7 +41,6 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
     from random import Random
 
-    from clusterkit.errors import StoreError
     from clusterkit.store.engine import Row, Transaction
     from clusterkit.store.log_rows import PageRequest
     from clusterkit.store.statements import CommitStatement, LoadSubquery
@@ -50,8 +52,13 @@ PRUNE_INTERVAL: Final = 300.0
 _ENTRY_SIZE: Final = 1_000
 """The bytes that a batch of reads expects of each entry of a log."""
 
-_SUBQUERIES: Final = (CALLERS, PAGES, KEYS)
-"""What every load reads beside the value. A feature with rows of its own adds to it."""
+_SUBQUERIES: Final = {
+    DURABLE: (CALLERS, PAGES, KEYS),
+    TASKS: (TASK_RECORDS, STEPS),
+    LOGS: (HEADS,),
+    INTENTS: (STORED_INTENTS,),
+}
+"""What a load reads beside the value, for each addition that the host uses."""
 
 _ANSWERS: Final = {
     "postgresql": """
@@ -124,6 +131,10 @@ class Tables:
     With `has_tasks`, it also creates and loads durable tasks and their steps. With `has_logs`,
     it creates the tables of logs, and loads their heads. With tasks or reminders, it loads
     intents.
+
+    Attributes:
+        missing: The optional additions that `prepare` has found unusable, each with the
+            reason and the remedy. The host does without them until it stops.
     """
 
     def __init__(
@@ -137,13 +148,9 @@ class Tables:
         self.has_logs = has_logs
         self.database = database = store.database()
         self._rows = store.rows()
-        self._additions = (DURABLE, *[TASKS] * has_tasks, *[LOGS] * has_logs)
-        self._subqueries = (
-            *_SUBQUERIES,
-            *[TASK_RECORDS, STEPS] * has_tasks,
-            *[HEADS] * has_logs,
-            *[INTENTS] * (has_tasks or has_reminders),
-        )
+        self._additions = [DURABLE, *[TASKS] * has_tasks, *[LOGS] * has_logs]
+        self._additions += [INTENTS] * (has_tasks or has_reminders)
+        self.missing: dict[Addition, str] = {}
         self._pages = BatchQueue(database, self._page_batch)
         self._addition_checks = BatchQueue(database, self._addition_batch)
         self._loads = BatchQueue(database, self._load_batch)
@@ -162,12 +169,19 @@ class Tables:
             StoreError: The store is down, or this user cannot create or write the tables.
         """
         if not self._is_prepared:
-            database = self.database
+            database, missing = self.database, {}
             for addition in self._additions:
-                await database.transact(
-                    partial(_prepare, addition, str(database.location))
-                )
+                try:
+                    await database.transact(
+                        partial(_prepare, addition, str(database.location))
+                    )
+                except StoreError as error:
+                    if isinstance(error, StoreDown) or not addition.is_optional:
+                        raise
+                    missing[addition] = str(error)
             if not self._is_prepared:
+                self.missing = missing
+                self._additions = [a for a in self._additions if a not in missing]
                 database.spawn(prune_regularly, database, self.clock, PRUNE_INTERVAL)
             self._is_prepared = True
 
@@ -261,9 +275,8 @@ class Tables:
 
     async def _load_batch(self, keys: list[tuple[str, str]]) -> list[Loaded]:
         asked_at = trio.current_time()
-        work = OneStatement(
-            read_snapshots, keys, self._subqueries, self._loads.limit.room
-        )
+        subqueries = tuple(one for a in self._additions for one in _SUBQUERIES[a])
+        work = OneStatement(read_snapshots, keys, subqueries, self._loads.limit.room)
         found, _ = await self.database.request(work, "read")
         self.clock.see(found[0].now, asked_at)
         return [
@@ -303,7 +316,7 @@ class Tables:
 
 def _prepare(addition: Addition, store: str, transaction: Transaction) -> None:
     prepare_addition(addition, transaction, store)
-    if addition is not TASKS:
+    if addition in {DURABLE, LOGS}:
         add_view(transaction, with_logs=addition is LOGS)
 
 

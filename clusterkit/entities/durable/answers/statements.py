@@ -37,13 +37,6 @@ KEYS: Final = LoadSubquery(
 )
 """The ids of some idempotency keys; also expired ones, since the clock may be ahead."""
 
-INTENTS: Final = LoadSubquery(
-    {"id": str, "data": bytes},
-    """select id, data from ck_answer where kind = wanted.kind
-    and key = wanted.key and id >= 'i' and id < 'j'""",
-)
-"""The intents of reminders and hooks; see `intents`."""
-
 ANSWERED: Final = CommitStatement(
     "answered",
     {"id": str, "expires": int, "data": bytes},
