@@ -58,7 +58,7 @@ from clusterkit.actors.subscription import (
 )
 from clusterkit.actors.supervisor import Supervisor as Supervisor
 from clusterkit.actors.task_run import TaskRun as TaskRun
-from clusterkit.actors.tasks import task as task
+from clusterkit.actors.tasks import saga as saga, task as task
 from clusterkit.client.client import ClusterClient as ClusterClient
 from clusterkit.client.creation import create_client as create_client
 from clusterkit.clock import now as now

@@ -1,6 +1,6 @@
 """Tasks: methods of an actor that run in the background, beside its handlers.
 
-`@task` marks them. The decorated name is a descriptor; on an instance it starts and
+`@task` and `@saga` mark them. The decorated name is a descriptor; on an instance it starts and
 cancels the task. This module only declares. `runtime/process/tasks.py` runs the tasks.
 """
 
@@ -89,6 +89,7 @@ class TaskSpec(NamedTuple):
         grace: See `task`; in seconds.
         attempts: See `task`.
         hook: The name of its `ended` hook; None without one.
+        is_saga: Whether `saga` has marked it.
     """
 
     name: str
@@ -98,6 +99,7 @@ class TaskSpec(NamedTuple):
     grace: float
     attempts: int
     hook: str | None = None
+    is_saga: bool = False
 
     def check(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
         """Raise a `TypeError` if the arguments of a `start` do not fit the method."""
@@ -202,7 +204,7 @@ class BoundTask(KeyedTask[P]):
 
 
 class TaskMethod(Generic[P]):
-    """A method decorated with `@task`; see `task`."""
+    """A method decorated with `@task` or `@saga`; see `task`."""
 
     def __init__(self, spec: TaskSpec) -> None:
         self.spec = spec
@@ -298,9 +300,10 @@ def check_durable_tasks(cls: type[GenServer]) -> None:
     """
     for spec in cls._clusterkit_tasks.values():
         if spec.durable and not hasattr(cls, "_clusterkit_keeps_tasks"):
+            remedy = "write @task" if spec.is_saga else "remove durable=True"
             raise ConfigError(
                 f"the task {spec.name} is durable, but {cls.__name__} is no "
-                "DurableEntity; make it one, or remove durable=True"
+                f"DurableEntity; make it one, or {remedy}"
             )
 
 
@@ -415,11 +418,50 @@ def task(
         crashes, before `terminate` runs. A `DurableEntity` that crashes waits for its other
         tasks first; for their `grace` or ten minutes, whichever is longer.
     """
+    return _marked(function, grace, attempts, durable=durable, is_saga=False)
+
+
+@overload
+def saga(
+    function: Callable[Concatenate[Any, TaskRun, P], Coroutine[Any, Any, object]], /
+) -> TaskMethod[P]: ...
+@overload
+def saga(*, grace: Duration = 0, attempts: int = ATTEMPTS) -> _TaskDecorator: ...
+def saga(
+    function: Any = None, /, *, grace: Duration = 0, attempts: int = ATTEMPTS
+) -> Any:
+    """Mark a method of a `DurableEntity` as a saga: a durable task that acts only in steps.
+
+        @saga(grace=30)
+        async def checkout(self, run: TaskRun, cents: int) -> None:
+            receipt = await run.step("charge", self.charge, cents)
+            await run.step("ship", self.ship, receipt)
+
+    It is started, cancelled and given a hook as any `task` is. A deploy may switch between
+    `@saga` and `@task(durable=True)`; the running tasks go on.
+
+    Args:
+        function: The method. It is async, and takes a `TaskRun` after `self`.
+        grace: See `task`.
+        attempts: See `task`.
+
+    Raises:
+        ConfigError: As for `task`.
+    """
+    return _marked(function, grace, attempts, durable=True, is_saga=True)
+
+
+def _marked(
+    function: Any, grace: Duration, attempts: int, *, durable: bool, is_saga: bool
+) -> Any:
+    """Return the task for a method, or without a method a decorator."""
     seconds = _checked_options(durable, grace, attempts)
 
     def decorate(function: Any) -> TaskMethod[Any]:
         name, signature = _checked_name(function), signature_of(function)
-        spec = TaskSpec(name, function, signature, durable, seconds, attempts)
+        spec = TaskSpec(
+            name, function, signature, durable, seconds, attempts, is_saga=is_saga
+        )
         return TaskMethod(spec)
 
     return decorate if function is None else decorate(function)

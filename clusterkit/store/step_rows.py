@@ -12,12 +12,15 @@ name is the id of its task.
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Final, NamedTuple
+from types import MappingProxyType
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from clusterkit.errors import DecodeError
 from clusterkit.store.indexes import partial_index
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from clusterkit.store.engine import Transaction
 
 WITH_STEPS: Final = "/steps"
@@ -82,6 +85,7 @@ class Step(NamedTuple):
         error_type: The class of the last error.
         error_message: Its text; empty if the entity's class has secrets.
         result: The result as JSON, or the encoded Fault of a rejection.
+        notes: Further facts by name, as plain JSON. They are the last item of the first line.
     """
 
     status: str
@@ -94,6 +98,7 @@ class Step(NamedTuple):
     error_type: str = ""
     error_message: str = ""
     result: bytes = b""
+    notes: Mapping[str, Any] = MappingProxyType({})
 
     @property
     def is_open(self) -> bool:
@@ -120,9 +125,14 @@ class Step(NamedTuple):
         """The column `expires`."""
         return FAILING if self.is_failing else NEVER
 
+    def noted(self, **notes: object) -> Step:
+        """Return the step with further notes; None removes one."""
+        merged = {**self.notes, **notes}
+        return self._replace(notes={k: v for k, v in merged.items() if v is not None})
+
     def encode(self) -> bytes:
         """Return the column `data`. It leaves out the last fields if they are empty."""
-        header = list(self[:-1])
+        header = [*self[: len(_TYPES)], dict(self.notes)]
         while len(header) > 3 and not header[-1]:
             header.pop()
         text = json.dumps(header, ensure_ascii=False, separators=(",", ":"))
@@ -140,9 +150,12 @@ def parse_step(data: bytes) -> Step:
     """
     header, _, result = data.partition(b"\n")
     try:
-        fields = json.loads(header)[: len(_TYPES)]  # a later release may add some
+        items = json.loads(header)  # a later release may add some
+        fields, rest = items[: len(_TYPES)], items[len(_TYPES) :]
         if [*map(type, fields)] == _TYPES[: len(fields)]:
-            return Step(*fields)._replace(result=result)
+            step = Step(*fields)
+            notes = rest[0] if rest and type(rest[0]) is dict else step.notes
+            return step._replace(result=result, notes=notes)
     except (ValueError, TypeError, KeyError) as error:
         raise DecodeError(f"a stored step is damaged: {error}") from None
     raise DecodeError("a stored step is damaged: a field has the wrong type")

@@ -32,12 +32,13 @@ class Facts:
 class Saga:
     """The class of the entity, and what its task, steps and hook have seen."""
 
-    def __init__(self, script, loop="trio", *, secret=False, **options):
+    def __init__(self, script, loop="trio", *, secret=False, is_saga=False, **options):
         self.script, self.loop = script, loop
         self.attempts, self.calls, self.ends = [], [], []
         self.sleep = trio.sleep if loop == "trio" else asyncio.sleep
         base = (clusterkit if loop == "trio" else aio).DurableEntity
         saga = self
+        mark = clusterkit.saga(**options) if is_saga else task(durable=True, **options)
 
         class Order(base[Facts], kind="order"):
             __clusterkit_secret__ = secret
@@ -78,7 +79,7 @@ class Saga:
             def crash(self):
                 raise ValueError
 
-            @task(durable=True, **options)
+            @mark
             async def work(self, run):
                 saga.attempts.append(run.attempt)
                 return await saga.script(self, run)
