@@ -84,9 +84,10 @@ def as_request(function: Callable[..., R], *args: Any) -> R:
     try:
         return function(*args)
     finally:
-        for db in import_module("django.db").connections.all(initialized_only=True):
-            if db.settings_dict["CONN_MAX_AGE"] == 0:
-                db.close()
+        if import_module("django.conf").settings.configured:
+            for db in import_module("django.db").connections.all(initialized_only=True):
+                if db.settings_dict["CONN_MAX_AGE"] == 0:
+                    db.close()
 
 
 async def close_connections(

@@ -449,6 +449,15 @@ def test_blocking_jobs_and_hooks_reconnect(make_site, sqlite_url, setup):
     site.wait_until_closed()
 
 
+def test_a_job_runs_while_django_has_no_settings(monkeypatch, sqlite_url):
+    monkeypatch.setattr(conf.settings, "_wrapped", conf.empty)
+    monkeypatch.setattr("django.db.connections", ConnectionHandler())
+    runs = []
+    with blocking.create_cluster(**NODE, store=sqlite_url) as node:
+        node.once("job", runs.append, attempts=1).wait()
+    assert len(runs) == 1
+
+
 def test_a_job_on_trio_reconnects(make_site, sqlite_url):
     site, worked = make_site(), []
 
