@@ -14,6 +14,7 @@ from contextlib import contextmanager
 from heapq import heapify, heappop, heappush, heapreplace
 from itertools import count
 from math import inf
+from threading import get_ident
 from types import coroutine
 from typing import TYPE_CHECKING, Any, Final
 
@@ -244,6 +245,7 @@ class Scheduler:
 
     def __init__(self, rng: Random) -> None:
         self._rng = rng
+        self._thread: int | None = None
         self._held: dict[trio.lowlevel.Task, list[trio.lowlevel.Task]] = {}
 
     def __repr__(self) -> str:
@@ -263,7 +265,9 @@ class Scheduler:
 
     def shuffle(self, batch: list[Any]) -> None:
         """Put runnable tasks into a random order, without the paused ones."""
-        if len(batch) > 1:
+        self._thread = self._thread or get_ident()
+        # A run of trio in another thread, such as the probe of an import, must not draw.
+        if len(batch) > 1 and self._thread == get_ident():
             self._rng.shuffle(batch)
         if self._held:
             batch[:] = [task for task in batch if not self._hold(task)]

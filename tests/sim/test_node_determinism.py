@@ -5,7 +5,9 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
+from threading import Thread
 
 import pytest
 import trio
@@ -85,6 +87,26 @@ async def disturb(sim):
     await sim.stop("cleo")
     await sim.restart("cleo")
     await sim.nodes["anna"].gossip.remove("dora")
+
+
+def test_a_run_of_trio_in_another_thread_does_not_change_the_trace():
+    async def race(note):
+        async def one(i):
+            note(str(i))
+
+        async with trio.open_nursery() as nursery:
+            for i in range(20):
+                nursery.start_soon(one, i)
+
+    async def main(threads, sim):
+        for _ in range(threads):
+            thread = Thread(target=trio.run, args=(race, len))
+            thread.start()
+            thread.join()
+        await race(sim.trace)
+
+    alone, beside = (simulate(partial(main, n), seed=0).lines for n in (0, 1))
+    assert alone == beside
 
 
 def trace_in_new_process(seed, hash_seed):
