@@ -6,6 +6,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from clusterkit.actors.handler_errors import WrongMark, not_a_handler
 from clusterkit.actors.handlers import CallHandler, CastHandler, DecoratedMethod
+from clusterkit.actors.tasks import current_run
+from clusterkit.actors.turn import current_turn
 from clusterkit.errors import ConfigError
 from clusterkit.errors.limits import past_limit
 from clusterkit.names import OWNER, check_timeout, key_text
@@ -26,12 +28,30 @@ class CallOptions(NamedTuple):
         is_post: Whether the message is a post.
         is_probe: Whether the call is not sent. It only waits until a host of the entity is
             known, and then raises `HostFound`.
+        is_from_task: Whether a durable task or its hook sends the key.
     """
 
     timeout: float | None = None
     key: str | None = None
     is_post: bool = False
     is_probe: bool = False
+    is_from_task: bool = False
+
+
+def keyed_options(
+    timeout: float | None, key: str | None, *, is_post: bool = False
+) -> CallOptions:
+    """Return the options of a message that the current code sends, perhaps with a key."""
+    is_from_task = key is not None and _is_in_durable_task()
+    return CallOptions(timeout, key, is_post, is_from_task=is_from_task)
+
+
+def _is_in_durable_task() -> bool:
+    run: Any = current_run.get()
+    if run is not None:
+        return bool(run.spec.durable)
+    turn = current_turn.get()
+    return turn is not None and turn.intent is not None and turn.intent.is_of_hook
 
 
 class HostFound(Exception):

@@ -13,6 +13,7 @@ from clusterkit.actors.call_options import (
     check_cast,
     checked_key,
     keyed_event,
+    keyed_options,
     posted_event,
 )
 from clusterkit.actors.handler_errors import not_a_handler
@@ -113,15 +114,18 @@ class ActorRef(Generic[S_co]):
         Another handler or other arguments raise `KeyReused`. A key counts for one entity.
         After `RemoteFault` or `NoSuchEntity` the key is still free.
 
+        A key that a durable task or its hook sends lasts 30 days, and each of their repeats
+        renews it. In a step or an update, `KeyReused` is final, and becomes `StepFailed`.
+
         A repeat must have equal arguments. The defaults that a pydantic model draws for its
         unset fields do not count, such as a random id or the current time. The host may run
         a `default_factory` to tell such a default from a change in place. A value that a
         validator assigns does count. So does the default of a dataclass, which cannot be told
         from a passed value; give such a field `init=False`.
 
-        The store keeps each answer for a day, so keep answers small. If a call without a
-        key changes something, the store keeps its answer for up to ten minutes after the
-        call's deadline.
+        The store keeps each answer as long as its key, so keep answers small. If a call
+        without a key changes something, the store keeps its answer for up to ten minutes
+        after the call's deadline.
 
         Args:
             key: Text of 1 to 512 bytes of UTF-8, without NUL. An `int` or a `UUID` becomes
@@ -255,7 +259,7 @@ class ActorRef(Generic[S_co]):
         self, key: str | None, handler: Any, args: Any, kwargs: Any
     ) -> Coroutine[Any, Any, None]:
         event = posted_event(handler, self.name, self.node)
-        options = CallOptions(self._timeout, key, is_post=True)
+        options = keyed_options(self._timeout, key, is_post=True)
         if current_turn.get() is not None:
             durable = self._runtime.durable
             post = durable.turn_post(self.name, handler, args, kwargs, key)
@@ -544,7 +548,7 @@ class IdempotentRef(Keyed, Generic[S_co]):
             As for `ActorRef.call`.
         """
         ref = self._ref
-        options = CallOptions(ref._timeout, self.key)  # noqa: SLF001
+        options = keyed_options(ref._timeout, self.key)  # noqa: SLF001
         return ref._call(keyed_event(handler), args, kwargs, options)  # noqa: SLF001
 
     def post(

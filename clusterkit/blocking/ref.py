@@ -13,6 +13,7 @@ from clusterkit.actors.call_options import (
     check_cast,
     checked_key,
     keyed_event,
+    keyed_options,
     posted_event,
 )
 from clusterkit.actors.handler_errors import not_a_handler
@@ -135,7 +136,7 @@ class BlockingRef(Generic[S_co]):
 
     def _post(self, key: str | None, handler: Any, args: Any, kwargs: Any) -> None:
         event = posted_event(handler, self.name, self._at)
-        options = CallOptions(None, key, is_post=True)
+        options = keyed_options(None, key, is_post=True)
         if current_turn.get() is not None:  # a handler waits for this thread
             calls = self._bridge.thread.runtime.durable
             post = calls.turn_post(self.name, handler, args, kwargs, key)
@@ -240,7 +241,7 @@ class BlockingIdempotentRef(Keyed, Generic[S_co]):
         self, handler: CallHandler[S_co, P, R], /, *args: P.args, **kwargs: P.kwargs
     ) -> R:
         """Call a handler once for this key; see `IdempotentRef.call`."""
-        event, options = keyed_event(handler), CallOptions(key=self.key)
+        event, options = keyed_event(handler), keyed_options(None, self.key)
         answer: R = self._ref._call_durably(event, args, kwargs, options)  # noqa: SLF001
         return answer
 

@@ -35,6 +35,9 @@ FIRST_CALL: Final = Struct(f">{DIGEST_BYTES}s{CALLER_BYTES}sQ")
 KEY_LIFE: Final = 86_400_000_000
 """Microseconds for which an idempotency key stays after the end of its first call."""
 
+TASK_KEY_LIFE: Final = 30 * KEY_LIFE
+"""The same for a key that a durable task sends, counted from its last call."""
+
 MARGIN: Final = 10_000_000
 """Microseconds for which a caller's row stays after the end of its last call. A load
 reads the clock a moment before the rows."""
@@ -43,12 +46,17 @@ _ERASED: Final = pack(
     [m.FAULT, 0, RemoteFault.code, [UNDECODABLE, "it was deleted with its entity"]]
 )
 
+_KEY_END: Final = f"""expires - case when expires > {{wall}} + {2 * KEY_LIFE}
+  then {TASK_KEY_LIFE} else {KEY_LIFE} end + {MARGIN}"""
+"""A time after the end of the call that has written the row of a key."""
+
 # It returns data only for the calls that may be open.
 _REMOVE: Final = f"""
-delete from ck_answer where kind = :kind and key = :key returning id, expires, case
+delete from ck_answer where kind = :kind and key = :key returning id,
+case when id >= 'k' and id < 'l' then {_KEY_END} else expires end, case
   when id >= 's' and id < 't' then null
   when id < 'k' or id >= 'l' then case when expires > {{wall}} then data end
-  when expires > {{wall}} + {KEY_LIFE - MARGIN}
+  when {_KEY_END} > {{wall}}
   then substr(data, 1, {FIRST_CALL.size}) end"""  # noqa: S608
 
 _INTO: Final = "insert into ck_answer (kind, key, id, expires, data) "
@@ -95,5 +103,5 @@ def _without_content(rows: list[Row]) -> list[Row]:
             _, caller, number = FIRST_CALL.unpack_from(data)
             if (caller.hex(), number) not in known:
                 pages.setdefault(caller, {})[number] = _ERASED
-                ends[caller] = max(ends.get(caller, 0), expires - KEY_LIFE + MARGIN)
+                ends[caller] = max(ends.get(caller, 0), expires)
     return kept + [(page_id(c, page), ends[c], pack(page)) for c, page in pages.items()]

@@ -46,6 +46,8 @@ class CallHeader(NamedTuple):
         is_repeat: Whether an earlier attempt may have taken effect, or still may.
         key: The idempotency key; None without one.
         is_post: Whether the turn only stores the message as a post, and answers None.
+        is_from_task: Whether a durable task sends the key, which then lasts longer. It is
+            sent only if it is true.
     """
 
     event: str
@@ -56,9 +58,11 @@ class CallHeader(NamedTuple):
     is_repeat: bool = False
     key: str | None = None
     is_post: bool = False
+    is_from_task: bool = False
 
 
-_FIELDS: Final = len(CallHeader._fields)
+_FIELDS: Final = CallHeader._fields.index("is_from_task")
+"""The number of fields that each header has."""
 
 
 def unwrap(args: list[Any]) -> tuple[CallHeader, list[Any]]:
@@ -73,6 +77,7 @@ def unwrap(args: list[Any]) -> tuple[CallHeader, list[Any]]:
     if type(fields) is list and len(fields) >= _FIELDS:
         known = fields[:_FIELDS]
         if _is_valid(known):
+            known.append(len(fields) > _FIELDS and fields[_FIELDS] is True)
             return tuple.__new__(CallHeader, known), args[:-1]  # twice as fast
     raise BadArguments(f"the last argument of {TURN} is not the head of a call")
 

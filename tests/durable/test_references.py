@@ -188,6 +188,7 @@ async def test_each_run_of_a_node_is_another_caller(sim):
 def test_a_head_may_grow_but_must_be_valid():
     head = CallHeader("add", bytes(12), 2, 1, 5)
     assert unwrap([7, [*head, "later"]]) == (head, [7])
+    assert unwrap([7, [*head][:8]]) == (head, [7])  # as 0.3.0 sends it
     wrong = {
         "caller": b"",
         "low_water_mark": 3,
@@ -197,7 +198,7 @@ def test_a_head_may_grow_but_must_be_valid():
         "event": 1,
     }
     heads = [[*head._replace(**{name: value})] for name, value in wrong.items()]
-    for args in ([], [7], [[*head][:-1]], *([fields] for fields in heads)):
+    for args in ([], [7], [[*head][:7]], *([fields] for fields in heads)):
         with pytest.raises(BadArguments):
             unwrap(args)
 

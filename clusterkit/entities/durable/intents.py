@@ -71,6 +71,11 @@ class Intent:
     def __repr__(self) -> str:
         return f"<Intent {self._id!r} since {self.since}>"
 
+    @property
+    def is_of_hook(self) -> bool:
+        """Whether it belongs to the hook of a task."""
+        return self._id.startswith(OF_HOOK)
+
     async def run(self, turn: Turn, handler: Callable[[], Awaitable[object]]) -> None:
         """Run the handler of a turn, and remove the intent unless it is still needed."""
         activation, turn.intent = turn.activation, self

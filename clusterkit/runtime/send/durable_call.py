@@ -123,7 +123,7 @@ class DurableCall:
     def header(self) -> list[Any]:
         """Return the fields of `wire.turn.CallHeader` for a try."""
         calls, options = self._calls, self._options
-        return [
+        fields = [
             self._event,
             calls.caller,
             self._number,
@@ -133,6 +133,7 @@ class DurableCall:
             options.key,
             options.is_post,
         ]
+        return [*fields, True] if options.is_from_task else fields
 
     def _new_expiry(self) -> int:
         left = self._deadline - self._runtime.now()

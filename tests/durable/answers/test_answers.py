@@ -489,7 +489,7 @@ async def test_a_malformed_head_is_refused_and_crashes_nothing(sim):
     await shop.send(1, "add", key="k")
     entity, good = (
         shop.activation.server,
-        [*CallHeader("add", bytes(12), 2, 0, shop.end())],
+        [*CallHeader("add", bytes(12), 2, 0, shop.end())][:8],
     )
     heads = [None, "add", [], good[:5], tuple(good)]
     for n in range(len(good)):

@@ -31,14 +31,16 @@ class CallAttempt:
         found: The stored answer that it gets in place of a run of its handler.
         is_duplicate: Whether that is the answer of an earlier attempt of this call.
         takes_key: Whether it is the first call with its idempotency key.
+        renewed: The data of its key, if a task repeats that key.
     """
 
-    __slots__ = ("digests", "found", "header", "is_duplicate", "takes_key")
+    __slots__ = ("digests", "found", "header", "is_duplicate", "renewed", "takes_key")
 
     def __init__(self, header: turn.CallHeader) -> None:
         self.header = header
         self.digests = _NO_DIGESTS
         self.found: bytes | None = None
+        self.renewed: bytes | None = None
         self.is_duplicate = self.takes_key = False
 
     def __repr__(self) -> str:

@@ -47,7 +47,7 @@ from clusterkit.entities.durable.outcome import Refusal
 from clusterkit.errors import ActorDown, KeyReused, NotSaved, StoreError
 from clusterkit.runtime.faults import is_final_rejection
 from clusterkit.runtime.process.mailbox import abandoned
-from clusterkit.store.answer_rows import KEY_LIFE, MARGIN
+from clusterkit.store.answer_rows import KEY_LIFE, MARGIN, TASK_KEY_LIFE
 from clusterkit.wire import messages as m
 from clusterkit.wire.turn import LINGER, LONGEST_CALL, WrongTime
 
@@ -254,6 +254,10 @@ class DeduplicationCache:
             self._keys.reserve(header.key, key_row(attempt))
             return None
         digests, first_call, answer = read_key_row(data)
+        if (
+            header.is_from_task and answer
+        ):  # even if it is refused, as it may come again
+            attempt.renewed = data
         # Another release may read the same arguments differently.
         if first_call != (header.caller, header.number):
             self._refuse_other_call(attempt, digests, digests_as)
@@ -297,10 +301,10 @@ class DeduplicationCache:
             keys.release(header.key)
         if not turn.is_repeatable or attempt.is_duplicate or turn.answer is None:
             return
-        if attempt.takes_key and self._is_kept_by_key(turn) and keys and header.key:
-            data = key_row(attempt, turn.answer)
-            end = max(_end_of(header), self._activation.durables.tables.clock.at_most())
-            keys.add(turn, header.key, end + KEY_LIFE, data)
+        if attempt.renewed is not None:
+            self._keep_key(turn, header, attempt.renewed)
+        if attempt.takes_key and self._is_kept_by_key(turn):
+            self._keep_key(turn, header, key_row(attempt, turn.answer))
         elif (
             turn.has_changes
             or self._may_have_rival(header)
@@ -312,6 +316,12 @@ class DeduplicationCache:
             row.expires = max(row.expires, _end_of(header) + MARGIN)
             row.answers[header.number] = turn.answer
             turn.add_source(self)  # the commit then calls `take_rows`
+
+    def _keep_key(self, turn: Turn, header: CallHeader, data: bytes) -> None:
+        if self._keys and header.key:
+            end = max(_end_of(header), self._activation.durables.tables.clock.at_most())
+            life = TASK_KEY_LIFE if header.is_from_task else KEY_LIFE
+            self._keys.add(turn, header.key, end + life, data)
 
     def _may_be_unreplicated(self) -> bool:
         """Return whether a failover could take back an answer that the store has shown.

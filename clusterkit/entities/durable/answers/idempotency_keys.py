@@ -84,11 +84,11 @@ class IdempotencyKeys:
         del self._unconfirmed[_id(key)]
 
     def add(self, turn: Turn, key: str, expires: int, data: bytes) -> None:
-        """Let the row of a new key join the commit of a turn."""
+        """Let the row of a new or renewed key join the commit of a turn."""
         row_id = _id(key)
         turn.add(ANSWERED, (row_id, expires, data))  # the statement that writes it
         self._unconfirmed[row_id] = data
-        turn.after_commit(partial(self._unconfirmed.pop, row_id))
+        turn.after_commit(partial(self._unconfirmed.pop, row_id, None))
         self._read.pop(row_id, None)
         if self._known is not None:
             self._count += 1

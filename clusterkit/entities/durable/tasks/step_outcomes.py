@@ -12,6 +12,7 @@ from clusterkit.entities.retry_pause import retry_pause
 from clusterkit.errors import (
     DecodeError,
     EncodeError,
+    KeyReused,
     Rejected,
     StepFailed,
     rebuilt,
@@ -69,7 +70,7 @@ def conclude(
             error = rebuilt(type(error), (), {"code": error.code})
         fault = encode_error(runner.runtime, runner.runtime.here, error)
         step = step._replace(status=REJECTED, result=fault)
-    elif is_final:
+    elif is_final or any(isinstance(each, KeyReused) for each in errors):
         step = step._replace(status=FAILED)
     else:
         pause = retry_pause(step.tries, runner.runtime.kernel.rng, LONGEST_PAUSE)
