@@ -71,6 +71,10 @@ class Runner:
         """Return whether the code runs in an asyncio task that was asked to cancel."""
         return False
 
+    def watch_timers(self, server: GenServer) -> bool:
+        """Let an asyncio loop note the timers of durable tasks; return whether one does."""
+        return False
+
     def expect(self, kind: type[BaseException]) -> None:
         """Let the current task end with such an error, even if nobody awaits it."""
 

@@ -40,6 +40,7 @@ from clusterkit.aio.awaited_tasks import waiter_of
 from clusterkit.aio.handler_stream import HandlerStream
 from clusterkit.aio.inner_loop import start_loop
 from clusterkit.aio.loop_binding import binding_of
+from clusterkit.aio.task_timers import watch_timers
 from clusterkit.errors import ConfigError
 from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.runtime.process.handler_code import waiting_task
@@ -126,6 +127,11 @@ class HandlerRunner(Runner):
         """Return whether the code runs in an asyncio task that was asked to cancel."""
         task = _running_task()
         return task is not None and task.cancelling() > 0
+
+    def watch_timers(self, server: GenServer) -> bool:
+        """Let the loop note the timers of durable tasks; return whether it does."""
+        binding = binding_for(server)
+        return watch_timers(binding.loop, binding.bridge.thread.runtime)
 
     def expect(self, kind: type[BaseException]) -> None:
         """Keep asyncio from logging that nobody has retrieved such an error of this task."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from contextvars import Context
 from functools import partial, wraps
 from inspect import isawaitable
 from typing import TYPE_CHECKING, Any
@@ -22,6 +23,7 @@ from clusterkit.locks.grant import TTL, Grant, JobRun, lease_of, locate
 from clusterkit.locks.jobs.registry import check_task
 from clusterkit.locks.jobs.time_limit import coroutine_probe
 from clusterkit.node.lock_and_job_methods import locks_of
+from clusterkit.runtime.process.task_lock import TaskLock
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
@@ -70,10 +72,11 @@ class AioLock:
         bridge, must_wait = self._bridge, False
         handle = ClaimHandle(bridge.node, self._options, asyncio.current_task())
         try:
-            claim: Claim = await bridge.execute(RunAsync(handle.acquire))
-            must_wait = True
-            async with _guard(claim.lease, callbacks):
-                yield Grant(claim.lease)
+            with TaskLock(self._options):
+                claim: Claim = await bridge.execute(RunAsync(handle.acquire))
+                must_wait = True
+                async with _guard(claim.lease, callbacks):
+                    yield Grant(claim.lease)
             claim.lease.check()  # a block without an await is not cancelled
         except BaseException as error:
             # Not after a cancellation or an expired lease.
@@ -150,7 +153,8 @@ async def _guard(lease: Lease, callbacks: CallbackQueue) -> AsyncIterator[None]:
         timer.cancel()
         if is_open and limit.when() is None:
             if remaining := lease.remaining:
-                timer = loop.call_later(remaining, check_lease)
+                # In a durable task's context, it would count as that task's timer.
+                timer = loop.call_later(remaining, check_lease, context=Context())
             else:
                 limit.reschedule(loop.time())
 

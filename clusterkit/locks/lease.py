@@ -80,7 +80,7 @@ class Lease:
             self._watchers.remove(watcher)
 
     @contextmanager
-    def guard(self) -> Iterator[None]:
+    def guard(self) -> Iterator[trio.CancelScope]:
         """Cancel a block of trio when the lease is over, and raise `LockLost`."""
         scope = trio.CancelScope(deadline=self._deadline)
 
@@ -89,7 +89,7 @@ class Lease:
 
         self.check()
         with self.watched(follow), scope:
-            yield
+            yield scope
         if scope.cancelled_caught:
             raise self.error()
         self.check()  # a block without a checkpoint is not cancelled

@@ -9,6 +9,7 @@ import trio
 
 from clusterkit.locks.blocks import OpenBlocks
 from clusterkit.locks.grant import Grant
+from clusterkit.runtime.process.task_lock import TaskLock
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -55,15 +56,16 @@ class Lock:
 
     @asynccontextmanager
     async def _block(self, task: object) -> AsyncIterator[Grant]:
-        claim = await self._locks.acquire(self._options, task)
-        waits = True
-        try:
-            with claim.lease.guard():
-                yield Grant(claim.lease)
-        except BaseException as error:
-            waits = claim.is_worth_settling(error)
-            raise
-        finally:
-            self._locks.release(claim, task)
-            if waits:
-                await claim.settle()
+        with TaskLock(self._options) as held:
+            claim = await self._locks.acquire(self._options, task)
+            waits = True
+            try:
+                with claim.lease.guard() as held.scope:
+                    yield Grant(claim.lease)
+            except BaseException as error:
+                waits = claim.is_worth_settling(error)
+                raise
+            finally:
+                self._locks.release(claim, task)
+                if waits:
+                    await claim.settle()

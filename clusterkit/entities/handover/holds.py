@@ -57,6 +57,10 @@ class Holds:
         hold = self._holds.get(activation)
         return hold is not None and hold.is_granted
 
+    def is_leaving(self, activation: Activation) -> bool:
+        """Return whether the grace of an entity's tasks has begun, by a move or a drain."""
+        return self._latest_start < inf or activation in self._holds
+
     def count(self, kind: str) -> int:
         """Return how many keys of a kind are held."""
         return sum(a.kind.name == kind and self.is_held(a) for a in self._holds)

@@ -7,6 +7,8 @@ run on meanwhile. Their cancellation thus reaches only the actor's code, as a cr
 
 trio has no public way to do that. If the private one fails its probe at import, the
 scopes stay where they are, and `FAILED` says so.
+
+`timed_scopes` reads the same private records, to find the timers of a durable task.
 """
 
 # ruff: noqa: SLF001
@@ -15,7 +17,8 @@ from __future__ import annotations
 
 from contextlib import contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from math import inf
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from weakref import ref
 
 import trio
@@ -26,7 +29,7 @@ from clusterkit.runtime.process.crash_hints import WHERE_TO_OPEN
 from clusterkit.trio_internals import FAILED, expect, failure_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sized
+    from collections.abc import Iterable, Iterator, Sized
 
     from clusterkit.runtime.process.loop import Loop
 
@@ -114,7 +117,7 @@ async def _leave(reference: ref[Any], error: BaseException | None) -> Any:
 
 def innermost(task: Task) -> object:
     """Return the innermost scope of a task, for `take_off`; guard its later nurseries."""
-    if not _WORKS:
+    if not CAN_READ:
         return None
     if type(task._child_nurseries) is list:
         task._child_nurseries = _GuardedNurseries(task._child_nurseries)
@@ -174,16 +177,46 @@ class _Nurseries:
 
 def nurseries_of(task: Task) -> Sized:
     """Return a live view of the open nurseries of a task."""
-    return task._child_nurseries if _WORKS else _Nurseries(task)
+    return task._child_nurseries if CAN_READ else _Nurseries(task)
+
+
+class Position(NamedTuple):
+    """A task at some moment, with trio's record of its innermost scope, and its nurseries."""
+
+    task: Task
+    status: Any
+    nurseries: list[trio.Nursery]
+
+
+def position_of(task: Task) -> Position:
+    """Return where a task is now. This needs `CAN_READ`."""
+    return Position(task, task._cancel_status, task.child_nurseries)
+
+
+def timed_scopes(root: Task, ends: Iterable[Position]) -> Iterator[trio.CancelScope]:
+    """Yield the scopes with a deadline that a task and its descendants have open.
+
+    It leaves out what a task has opened since its position in `ends`.
+    """
+    known, tasks = {end.task: end for end in ends}, [root]
+    for task in tasks:
+        _, status, nurseries = known.get(task) or position_of(task)
+        parent: Any = task.parent_nursery
+        while status is not None and status is not parent._cancel_status:
+            if status._scope.deadline < inf:
+                yield status._scope
+            status = status.parent
+        tasks += [child for nursery in nurseries for child in nursery.child_tasks]
 
 
 async def _probe() -> None:
     task = current_task()
     before, task._child_nurseries = task._cancel_status, _GuardedNurseries()
-    with trio.CancelScope():
+    with trio.move_on_after(3600) as timed:
         outer = task._cancel_status
         nursery = await trio.open_nursery().__aenter__()
         nursery.start_soon(trio.sleep_forever)
+        expect("a deadline shows", holds=[*timed_scopes(task, ())] == [timed])
         scopes = OpenScopes(task, outer)
     expect("no task has failed", holds=not nursery._pending_excs)
     await scopes.close()
@@ -193,4 +226,5 @@ async def _probe() -> None:
 
 if (_failure := failure_of(partial(trio.run, _probe))) is not None:
     FAILED["open_scopes"] = _failure
-_WORKS: Final = _failure is None
+CAN_READ: Final = _failure is None
+"""Whether this trio keeps its scopes as this module expects."""

@@ -37,6 +37,7 @@ if TYPE_CHECKING:
 
     from clusterkit.actors.task_run import StepBackend
     from clusterkit.actors.tasks import TaskSpec
+    from clusterkit.runtime.process.task_lock import TaskLock
     from clusterkit.runtime.process.task_turn import TaskTurn
     from clusterkit.runtime.process.tasks import Tasks
     from clusterkit.runtime.process.timers import Timer
@@ -66,6 +67,7 @@ class Run(TaskRun):
         task: The trio task that runs the method, or waits for it on asyncio; None before
             and after that.
         turns: The turns that it waits for or is in.
+        locks: The locks and semaphores that it holds or waits for.
         steps: What runs the steps of a durable task, until the run is finished.
         is_cancelled: Whether it was asked to end.
         is_cut: Whether it ends without its hook.
@@ -82,6 +84,7 @@ class Run(TaskRun):
         self.began = tasks.process.runtime.now()
         self.task: trio.lowlevel.Task | None = None
         self.turns: dict[TaskTurn, None] = {}
+        self.locks: dict[TaskLock, None] = {}
         self.steps: StepBackend | None = None
         self.is_cancelled = self.is_cut = self.is_reported = False
         self.overdue: TimeoutError | None = None

@@ -145,6 +145,7 @@ async def test_a_shutdown_waits_for_a_step_and_not_for_a_wait(sim, loop):
     saga = Saga(script, loop, grace=100)
     await saga.start(sim)
     began = sim.now
+    await trio.sleep(1)  # the step has begun
     await sim.stop("a")
     assert 2.9 < sim.now - began < 4
     assert (saga.records(), set(saga.steps())) == (

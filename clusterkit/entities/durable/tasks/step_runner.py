@@ -35,6 +35,7 @@ from clusterkit.entities.durable.tasks.step_waits import (
     StepWaits,
     checked_seconds,
 )
+from clusterkit.entities.durable.tasks.volatile_state import VolatileState
 from clusterkit.errors import (
     ConfigError,
     DecodeError,
@@ -69,6 +70,7 @@ class StepRunner:
         tasks: The tasks of its entity.
         record: The record of its task, which has the stored steps.
         run: The run of that task.
+        volatile: What the run would lose if it started again now.
         is_secret: Whether the task's values and errors stay out of logs.
         holds: The errors of `StepTry.hold` that are not stored yet, by step.
     """
@@ -84,7 +86,8 @@ class StepRunner:
         ask = partial(tasks.server._clusterkit_runner.ask, tasks.server)  # noqa: SLF001
         self.replay: Replay = Replay(record, run.attempt, ask)
         self.commits: StepCommits = StepCommits(tasks, record, run, self.replay)
-        self.waits = StepWaits(tasks, record, self.commits, ask)
+        self.volatile = VolatileState(tasks, run)
+        self.waits = StepWaits(tasks, record, self.commits, self.volatile, ask)
 
     def __repr__(self) -> str:
         return f"<StepRunner of {self.record.label} in {sorted(self.waits.open)}>"
@@ -110,6 +113,8 @@ class StepRunner:
                     await self.commits.check()
                 elif trio.lowlevel.in_trio_task():
                     await trio.lowlevel.checkpoint_if_cancelled()
+                if self.waits.is_entity_leaving:
+                    continue  # `_pause` waits
                 step = self.waits.current(name, "step")
                 is_final = tries is not None and step.tries + 1 >= tries
                 outcome: bytes | BaseException
@@ -282,6 +287,8 @@ class StepRunner:
                 )
             else:
                 await self.waits.wait(name, trio.Event())
+        if self.waits.is_entity_leaving:
+            await self.waits.defer(name)
         self.waits.resume(name)
 
     async def _result(self, name: str, verb: str, function: Callable[..., Any]) -> Any:

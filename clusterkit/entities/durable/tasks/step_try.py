@@ -137,6 +137,11 @@ def current_try() -> StepTry | None:
     return found if is_inside else None
 
 
+def stems_from_try(runner: StepRunner) -> bool:
+    """Return whether the calling code runs in a try of a task, or such a try has started it."""
+    return (found := _current.get()) is not None and found.runner is runner
+
+
 def current_work(activation: DurableActivation) -> StepTry | Turn | None:
     """Return the try or else the turn of an entity that gives the calling code its id."""
     found = current_try()

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
     from clusterkit.entities.durable.tasks.step_commits import StepCommits
     from clusterkit.entities.durable.tasks.task_record import TaskRecord
+    from clusterkit.entities.durable.tasks.volatile_state import VolatileState
 
 SECOND: Final = 1_000_000
 
@@ -38,6 +39,9 @@ UNREADABLE_PAUSE: Final = 600
 
 CLOCK_CHECK: Final = 60.0
 """Seconds after which a wait compares its deadline with the store's clock again."""
+
+MOVE_CHECK: Final = 1.0
+"""Seconds after which a deferred try checks whether the move was called off."""
 
 SETTLED: Final = 1.0
 """Seconds for which a task must only wait, until it can be parked. A branch that is between
@@ -59,11 +63,13 @@ class StepWaits:
         tasks: DurableTasks,
         record: TaskRecord,
         commits: StepCommits,
+        volatile: VolatileState,
         ask: Callable[..., Any],
     ) -> None:
         self._tasks = tasks
         self._record = record
         self._commits = commits
+        self._volatile = volatile
         self._ask = ask
         self._runtime = tasks.activation.runtime
         self._clock = tasks.activation.durables.tables.clock
@@ -71,7 +77,9 @@ class StepWaits:
         self.open: dict[str, float] = {}
         self._waiting: set[str] = set()  # those of them that pause, sleep or watch
         self._blocked: dict[str, trio.Event] = {}  # those that are blocked in `wait`
+        self._deferred: dict[str, trio.Event] = {}  # those that are blocked in `defer`
         self._changed_at = 0
+        self._had_loss = False  # at the last check since that time
 
     def __repr__(self) -> str:
         return f"<StepWaits of {self._record.label} in {sorted(self._waiting)}>"
@@ -79,6 +87,7 @@ class StepWaits:
     def enter(self, name: str) -> None:
         """Note that a verb begins."""
         self.open[name] = self._runtime.now()
+        self._volatile.enter(name)
 
     def resume(self, name: str) -> None:
         """Note that a verb no longer waits."""
@@ -87,6 +96,7 @@ class StepWaits:
     def leave(self, name: str) -> None:
         """Note that a verb has ended."""
         del self.open[name]
+        self._volatile.leave(name)
         self._waiting.discard(name)
         self._note_change()
 
@@ -149,9 +159,31 @@ class StepWaits:
             with timers.timeout(left / SECOND), trio.move_on_after(CLOCK_CHECK):
                 await woken.wait()
 
+    @property
+    def is_entity_leaving(self) -> bool:
+        """Whether a move or a shutdown has begun, so that no try may begin."""
+        activation = self._tasks.activation
+        return activation.host.holds.is_leaving(activation)
+
+    async def defer(self, name: str) -> None:
+        """Leave a try to the next host. This returns only if the entity stays after all."""
+        self._waiting.add(name)
+        self._note_change()
+        try:
+            await self._ask(self._block_while_leaving, name)
+        finally:
+            self._deferred.pop(name, None)
+        self._commits.require_alive()
+
+    async def _block_while_leaving(self, name: str) -> None:
+        while self.is_entity_leaving and self._commits.is_alive:
+            woken = self._deferred[name] = trio.Event()
+            with trio.move_on_after(MOVE_CHECK):
+                await woken.wait()
+
     def wake(self) -> None:
         """Let all waits read their steps again."""
-        for woken in self._blocked.values():
+        for woken in (*self._blocked.values(), *self._deferred.values()):
             woken.set()
 
     @property
@@ -161,7 +193,7 @@ class StepWaits:
 
     @property
     def may_park(self) -> bool:
-        """Whether it has only waited for a while, and no wait is over."""
+        """Whether it has only waited for a while, no wait is over, and nothing would be lost."""
         return (
             self._has_settled()
             and self._clock.is_steady
@@ -169,7 +201,23 @@ class StepWaits:
             and self._record.is_running
             and len(self._blocked) == len(self.open)
             and not any(woken.is_set() for woken in self._blocked.values())
+            and not self._would_lose()
         )
+
+    def _would_lose(self) -> bool:
+        """Return whether the run has volatile state; warn once that has outlasted `idle`."""
+        if (loss := self._volatile.loss()) is not None:
+            self._had_loss = True
+            if (
+                self._now() - self._changed_at
+                >= self._tasks.activation.kind.idle * SECOND
+            ):
+                self._volatile.report(*loss)
+        elif self._had_loss:  # the code behind a timer needs a moment, too
+            self._note_change()
+        else:
+            return False
+        return True
 
     @property
     def due(self) -> int:
@@ -183,6 +231,7 @@ class StepWaits:
 
     def _note_change(self) -> None:
         self._changed_at = changed_at = self._now()
+        self._had_loss = False
         if self.is_waiting:
             self._tasks.note_activity()
             if self._record.status.deaths:

@@ -141,6 +141,7 @@ class TaskRecovery:
         self.takeover = Takeover(durables, kind, self._wanted.__contains__)
         self._is_trying = False
         self._hosts_changed = trio.Event()
+        self._sees_timers = True
         self._throttle = LogThrottle(runtime.now, silence=10.0)
 
     def __repr__(self) -> str:
@@ -188,6 +189,16 @@ class TaskRecovery:
             "again; use it in run.step(), run.update() or the hook"
         )
         self.report("message_id_random", task, entity=name, task=task, remedy=remedy)
+
+    def report_unseen_timers(self) -> None:
+        """Log once that the event loop does not show the timers of tasks."""
+        remedy = (
+            "this event loop hides the timers of a durable task, so parking cancels them; "
+            "use run.sleep() and timeout=, or the loop of asyncio or uvloop"
+        )
+        if self._sees_timers:
+            self._sees_timers = False
+            self.report("task_timers_unseen", remedy=remedy)
 
     def _report_wait(self, name: str, error: str) -> None:
         self.report("tasks_wait", entity=name, error=error)

@@ -13,6 +13,8 @@ import trio
 from clusterkit.actors.turn import current_turn
 from clusterkit.entities.durable import outcome
 from clusterkit.entities.durable.tasks import attempts
+from clusterkit.entities.durable.tasks.step_runner import runner_of
+from clusterkit.entities.durable.tasks.step_try import current_try
 from clusterkit.errors import Rejected
 from clusterkit.runtime.faults import ungrouped
 from clusterkit.runtime.process.task_turn import TaskTurn
@@ -38,6 +40,7 @@ class DurableTaskTurn(TaskTurn):
         self._tasks = tasks
         self._turn: Turn | None = None
         self._has_succeeded = False
+        self._is_bare = current_try() is None
         self._settled = trio.Event()
 
     async def __aenter__(self) -> None:
@@ -80,6 +83,8 @@ class DurableTaskTurn(TaskTurn):
             turn.has_stable_id = False
         await outcome.run_info(turn, self._lend_block)
         if turn.error is None:
+            if self._is_bare and turn.has_changes and (runner := runner_of(run)):
+                runner.volatile.has_bare_change = True
             attempts.note_progress(tasks, turn, record)
         else:
             attempts.note_crash(tasks, turn, record)
