@@ -57,8 +57,9 @@ OPEN: Final = "open"
 CANCELLED: Final = "cancelled"
 """The statuses of a step. A cancelled step is open, but its task does not wait for it."""
 
-HOOK: Final = "(hook)"
-"""The name of the open step that stands for a task's hook, once that has been held."""
+STUCK: Final = "(stuck)"
+"""The name of the open step that holds the error of a stuck task. Its verb is `task` or
+`hook`, and its note `at` has the file and line. It is cancelled when the task starts again."""
 
 MAX_NAME: Final = 256
 """The most bytes in the name of a step."""

@@ -57,6 +57,11 @@ class NoTurn(BaseException):
     """
 
 
+def failures_in(error: BaseException) -> list[BaseException]:
+    """Return the errors in a group, without those that only end a branch of a task."""
+    return [e for e in leaves(error) if not isinstance(e, NoTurn | Interrupted)]
+
+
 class Run(TaskRun):
     """A `TaskRun` with the state that the runtime needs to manage it.
 
@@ -220,12 +225,14 @@ class Run(TaskRun):
             self.tasks.stopped(self)
 
     def _fail(self, error: BaseException) -> None:
-        errors = [e for e in leaves(error) if not isinstance(e, NoTurn | Interrupted)]
+        errors = failures_in(error)
         if not errors:
             return
         self.outcome, self.error = "failed", error
         if all(one is self.tasks.crash for one in errors) or error is self.tasks.crash:
             return  # the log has it as the crash of the actor
+        if self.tasks.gets_stuck(self):
+            return
         cls = type(self.tasks.server)
         fields = {
             "actor": self.tasks.process.name,

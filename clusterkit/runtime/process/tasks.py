@@ -160,6 +160,10 @@ class Tasks:
             event = run.spec.hook or run.name
             self.process.queue_callback(partial(self._end, run), event)
 
+    def gets_stuck(self, run: Run) -> bool:
+        """Return whether the error of a run keeps its task, and does not fail it."""
+        return False
+
     def needs_turn(self, run: Run) -> bool:
         """Return whether the end of a run needs a turn, in which `report` runs."""
         return run.spec.hook is not None

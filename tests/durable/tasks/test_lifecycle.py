@@ -15,9 +15,10 @@ from clusterkit.entities.durable.tasks.lifecycle import (
 )
 
 EDGES = {
-    State.READY: {State.RUNNING, State.ENDING, State.ENDED},
+    State.READY: {State.RUNNING, State.STUCK, State.ENDING, State.ENDED},
     State.RUNNING: {State.READY, State.PARKED, State.ENDING, State.ENDED},
     State.PARKED: {State.READY, State.ENDING, State.ENDED},
+    State.STUCK: {State.READY, State.ENDING, State.ENDED},
     State.ENDING: {State.ENDED},
 }
 
@@ -66,6 +67,17 @@ def test_only_deaths_and_crashes_use_up_attempts():
     for _, _, event, after in walks(without=(Event.LOAD, Event.CRASH)):
         assert after.stored_state != GAVE_UP
         assert (after.state is State.ENDED) == (event is Event.END)
+
+
+def test_a_bug_neither_uses_up_nor_restores_an_attempt():
+    for attempts, before, event, after in walks():
+        if event is Event.STICK:
+            ending = before.state is State.ENDING
+            assert after.is_paused if ending else after.state is State.STUCK
+            resume = Event.END_PAUSE if ending else Event.WAKE
+            woken = transition(after, resume, attempts)
+            assert woken[:5] == before[:5]
+            assert not woken.pause(Random(0))
 
 
 def test_a_task_that_kills_each_host_ends():

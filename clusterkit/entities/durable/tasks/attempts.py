@@ -10,6 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from clusterkit.entities.durable.tasks.lifecycle import (
+    STUCK_PAUSE,
     Event,
     TaskStatus,
     allows,
@@ -21,7 +22,6 @@ from clusterkit.entities.durable.tasks.task_record import (
 )
 from clusterkit.entities.durable.turn import Turn
 from clusterkit.entities.retry_pause import LONGEST_PAUSE
-from clusterkit.store.step_rows import HOOK
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
@@ -43,16 +43,17 @@ def open_next(tasks: DurableTasks, turn: Turn, queued: TaskRecord) -> None:
 
 
 def _must_wait(tasks: DurableTasks, record: TaskRecord) -> bool:
-    hook = record.open_steps.get(HOOK)
-    return (
-        (record.spec.durable and tasks.is_on_standby)
-        or (record.id in tasks.refused_ids and record.is_running)
-        or (hook is not None and hook.is_held)
-    )
+    return record.spec.durable and tasks.is_on_standby
 
 
 def _open(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> None:
-    status = record.status
+    status, stuck = record.status, record.stuck
+    if status.is_paused and not record.is_running and stuck and stuck.is_failing:
+        if not stuck.is_held:
+            left = (stuck.retry - tasks.activation.durables.tables.now()) / 1e6
+            pause = min(left, STUCK_PAUSE)
+            turn.after_commit(partial(_pause, tasks, record, status, pause))
+        return
     if pause := status.pause(tasks.activation.runtime.kernel.rng):
         opened = transition(status, Event.OPEN, record.spec.attempts)
         if opened.stored_state == status.stored_state:  # it gives up without a pause

@@ -11,7 +11,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from clusterkit.entities.durable.tasks import attempts, hook_turn, launch
+from clusterkit.entities.durable.tasks import attempts, hook_turn, launch, stuck
 from clusterkit.entities.durable.tasks.lifecycle import (
     CANCELLED,
     ENDED,
@@ -63,9 +63,9 @@ class DurableTasks(Tasks):
         steps: The stored steps of the tasks.
         parking: Parks and wakes the tasks that wait.
         unknown_ids: The ids of the stored records for which the class has no task.
-        refused_ids: Those whose arguments have a renamed field, so their methods must wait.
         attempted_ids: Those with an attempt of this host, even if its commit is in doubt.
         last_id: The highest id so far.
+        last_loaded_id: The highest that another release may have written.
         is_closing: Whether the entity ends, so that no task may begin.
         standby_version: The version that was loaded, while the tasks are left to another host.
     """
@@ -79,9 +79,8 @@ class DurableTasks(Tasks):
         self.records_of_runs: dict[Run, TaskRecord] = {}
         self._changes: dict[Turn, dict[TaskRecord, TaskStatus]] = {}
         self.unknown_ids: list[int] = []
-        self.refused_ids: set[int] = set()
         self.attempted_ids: set[int] = set()
-        self.last_id = 0
+        self.last_id = self.last_loaded_id = 0
         self.is_closing = False
         self.standby_version: int | None = None
 
@@ -218,6 +217,7 @@ class DurableTasks(Tasks):
         changes: dict[TaskRecord, TaskStatus] = {}
         for turn in turns:
             changes.update(self._changes.get(turn, ()))
+        self.steps.save_stuck(changes)
         removed = {record for record, status in changes.items() if status is ENDED}
         return rows_for(changes) | self.steps.take_rows(removed)
 
@@ -292,7 +292,8 @@ class DurableTasks(Tasks):
         first, status = queue[0], queue[0].committed
         if status is not None and status.is_open:
             first.run = first.context.run(launch.begin, self, first, status)
-            self.records_of_runs[first.run] = first
+            if first.run is not None:
+                self.records_of_runs[first.run] = first
 
     def begin_turn(self, event: str) -> Turn:
         """Begin a turn for a task or its hook; the log of a crash names the `event`."""
@@ -302,6 +303,10 @@ class DurableTasks(Tasks):
         """Return the `message_id` of a `run.turn()`, with a warning."""
         self.recovery.report_random_id(self.activation.name, record.spec.name)
         return Turn(self.activation).message_id
+
+    def gets_stuck(self, run: Run) -> bool:
+        """Return whether a run has met a bug, and no turn has cancelled its task."""
+        return stuck.bug_of(run) is not None and self.records_of_runs[run].is_running
 
     def needs_turn(self, run: Run) -> bool:
         """Return True, since even a task without a hook ends in a turn."""
@@ -317,7 +322,7 @@ class DurableTasks(Tasks):
         run.steps = None  # breaks a reference cycle
         if (record := self.records_of_runs.pop(run, None)) is not None:
             self._advance(record)
-            if not record.has_ended:
+            if record.status.is_open:
                 self.queue_turn(attempts.reopen, record)
 
     async def close(self, reason: str) -> str:

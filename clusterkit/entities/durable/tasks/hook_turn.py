@@ -9,14 +9,12 @@ from clusterkit.actors.runner import run_method
 from clusterkit.entities.durable import outcome
 from clusterkit.entities.durable.answers.call_attempt import message_id
 from clusterkit.entities.durable.intents import OF_HOOK, Intent
-from clusterkit.entities.durable.tasks import attempts, step_outcomes
+from clusterkit.entities.durable.tasks import attempts, stuck
 from clusterkit.entities.durable.tasks.lifecycle import (
     CANCELLED,
     Event,
     TaskStatus,
 )
-from clusterkit.entities.durable.tasks.step_runner import StepRunner
-from clusterkit.store.step_rows import HOOK, OPEN, Step
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -30,12 +28,18 @@ if TYPE_CHECKING:
 
 
 async def run_hook(tasks: DurableTasks, run: Run) -> None:
-    """Run the hook and remove the record, as one turn."""
+    """Run the hook and remove the record, as one turn; or make the task stuck."""
     record = tasks.records_of_runs[run]
     if record.has_ended:  # the entity was deleted
         return
     spec = run.spec
     turn = tasks.begin_turn(spec.hook or run.name)
+    if (bug := stuck.bug_of(run)) is not None:
+        if record.is_running:
+            stuck.stick(tasks, turn, record, bug, "task")
+            tasks.activation.end(turn)
+            return
+        run.outcome, run.result, run.error = "cancelled", None, None
     if spec.durable:
         name = tasks.activation.name
         turn.message_id = partial(message_id, "task", name, record.id)
@@ -49,11 +53,9 @@ async def run_hook(tasks: DurableTasks, run: Run) -> None:
         if spec.durable:
             hook = partial(Intent(f"{OF_HOOK}{record.id}").run, turn, hook)
         await outcome.run_info(turn, hook)
-    if turn.intent is not None and turn.intent.refusal is not None:
-        step = Step(OPEN, "hook", turn.intent.since or 0)
-        step_outcomes.hold(
-            StepRunner(tasks, record, run), HOOK, step, turn.intent.refusal, turn
-        )
+    refusal = turn.intent.refusal if turn.intent else None
+    if turn.error is not None and (refusal or record.can_be_stuck):
+        stuck.stick(tasks, turn, record, refusal or turn.error, "hook")
     elif turn.error is not None:
         attempts.note_crash(tasks, turn, record)
     elif spec.durable and run.outcome == "failed" and status.stored_state != CANCELLED:

@@ -7,6 +7,8 @@
                       └─ OPEN, no attempt left ─► ending ◄─ CANCEL        │
                                                      └──────── END ───────┘
 
+    ready ── STICK ──► stuck ── WAKE ──► ready
+
 An attempt is counted before it begins, and is then *open*. A host that ends it in good order
 releases it, which takes the count back. So only the death of a host uses up an attempt.
 
@@ -32,6 +34,9 @@ CANCELLED: Final = "cancelled"
 GAVE_UP: Final = "gave up"
 """The values of the column `state`, beside `PARKED`."""
 
+STUCK_PAUSE: Final = 600
+"""The most seconds for which a task stays stuck, until it starts again."""
+
 _NO_ROW: Final = ""
 
 
@@ -41,6 +46,7 @@ class State(Enum):
     READY = auto()  # it waits for its next attempt
     RUNNING = auto()  # an attempt is open
     PARKED = auto()  # it waits in the store, and on no host
+    STUCK = auto()  # the same, after a bug; a change of the state does not wake it
     ENDING = auto()  # only its hook is left; that has attempts, too
     ENDED = auto()
 
@@ -59,6 +65,7 @@ class Event(Enum):
     WITHDRAW = auto()  # the same, before its method has begun
     END_PAUSE = auto()  # the pause after a failure is over
     PARK = auto()  # it has only waited until its entity went idle
+    STICK = auto()  # the attempt that was just released has met a bug
     WAKE = auto()
     CANCEL = auto()
     END = auto()  # its hook has run, or its entity is deleted
@@ -97,7 +104,7 @@ class TaskStatus(NamedTuple):
         if self.stored_state == RUNNING:
             return State.RUNNING if self.is_open else State.READY
         if self.stored_state == PARKED:
-            return State.PARKED
+            return State.STUCK if self.failures else State.PARKED
         return State.ENDED if self.stored_state == _NO_ROW else State.ENDING
 
     @property
@@ -211,11 +218,18 @@ def _park(status: TaskStatus) -> TaskStatus:
     return TaskStatus(PARKED, status.attempt, crashes=status.crashes)
 
 
+def _stick(status: TaskStatus) -> TaskStatus:
+    """`stuck` counts these failures, so they do not lengthen the pause after a death."""
+    status = status._replace(failures=max(status.failures, 1))
+    if status.state is State.ENDING:
+        return status._replace(is_paused=True)
+    return status._replace(stored_state=PARKED, is_paused=False)
+
+
 def _wake(status: TaskStatus) -> TaskStatus:
-    """The next attempt gets the same number."""
-    return status._replace(
-        stored_state=RUNNING, attempt=status.attempt - 1, cause="wake"
-    )
+    """The next attempt of a parked task gets the same number, since no try was cut."""
+    attempt = status.attempt - (status.state is State.PARKED)
+    return status._replace(stored_state=RUNNING, attempt=attempt, cause="wake")
 
 
 def _cancel(status: TaskStatus) -> TaskStatus:
@@ -253,8 +267,9 @@ _TRANSITIONS: Final[
     Event.RELEASE: (_has_attempt, _release),
     Event.WITHDRAW: (_has_attempt, _withdraw),
     Event.PARK: (_in(State.RUNNING), _park),
-    Event.WAKE: (_in(State.PARKED), _wake),
-    Event.CANCEL: (_in(State.READY, State.RUNNING, State.PARKED), _cancel),
+    Event.STICK: (_needs_attempt, _stick),
+    Event.WAKE: (_in(State.PARKED, State.STUCK), _wake),
+    Event.CANCEL: (_in(State.READY, State.RUNNING, State.PARKED, State.STUCK), _cancel),
     Event.END: (_exists, lambda _: ENDED),
 }
 """For each event: where it can happen, and what it changes."""

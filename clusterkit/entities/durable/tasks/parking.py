@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 from clusterkit.entities.durable.tasks import attempts
 from clusterkit.entities.durable.tasks.lifecycle import (
     Event,
+    State,
     allows,
 )
 from clusterkit.entities.durable.tasks.step_runner import runner_of
@@ -57,7 +58,7 @@ class Parking:
         self._parked = [
             record
             for record in tasks_of(self._activation).records
-            if record.is_parked
+            if record.status.state is State.PARKED
             and any(
                 s.verb == "until" and s.status == OPEN
                 for s in record.open_steps.values()
@@ -111,7 +112,8 @@ class Parking:
             changed.set()
         parked, self._parked = self._parked, []
         for record in parked:
-            self.unpark(turn, record)
+            if record.status.state is State.PARKED:  # it may have got stuck since
+                self.unpark(turn, record)
 
 
 def tasks_of(activation: DurableActivation) -> DurableTasks:

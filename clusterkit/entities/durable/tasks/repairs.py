@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 from clusterkit.actors.turn import WAKE
 from clusterkit.entities.durable import outcome
 from clusterkit.entities.durable.tasks import attempts
+from clusterkit.entities.durable.tasks.lifecycle import State
 from clusterkit.entities.durable.tasks.statements import ALARM_DELETED
 from clusterkit.entities.durable.tasks.step_runner import runner_of
 from clusterkit.errors import NoSuchHandler
 from clusterkit.names import OWNER
-from clusterkit.store.step_rows import HOOK
 from clusterkit.wire import messages as m
 
 if TYPE_CHECKING:
@@ -82,25 +82,22 @@ def _act(turn: Turn, action: str, task: int) -> bool:
         return tasks.parking.unpark(turn, record)
     if action == "cancel":
         return tasks.cancel_record(turn, record)
-    can_retry = record.is_running or (
-        not record.has_ended and HOOK in record.open_steps
-    )
-    return action == "retry" and can_retry and _retry(tasks, turn, record)
+    return action == "retry" and _retry(tasks, turn, record)
 
 
 def _retry(tasks: DurableTasks, turn: Turn, record: TaskRecord) -> bool:
     """End the pauses of a task's failing steps, and the pause before its next attempt."""
     now = turn.activation.durables.tables.now()
-    failing = {n: step for n, step in record.open_steps.items() if step.is_failing}
+    steps = record.open_steps if record.is_running else {}
+    failing = {n: step for n, step in steps.items() if step.is_failing}
     for name, step in failing.items():
         tasks.steps.save(turn, record, name, step._replace(retry=now))
-    if failing:
+    is_stuck = record.status.state is State.STUCK
+    if failing or is_stuck:
         tasks.parking.unpark(turn, record)
-        if HOOK in failing:
-            attempts.open_next(tasks, turn, record)
         if (runner := runner_of(record.run)) is not None:
             turn.after_commit(runner.waits.wake)
     is_paused = record.status.is_paused
     if is_paused:
         attempts.end_pause(tasks, turn, record)
-    return is_paused or bool(failing)
+    return is_paused or is_stuck or bool(failing)

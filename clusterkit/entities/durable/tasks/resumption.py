@@ -15,9 +15,8 @@ from clusterkit.entities.durable.tasks.task_record import (
     attempt_of,
     status_of,
 )
-from clusterkit.errors import DecodeError, Stale
+from clusterkit.errors import Stale
 from clusterkit.store.step_rows import task_name
-from clusterkit.wire.state.rename_detector import RenamedField
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -50,21 +49,10 @@ def resume(
         record.status = record.committed
         tasks.records.add(record)
         recovery.note(name, id_, held=not record.is_parked)
-        if record.is_running:
-            _check_arguments(tasks, record)
+    tasks.last_loaded_id = tasks.last_id
     tasks.steps.load(tasks.records.by_id, steps)
     tasks.parking.load()
     attempts.open_all(tasks, turn)
-
-
-def _check_arguments(tasks: DurableTasks, record: TaskRecord) -> None:
-    try:
-        record.decode(tasks.activation.host.store, tasks.activation.kind.retired)
-    except DecodeError as error:
-        # Only a renamed field waits. Other errors fail the attempt, and reach the hook.
-        if isinstance(error, RenamedField):
-            tasks.refused_ids.add(record.id)
-            tasks.recovery.report_refused(tasks.activation.name, record, error)
 
 
 def request_recovery(tasks: DurableTasks) -> None:

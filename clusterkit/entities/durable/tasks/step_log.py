@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from clusterkit.actors.time_limits import raising_line
 from clusterkit.entities.durable.answers.call_attempt import message_id
-from clusterkit.store.step_rows import FAILED, HOOK
+from clusterkit.store.step_rows import FAILED
 
 if TYPE_CHECKING:
     from clusterkit.entities.durable.tasks.step_runner import StepRunner
@@ -54,11 +54,8 @@ def report_step(
 
 
 def _held_id(runner: StepRunner, name: str) -> str:
-    """Return the `message_id` of a step or hook, since secrets may hide the error's text."""
-    task = runner.tasks.activation.name, runner.record.id
-    return (
-        message_id("task", *task) if name == HOOK else message_id("step", *task, name)
-    )
+    """Return the `message_id` of a step, since secrets may hide the error's text."""
+    return message_id("step", runner.tasks.activation.name, runner.record.id, name)
 
 
 def _count(runner: StepRunner, name: str, step: Step, *, has_failed: bool) -> None:

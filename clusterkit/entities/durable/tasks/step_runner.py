@@ -73,6 +73,7 @@ class StepRunner:
         volatile: What the run would lose if it started again now.
         is_secret: Whether the task's values and errors stay out of logs.
         holds: The errors of `StepTry.hold` that are not stored yet, by step.
+        stuck_by: The first error of `make_stuck`.
     """
 
     def __init__(self, tasks: DurableTasks, record: TaskRecord, run: Run) -> None:
@@ -83,6 +84,7 @@ class StepRunner:
         self.clock = tasks.activation.durables.tables.clock
         self.is_secret = is_secret(type(tasks.server), run.name)
         self.holds: dict[str, Exception] = {}
+        self.stuck_by: BaseException | None = None
         ask = partial(tasks.server._clusterkit_runner.ask, tasks.server)  # noqa: SLF001
         self.replay: Replay = Replay(record, run.attempt, ask)
         self.commits: StepCommits = StepCommits(tasks, record, run, self.replay)
@@ -127,7 +129,9 @@ class StepRunner:
                     if not self.run.is_failure(error):
                         raise
                     outcome = error
-                    is_final |= any(map(_is_mistake, leaves(error)))
+                    is_final |= not self.run.spec.is_saga and any(
+                        map(_is_mistake, leaves(error))
+                    )
                 await self.commits.commit(
                     partial(
                         step_outcomes.conclude,
@@ -194,6 +198,12 @@ class StepRunner:
     def is_waiting(self) -> bool:
         """Whether the task is in a verb, and each of its verbs only waits."""
         return self.waits.is_waiting
+
+    def make_stuck(self, error: BaseException) -> None:
+        """Cancel the run, and let it end as stuck, whatever the task catches or returns."""
+        if self.stuck_by is None:
+            self.stuck_by = error
+        self.run.cancel()
 
     def refuse(self) -> None:
         """End all waits, since the run is over. `asyncio.gather` leaves some behind."""

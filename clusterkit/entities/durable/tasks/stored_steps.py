@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from clusterkit.entities.durable.answers.statements import ANSWERED, FORGOTTEN
 from clusterkit.entities.durable.tasks import attempts
+from clusterkit.entities.durable.tasks.lifecycle import State, TaskStatus
 from clusterkit.entities.durable.tasks.parking import tasks_of
 from clusterkit.entities.durable.tasks.statements import (
     STEPS,
@@ -15,7 +16,9 @@ from clusterkit.entities.durable.tasks.statements import (
 from clusterkit.entities.durable.turn import Turn
 from clusterkit.errors import DecodeError
 from clusterkit.store.step_rows import (
+    CANCELLED,
     OPEN,
+    STUCK,
     Step,
     id_range,
     parse_id,
@@ -52,6 +55,9 @@ class StoredSteps:
                 step = parse_step(data)
             except DecodeError:  # a finished step must not run again
                 step = Step(OPEN if is_open else "damaged", "step", 0)
+            if is_open and name == STUCK:
+                record.stuck = step
+                continue
             (record.open_steps if is_open else record.steps)[name] = step
             record.result_bytes += len(step.result)
 
@@ -75,6 +81,15 @@ class StoredSteps:
         # An open step is no progress: each start may store it again.
         if not step.is_open:
             attempts.note_progress(tasks, turn, record)
+
+    def save_stuck(self, changes: Mapping[TaskRecord, TaskStatus]) -> None:
+        """Let the commit that begins write the errors of stuck tasks, or cancel them."""
+        for record, status in changes.items():
+            if record.stuck is not None and record.stuck.is_failing:
+                if not (status.state is State.STUCK or status.is_paused):
+                    record.stuck = record.stuck._replace(status=CANCELLED)
+                rows = self._unwritten.setdefault(record, {})
+                rows[step_id(record.id, STUCK, is_open=True)] = record.stuck
 
     def _store_state(self, turn: Turn) -> None:
         """Let a turn write the state, with the version of this release.

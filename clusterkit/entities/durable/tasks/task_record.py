@@ -104,6 +104,7 @@ class TaskRecord:
         alarm: The store's time for its alarm, once this host has parked it.
         steps: Its finished steps by name, as the turns so far have left them.
         open_steps: Likewise, those that wait or are being retried.
+        stuck: Its step `STUCK`, if it has ever been stuck.
         result_bytes: The size of the results in `steps`.
         context: The context variables for its run.
         run: Its run on this host, once that has begun.
@@ -121,6 +122,7 @@ class TaskRecord:
         self.alarm = self.result_bytes = 0
         self.steps: dict[str, Step] = {}
         self.open_steps: dict[str, Step] = {}
+        self.stuck: Step | None = None
         self.context = copy_context()
         self.run: Run | None = None
 
@@ -143,7 +145,7 @@ class TaskRecord:
 
     @property
     def is_parked(self) -> bool:
-        """Whether it waits in the store, and no turn has woken it so far."""
+        """Whether it is parked or stuck, and no turn has woken it so far."""
         return self.status.stored_state == PARKED
 
     @property
@@ -155,6 +157,11 @@ class TaskRecord:
     def has_steps(self) -> bool:
         """Whether it has stored a step."""
         return bool(self.steps or self.open_steps)
+
+    @property
+    def can_be_stuck(self) -> bool:
+        """Whether a failing hook or unfit arguments keep it, since it can repeat its outcome."""
+        return self.spec.is_saga or self.has_steps
 
     def decode(self, store: Store, retired: Retired | None = None) -> Arguments:
         """Return the arguments of the task.
@@ -195,12 +202,13 @@ def rows_for(
     for record, status in changes.items():
         if not isinstance(before := record.arguments, bytes):  # it is not durable
             continue
+        has_rows = record.has_steps or record.stuck is not None
         if status is ENDED:
             rows[DELETED].append((record.id,))
-            if record.has_steps:
+            if has_rows:
                 rows[STEPS_DELETED].append(id_range(record.id))
         else:
-            name = record.spec.name + WITH_STEPS * record.has_steps
+            name = record.spec.name + WITH_STEPS * has_rows
             columns = status[:_COLUMNS]
             data = record.arguments = _with_extras(before, status)
             if record.committed is not None:

@@ -23,7 +23,7 @@ from clusterkit.entities.durable.starter import Starter
 from clusterkit.entities.durable.tasks.alarms import AlarmScheduler
 from clusterkit.entities.durable.tasks.takeover import Takeover
 from clusterkit.errors import StoreError
-from clusterkit.logs import LogThrottle, log
+from clusterkit.logs import Confidential, LogThrottle, log
 from clusterkit.runtime.faults import describe
 from clusterkit.store.step_rows import NOT_PARKED, task_name
 
@@ -204,11 +204,16 @@ class TaskRecovery:
         self.report("tasks_wait", entity=name, error=error)
 
     def report(
-        self, event: str, *kind: str, level: int = logging.WARNING, **fields: object
+        self,
+        event: str,
+        *kind: str,
+        level: int = logging.WARNING,
+        raised: BaseException | Confidential | None = None,
+        **fields: object,
     ) -> None:
         """Log an event, unless the same was just logged for this `kind` of it."""
         if (more := self._throttle.due(event, *kind)) is not None:
-            log(logger, level, event, **fields, **more)
+            log(logger, level, event, raised, **fields, **more)
 
     # Starts.
 

@@ -1,0 +1,97 @@
+"""Keeps a task that has met a bug, and starts it again until a deploy mends it.
+
+A *stuck* task waits in the store like a parked one, but only its alarm or an operator wakes
+it. Its error is stored like a failing step, so the same index finds it. A task that is ending
+keeps that state, or a host would run its method again. It waits for its hook in memory.
+"""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from typing import TYPE_CHECKING, Final, Literal
+
+from clusterkit.actors.secrecy import as_logged, is_secret
+from clusterkit.actors.time_limits import raising_line
+from clusterkit.entities.durable.tasks.lifecycle import STUCK_PAUSE, Event
+from clusterkit.entities.durable.tasks.step_runner import runner_of
+from clusterkit.entities.durable.tasks.step_waits import SECOND
+from clusterkit.entities.retry_pause import retry_pause
+from clusterkit.errors import Rejected, StepFailed
+from clusterkit.runtime.faults import text_of
+from clusterkit.runtime.process.crash_hints import hint_for
+from clusterkit.runtime.process.task_run import failures_in
+from clusterkit.store.step_rows import MAX_MESSAGE, MAX_TYPE, NEVER, OPEN, Step
+
+if TYPE_CHECKING:
+    from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
+    from clusterkit.entities.durable.tasks.task_record import TaskRecord
+    from clusterkit.entities.durable.turn import Turn
+    from clusterkit.runtime.process.task_run import Run
+
+MENDED: Final = 3600 * SECOND
+"""If a task was last stuck longer ago than this, its pauses begin anew."""
+
+MAX_LINE: Final = 200
+"""The characters that are stored of an error's file and line, from their end."""
+
+
+def bug_of(run: Run) -> BaseException | None:
+    """Return the error for which a run that has stopped makes its task stuck."""
+    if (runner := runner_of(run)) is None:
+        return None
+    if runner.stuck_by is not None or run.error is None or not run.spec.is_saga:
+        return runner.stuck_by
+    errors = failures_in(run.error)
+    return next((e for e in errors if not isinstance(e, Rejected | StepFailed)), None)
+
+
+def stick(
+    tasks: DurableTasks,
+    turn: Turn,
+    record: TaskRecord,
+    error: BaseException,
+    part: Literal["task", "hook"],
+) -> None:
+    """Let a turn end the attempt of a task as stuck. The turn must end without an undo."""
+    activation, cls, name = tasks.activation, type(tasks.server), record.spec.name
+    now, last = activation.durables.tables.now(), record.stuck
+    if last is None or last.retry < now - MENDED:
+        last = Step(OPEN, part, now)
+    pause = retry_pause(last.tries + 1, activation.runtime.kernel.rng, STUCK_PAUSE)
+    is_held = turn.intent is not None and turn.intent.refusal is not None
+    line = raising_line(error)
+    step = record.stuck = Step(
+        OPEN,
+        part,
+        last.began,
+        tries=last.tries + 1,
+        retry=NEVER if is_held else now + round(pause * SECOND),
+        error_type=text_of(type(error).__name__, MAX_TYPE),
+        error_message="" if is_secret(cls, name) else text_of(error, MAX_MESSAGE),
+    ).noted(at=line and text_of(line[-MAX_LINE:]))
+    tasks.apply(turn, record, Event.RELEASE if record.run else Event.WITHDRAW)
+    tasks.apply(turn, record, Event.STICK)
+    turn.after_commit(partial(setattr, record, "run", None))
+    record.alarm = 0 if is_held else step.retry
+    turn.after_commit(partial(tasks.recovery.alarms.expect, pause))
+    if record.run is not None:
+        record.run.is_cut = True  # its outcome does not count
+    retry = f"`tasks retry --of {activation.name}`"
+    tasks.recovery.report(
+        "task_stuck",
+        name,
+        level=logging.ERROR,
+        # The crash of a hook is logged with its traceback.
+        raised=as_logged(error, cls, name) if part == "task" else None,
+        entity=activation.name,
+        task=record.label,
+        message_id=turn.message_id if is_held else None,
+        tries=step.tries,
+        error=": ".join(filter(None, (step.error_type, step.error_message))),
+        at=line,
+        hint=hint_for(error, cls) if step.error_message else None,
+        remedy=f"remove the cause, then {retry}"
+        if is_held
+        else f"mend the {part} or roll back; it goes on within ten minutes, or at {retry}",
+    )
