@@ -70,6 +70,7 @@ from clusterkit.core.election import Epoch as Epoch
 from clusterkit.errors import (
     NoSuchEntity as NoSuchEntity,
     Rejected as Rejected,
+    RetryAfter as RetryAfter,
     StepFailed as StepFailed,
     TaskGaveUp as TaskGaveUp,
     TaskRunning as TaskRunning,

@@ -67,6 +67,12 @@ class Runner:
         """Return an event that the node sets, and that a method awaits without `ask`."""
         return trio.Event()
 
+    async def await_within(self, seconds: float, work: Awaitable[R], late: str) -> R:
+        """Await work in a method; after some time, cancel it and raise `TimeoutError(late)`."""
+        with trio.move_on_after(seconds):
+            return await work
+        raise TimeoutError(late)
+
     def is_cancelling(self) -> bool:
         """Return whether the code runs in an asyncio task that was asked to cancel."""
         return False

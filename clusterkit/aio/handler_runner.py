@@ -123,6 +123,16 @@ class HandlerRunner(Runner):
         """Return an event of asyncio. The node may set it, since it has the same thread."""
         return asyncio.Event()
 
+    async def await_within(self, seconds: float, work: Awaitable[R], late: str) -> R:
+        """Await work in a method; after some time, cancel it and raise `TimeoutError(late)`."""
+        try:
+            async with asyncio.timeout(seconds) as limit:
+                return await work
+        except TimeoutError as error:
+            if limit.expired():
+                error.args = (late,)
+            raise
+
     def is_cancelling(self) -> bool:
         """Return whether the code runs in an asyncio task that was asked to cancel."""
         task = _running_task()

@@ -56,6 +56,7 @@ from clusterkit.errors.node_errors import (
     NotAllReached as NotAllReached,
     NotInRing as NotInRing,
     OutboxFull as OutboxFull,
+    RetryAfter as RetryAfter,
     RingError as RingError,
     StateError as StateError,
     StateInUse as StateInUse,

@@ -1,5 +1,7 @@
 """The errors of a node: its messages, its ring, its state file and what it runs."""
 
+from datetime import datetime, timedelta
+
 from clusterkit.errors.cluster_error import ClusterError
 
 
@@ -128,6 +130,25 @@ class StepFailed(ClusterError):
         self.step = step
         self.type = type
         self.message = message
+
+
+class RetryAfter(ClusterError):
+    """A step raises this to fail its try, and to say when the next one begins.
+
+        raise RetryAfter(float(response.headers["Retry-After"]))
+
+    The try counts against `tries`. The time is stored, and may be more than an hour away.
+
+    Attributes:
+        when: Seconds, a `timedelta`, or a `datetime` with a zone. The pause is at least 0.1 s.
+            With any other value, the try fails with a `ConfigError` and has the usual pause.
+    """
+
+    code = "retry_after"
+
+    def __init__(self, when: float | timedelta | datetime) -> None:
+        super().__init__(when)
+        self.when = when
 
 
 class JobFailed(ClusterError):

@@ -191,6 +191,21 @@ def _attributes_of(error: Rejected) -> dict[str, Any]:
     return sent
 
 
+def changed_attributes(error: Rejected, copy: Rejected) -> list[str]:
+    """Return the attributes of an error that its decoded copy lacks, or has as other types."""
+    sent, arrived = ({"args": one.args, **_attributes_of(one)} for one in (error, copy))
+    sent.pop(CLASS, None)
+    return [k for k, value in sent.items() if not _same_types(value, arrived.get(k))]
+
+
+def _same_types(value: Any, copy: Any) -> bool:
+    if type(value) is not type(copy):
+        return False
+    if type(value) is dict:
+        return all(map(_same_types, value.items(), copy.items()))
+    return type(value) not in (list, tuple) or all(map(_same_types, value, copy))
+
+
 def _sendable(value: Any, attempt: Callable[[list[Any]], object]) -> Any:
     """Return a value if it can be sent, else its text."""
     try:

@@ -73,14 +73,19 @@ def _moment(at: object) -> int:
             f"at must be a datetime with a time zone, not {at!r:.100}; use after= for a "
             "delay, or datetime.fromtimestamp(seconds, UTC) for a timestamp"
         )
+    return checked_moment(at, "at")
+
+
+def checked_moment(at: datetime, what: str) -> int:
+    """Return the argument `what` as microseconds since 1970, or raise `ConfigError`."""
     if at.utcoffset() is None:
         raise ConfigError(
-            f"at={at} has no time zone, and nodes may be in different ones; use "
+            f"{what}={at} has no time zone, and nodes may be in different ones; use "
             "datetime.now(UTC), tzinfo=UTC, or .astimezone() for local time"
         )
     if abs(at.year - 1970) > MAX_YEARS:
         raise past_limit(
-            ConfigError(f"at must be within {MAX_YEARS} years of 1970, not {at}")
+            ConfigError(f"{what} must be within {MAX_YEARS} years of 1970, not {at}")
         )
     if at.tzname() == "LMT" and (localize := getattr(at.tzinfo, "localize", None)):
         # As `tzinfo=`, a zone of pytz has the offset of its oldest era, such as +00:53.

@@ -23,6 +23,9 @@ if TYPE_CHECKING:
 MAX_RESULT: Final = MAX_ROW
 """The most bytes of a result."""
 
+SEPARATOR: Final = b"\x1e"
+"""Ends the JSON of a result, if its type follows; see `ConditionCodec`. JSON has no such byte."""
+
 _AWAITABLES: Final = {"Awaitable": abc.Awaitable, "Coroutine": abc.Coroutine}
 _RETURNS: Final[WeakKeyDictionary[FunctionType, Any]] = WeakKeyDictionary()
 
@@ -33,6 +36,11 @@ class ResultCodec(StateCodec):
     @property
     def _subject(self) -> str:
         return f"the result of {self._owner.__name__}"
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether no annotation names a type, so that it takes only plain JSON."""
+        return self._annotation is Any
 
     def encode(self, value: Any) -> bytes:
         """Return a result as JSON.
@@ -45,7 +53,7 @@ class ResultCodec(StateCodec):
                 data = self.write(value, {})[len(self._prefix) : -1]
         except EncodeError as error:
             remedy = "correct the function's return annotation"
-            if self._annotation is Any:
+            if self.is_plain:
                 remedy = "use a def with a return annotation that names its type"
             raise EncodeError(
                 f"{self._subject} cannot be stored: {_in_result(error)}; {remedy}"
@@ -63,7 +71,7 @@ class ResultCodec(StateCodec):
         Raises:
             DecodeError: It does not fit the annotation.
         """
-        row = b"%s%s}" % (self._prefix.encode(), data)
+        row = b"%s%s}" % (self._prefix.encode(), data.partition(SEPARATOR)[0])
         _, plain = parse_json_row(row, "the stored result")
         with errors_without_values() if self.has_secrets else nullcontext():
             try:

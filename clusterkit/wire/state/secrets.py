@@ -87,11 +87,14 @@ def schemas_in(schema: Schema) -> list[Schema]:
     """Return a schema and all schemas in it, except in what other code converts."""
     schemas = [schema.resolved()]
     for each in schemas:  # the list grows meanwhile
-        schemas += {inner.resolved() for inner in _inner(each)}.difference(schemas)
+        schemas += {inner.resolved() for inner in inner_schemas(each)}.difference(
+            schemas
+        )
     return schemas
 
 
-def _inner(schema: Schema) -> list[Schema]:
+def inner_schemas(schema: Schema) -> list[Schema]:
+    """Return the schemas that are directly in a schema."""
     match schema:
         case Object():
             return [*schema.schemas.values(), schema.extra or ANY]
