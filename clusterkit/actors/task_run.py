@@ -18,6 +18,7 @@ from typing import (
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
     from contextlib import AbstractAsyncContextManager
+    from datetime import datetime
 
     from clusterkit.names import Duration
 
@@ -40,6 +41,7 @@ class TaskRun:
     The store does not keep their order, so pass the winner of a race through `update`.
     After a deploy, an added step runs, a removed one is ignored, and a renamed one runs again.
     A task has at most 10,000 steps and 16 MiB of results. The commit of its hook deletes them.
+    After the first refusal it may store 1,000 more steps of 1 KiB each, so it can compensate.
 
     A task whose steps all wait does not keep its entity in memory. When the entity goes idle,
     the task is *parked*: it is cancelled without its hook, and starts again when a wait ends.
@@ -66,6 +68,15 @@ class TaskRun:
 
     def __repr__(self) -> str:
         return f"<TaskRun {label(self.name, self.key)} {self.outcome or 'running'}>"
+
+    @property
+    def try_number(self) -> int:
+        """The number of the current try, in the function of a `step` or `update`.
+
+        It is 1 at first, and rises with each failed try. A try that dies with its host keeps
+        its number. Elsewhere in the task, this raises `ConfigError`.
+        """
+        return self._step_runner().try_number
 
     def turn(self) -> AbstractAsyncContextManager[None]:
         """Return a block in which the task may change the actor's state.
@@ -103,15 +114,18 @@ class TaskRun:
         /,
         *args: *Ts,
         tries: int | None = None,
+        timeout: Duration | None = None,
     ) -> T:
         """Call an async function until it succeeds, and store its result.
 
         The function runs beside the handlers, so `self.state` needs a `turn`. Its result is
         stored like a state, by its return annotation, and even the first run gets a copy.
         If a later release cannot decode that, the task waits and logs `step_unreadable`.
+        If it cannot be stored, a saga logs `step_unstorable`, and waits for `tasks retry`.
 
         An exception is a failed try, and logs `step_retried`. The pauses between tries double
-        from a second to an hour. A final failure is stored, and raised at each later start.
+        from a second to an hour; `RetryAfter` sets another one.
+        A final failure is stored, and raised at each later start.
         If the class has `__clusterkit_secret__`, errors keep only their class and `code`.
 
         Args:
@@ -121,9 +135,12 @@ class TaskRun:
             args: Its arguments. They are not stored.
             tries: How many tries may fail. Give a number only if you catch `StepFailed`.
                 The death of a host uses up none.
+            timeout: Seconds, or a `timedelta`, for each try. A slower try is cancelled, and
+                fails with `TimeoutError`. It may have acted all the same.
 
         Raises:
-            Rejected: The function has raised this. It is not tried again.
+            Rejected: The function has raised this. It is not tried again. The task gets a
+                copy; if an attribute has another type there, the host logs `rejection_changed`.
             StepFailed: Its last try has failed, it has raised a `ConfigError` without
                 `may_pass`, or its result cannot be stored. That includes a result for
                 which the task has no room left.
@@ -140,7 +157,7 @@ class TaskRun:
             Cancels the function. That is not stored, so a later start runs it again. Put
             timeouts inside the function.
         """
-        result: T = await self._step_runner().step(name, function, args, tries)
+        result: T = await self._step_runner().step(name, function, args, tries, timeout)
         return result
 
     @overload
@@ -185,23 +202,31 @@ class TaskRun:
         condition: Callable[[], T | None],
         /,
         *,
-        timeout: Duration | None,
+        timeout: Duration | datetime | None,
     ) -> T | None: ...
     async def until(
-        self, name: str, condition: Any, /, *, timeout: Duration | None = None
+        self,
+        name: str,
+        condition: Any,
+        /,
+        *,
+        timeout: Duration | datetime | None = None,
     ) -> Any:
         """Wait until a condition returns a true value; store and return that value.
 
         The condition runs in a turn of its own: at first, and after each change of the state
         or a log. It can miss what holds for only a few turns, so keep the fact in the state.
         It may consume the fact, as by `pop`. A turn with a false value is undone, also one
-        with `0` or `""`. An error is a failed try, as in `update`, and puts the timeout off.
+        with `0` or `""`. A `LookupError`, such as a `KeyError`, counts as a false value.
+        Any other error is a failed try, as in `update`, and puts the timeout off.
 
         Args:
             name: As for `step`.
-            condition: A plain function. Without a return annotation, it must return plain JSON.
-            timeout: Seconds, or a `timedelta`, after which the result is None. The deadline is
-                stored, and follows the store's clock.
+            condition: A plain function. Without a return annotation, it must return plain JSON,
+                a type that the state or a log names, or a list of such a type.
+            timeout: Seconds, a `timedelta`, or a `datetime` with a zone, after which the result
+                is None. The deadline is stored, and follows the store's clock. A deploy cannot
+                move it. If a deploy adds one, it counts from the beginning of the wait.
 
         Raises:
             Rejected: The condition has raised this.
@@ -212,12 +237,13 @@ class TaskRun:
         """
         return await self._step_runner().until(name, condition, timeout)
 
-    async def sleep(self, name: str, duration: Duration, /) -> None:
+    async def sleep(self, name: str, duration: Duration | datetime, /) -> None:
         """Wait for some time. The deadline is stored, and follows the store's clock.
 
         Args:
             name: As for `step`.
-            duration: Seconds, or a `timedelta`. With 0 or less, it does not wait.
+            duration: Seconds, a `timedelta`, or the end as a `datetime` with a zone. With 0
+                or less, or a time that has passed, it does not wait.
 
         Raises:
             ConfigError: The name or the place is wrong, as for `step`.
@@ -237,7 +263,12 @@ class StepBackend(Protocol):
     """What runs the steps of a durable task; `StepRunner` implements and explains it."""
 
     async def step(
-        self, name: str, function: Any, args: Sequence[Any], tries: object
+        self,
+        name: str,
+        function: Any,
+        args: Sequence[Any],
+        tries: object,
+        timeout: object,
     ) -> Any:
         """See `TaskRun.step`."""
 
@@ -249,6 +280,10 @@ class StepBackend(Protocol):
 
     async def sleep(self, name: str, duration: object) -> None:
         """See `TaskRun.sleep`."""
+
+    @property
+    def try_number(self) -> int:
+        """See `TaskRun.try_number`."""
 
     def refuse(self) -> None:
         """End all waits, since the run is over."""

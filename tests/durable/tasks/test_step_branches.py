@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from clusterkit import StepFailed
-from clusterkit.entities.durable.tasks import step_outcomes
+from clusterkit.entities.durable.tasks import step_quota
 from clusterkit.inspection import ending
 
 from .sagas import Saga, events, on_both_loops, once
@@ -130,10 +130,10 @@ async def test_a_timeout_around_a_step_is_no_failed_try(sim):
 
 @once
 async def test_steps_that_run_together_keep_the_limit_of_bytes(sim, monkeypatch):
-    monkeypatch.setattr(step_outcomes, "MAX_RESULT", 1000)
+    monkeypatch.setattr(step_quota, "MAX_RESULT", 10_000)
 
     async def script(order, run):
-        steps = (run.step(str(n), saga.effect, "x" * 600) for n in range(5))
+        steps = (run.step(str(n), saga.effect, "x" * 6000) for n in range(5))
         return await asyncio.gather(*steps, return_exceptions=True)
 
     saga = Saga(script, "asyncio")

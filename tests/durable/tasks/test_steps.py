@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from clusterkit import GenServer, Rejected, StepFailed, TaskRun, call, task
-from clusterkit.entities.durable.tasks import replay
+from clusterkit.entities.durable.tasks import step_quota
 from clusterkit.entities.durable.tasks.step_try import current_work
 from clusterkit.errors import ConfigError, DecodeError, TaskGaveUp
 from clusterkit.store.database import Database
@@ -471,8 +471,8 @@ async def test_only_a_durable_task_has_steps(sim):
 @pytest.mark.parametrize(("size", "n"), [(0, 5), (400, 3)])
 @once
 async def test_a_task_has_a_limit_of_steps_and_of_bytes(sim, monkeypatch, size, n):
-    monkeypatch.setattr(replay, "MAX_STEPS", 6)
-    monkeypatch.setattr(replay, "MAX_RESULT", 1000)
+    monkeypatch.setattr(step_quota, "MAX_STEPS", 6)
+    monkeypatch.setattr(step_quota, "MAX_RESULT", 1000)
     monkeypatch.setattr(result, "MAX_RESULT", 1000)
 
     async def script(order, run):
@@ -537,7 +537,7 @@ def test_the_annotation_is_found_behind_wrappers():
 def test_the_longest_header_of_a_step_can_be_read_without_its_result():
     step = Step("failed", "step", *[2**62] * 5, "\1" * 101, "\1" * 501, b"\n" * 5000)
     assert parse_step(step.encode()) == step
-    assert parse_step(step.encode()[:HEADER_BYTES])[:-1] == step[:-1]
+    assert parse_step(step.encode()[:HEADER_BYTES])._replace(result=step.result) == step
     for damaged in (b"", b"{}", b"[]", b'["done","step","1"]'):
         with pytest.raises(DecodeError, match="damaged"):
             parse_step(damaged)

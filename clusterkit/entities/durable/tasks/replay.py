@@ -12,15 +12,11 @@ from clusterkit.errors import (
 from clusterkit.store.step_rows import (
     NEVER,
 )
-from clusterkit.wire.state.result import MAX_RESULT
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from clusterkit.entities.durable.tasks.task_record import TaskRecord
-
-MAX_STEPS: Final = 10_000
-"""The most steps of a task. Each load of its entity reads them."""
 
 SLICE: Final = 250
 """Stored steps after which a task that skips them lets other tasks run."""
@@ -49,7 +45,6 @@ class Replay:
         self._ask = ask
         self._names: set[str] = set()
         self.unreached = record.steps.keys() | record.open_steps.keys()
-        self._count = len(self.unreached)
         self.reached_at: dict[str, int] = {}
         self._last_end = record.id if attempt > 1 else NEVER  # of the steps so far
         self.is_resuming = bool(self.unreached)
@@ -62,7 +57,7 @@ class Replay:
         """Note that the run has come to a step.
 
         Raises:
-            ConfigError: It has used this name before, or the task is full.
+            ConfigError: It has used this name before.
         """
         record = self._record
         if name in self._names:
@@ -70,14 +65,6 @@ class Replay:
                 f"{record.label_of(name)} is used twice; give each step a name of its own. In a loop, put "
                 "the item or its number into the name"
             )
-        if name not in record.steps and name not in record.open_steps:
-            if self._count >= MAX_STEPS or record.result_bytes >= MAX_RESULT:
-                raise ConfigError(
-                    f"{record.label_of(name)} cannot begin: a task has at most {MAX_STEPS:,} steps and "
-                    f"{MAX_RESULT >> 20} MiB of results; let it return, and start it again "
-                    "in its hook"
-                )
-            self._count += 1
         self._names.add(name)
         self.unreached.discard(name)
         self.reached_at[name] = self._last_end

@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Final
 
 from clusterkit.actors.time_limits import raising_line
 from clusterkit.entities.durable.answers.call_attempt import message_id
+from clusterkit.errors import EncodeError, Rejected
+from clusterkit.runtime.faults import changed_attributes
 from clusterkit.store.step_rows import FAILED
 
 if TYPE_CHECKING:
@@ -31,6 +33,12 @@ def report_step(
     if name in runner.record.steps and step.is_open:
         event, level = "step_unreadable", logging.ERROR
         remedy = "the task waits for a release whose annotation fits the stored result"
+    elif step.is_held and isinstance(error, EncodeError):
+        event, level = "step_unstorable", logging.ERROR
+        remedy = (
+            "the step has acted; correct its result or annotation, then run it again "
+            f"with `tasks retry --of {runner.tasks.activation.name}`"
+        )
     elif step.is_held:
         event, level = "step_held", logging.ERROR
         remedy = (
@@ -51,6 +59,24 @@ def report_step(
         at=raising_line(error),
         remedy=remedy,
     )
+
+
+def report_changes(
+    runner: StepRunner, name: str, error: Rejected, copy: object
+) -> None:
+    """Warn if the stored copy of a rejection, which the task gets, has other types."""
+    if isinstance(copy, Rejected) and (changed := changed_attributes(error, copy)):
+        runner.tasks.recovery.report(
+            "rejection_changed",
+            type(error).__name__,
+            entity=runner.tasks.activation.name,
+            task=runner.record.label,
+            step=name,
+            error=type(error).__name__,
+            attributes=", ".join(changed),
+            remedy="the task gets these with other types; register() their classes, or "
+            "use plain data",
+        )
 
 
 def _held_id(runner: StepRunner, name: str) -> str:

@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
+from clusterkit.actors.durable import state_codec
+from clusterkit.actors.log import entry_codec, logs_of
 from clusterkit.entities.durable.encoded_answer import encode_error, error_in
-from clusterkit.entities.durable.tasks.step_log import report_step
+from clusterkit.entities.durable.tasks.step_log import report_changes, report_step
+from clusterkit.entities.durable.tasks.step_times import checked_expiry
 from clusterkit.entities.durable.tasks.step_waits import LONGEST_PAUSE, SECOND
 from clusterkit.entities.retry_pause import retry_pause
 from clusterkit.errors import (
+    ConfigError,
     DecodeError,
-    EncodeError,
     KeyReused,
     Rejected,
+    RetryAfter,
     StepFailed,
     rebuilt,
 )
@@ -31,13 +35,31 @@ from clusterkit.store.step_rows import (
     TIMED_OUT,
     Step,
 )
-from clusterkit.wire.state.result import MAX_RESULT, result_codec
+from clusterkit.wire.state.condition import ConditionCodec
+from clusterkit.wire.state.result import ResultCodec, result_codec
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
     from clusterkit.entities.durable.tasks.step_runner import StepRunner
     from clusterkit.entities.durable.turn import Turn
+
+SHORTEST_PAUSE: Final = SECOND // 10
+"""The least pause after a `RetryAfter`, so that a time that has passed makes no busy loop."""
+
+
+def codec_for(
+    runner: StepRunner, verb: str, function: Callable[..., Any]
+) -> ResultCodec | ConditionCodec:
+    """Return the codec of a verb's results, or raise `ConfigError`."""
+    codec = result_codec(
+        function, is_secret=runner.is_secret, needs_annotation=verb == "step"
+    )
+    if verb != "until" or not codec.is_plain:
+        return codec
+    cls = type(runner.tasks.server)
+    logs = ((name, entry_codec(cls, name)) for name in logs_of(cls))
+    return ConditionCodec(codec, (("state", state_codec(cls)), *logs))
 
 
 def conclude(
@@ -53,29 +75,51 @@ def conclude(
     if name in runner.holds:
         hold(runner, name, step, runner.holds.pop(name), turn)
         return
-    is_full = runner.record.result_bytes >= MAX_RESULT  # by steps beside this one
-    if is_full and step.verb == "step" and isinstance(outcome, bytes):
-        outcome = EncodeError(
-            f"the task has {MAX_RESULT >> 20} MiB of results already; keep their "
-            "content elsewhere, and return references"
-        )
+    if (
+        step.verb == "step"
+        and isinstance(outcome, bytes)
+        and (refusal := runner.quota.refusal_of(outcome))
+    ):
+        if runner.record.spec.is_saga:
+            hold(runner, name, step, refusal, turn)
+            return
+        step, outcome = step.noted(full=True), refusal
     if isinstance(outcome, bytes):
         save(runner, name, step._replace(status=DONE, retry=0, result=outcome), turn)
         return
     errors = leaves(outcome)
     error = errors[0] if len(errors) == 1 else ungrouped(outcome)
+    try:
+        retry = _requested_retry(errors, runner.clock.now())
+    except ConfigError as mistake:
+        retry, error = 0, mistake.with_traceback(error.__traceback__)
     step = with_error(runner, step, error)
     if isinstance(error, Rejected) and is_final_rejection(error):
         if runner.is_secret:
             error = rebuilt(type(error), (), {"code": error.code})
         fault = encode_error(runner.runtime, runner.runtime.here, error)
+        report_changes(runner, name, error, error_in(runner.runtime, fault))
         step = step._replace(status=REJECTED, result=fault)
     elif is_final or any(isinstance(each, KeyReused) for each in errors):
         step = step._replace(status=FAILED)
     else:
         pause = retry_pause(step.tries, runner.runtime.kernel.rng, LONGEST_PAUSE)
-        step = step._replace(retry=runner.clock.now() + round(pause * SECOND))
+        step = step._replace(retry=retry or runner.clock.now() + round(pause * SECOND))
     save(runner, name, step, turn, error)
+
+
+def _requested_retry(errors: Iterable[BaseException], now: int) -> int:
+    """Return the latest time that a `RetryAfter` names; 0 without one."""
+    times = [
+        checked_expiry(error.when, "RetryAfter.when").deadline(now)
+        for error in errors
+        if isinstance(error, RetryAfter)
+    ]
+    if not all(times):
+        raise ConfigError(
+            "RetryAfter.when must be finite; raise Rejected to end the tries"
+        )
+    return max(now + SHORTEST_PAUSE, *times) if times else 0
 
 
 def hold(
@@ -114,10 +158,9 @@ def decode(
     runner: StepRunner, name: str, verb: str, function: Callable[..., Any]
 ) -> tuple[Any, Exception | None]:
     """Return the result and the error of a finished step."""
-    step, hides = runner.record.steps[name], runner.is_secret
+    step = runner.record.steps[name]
     if step.status == DONE:
-        codec = result_codec(function, is_secret=hides, needs_annotation=verb == "step")
-        return codec.decode(step.result), None
+        return codec_for(runner, verb, function).decode(step.result), None
     if step.status == FAILED:
         return None, StepFailed(name, step.error_type, step.error_message)
     if step.status == TIMED_OUT and verb == "until":

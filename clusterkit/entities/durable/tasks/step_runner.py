@@ -27,13 +27,14 @@ from clusterkit.actors.secrecy import is_secret
 from clusterkit.entities.durable.tasks import step_outcomes
 from clusterkit.entities.durable.tasks.replay import Replay
 from clusterkit.entities.durable.tasks.step_commits import StepCommits
+from clusterkit.entities.durable.tasks.step_quota import StepQuota
+from clusterkit.entities.durable.tasks.step_times import NO_EXPIRY, checked_expiry
 from clusterkit.entities.durable.tasks.step_try import StepTry, current_try
 from clusterkit.entities.durable.tasks.step_turn import StepTurn
 from clusterkit.entities.durable.tasks.step_waits import (
     SECOND,
     UNREADABLE_PAUSE,
     StepWaits,
-    checked_seconds,
 )
 from clusterkit.entities.durable.tasks.volatile_state import VolatileState
 from clusterkit.errors import (
@@ -42,6 +43,7 @@ from clusterkit.errors import (
     EncodeError,
     Rejected,
 )
+from clusterkit.names import check_seconds
 from clusterkit.runtime.crash_barrier import leaves
 from clusterkit.runtime.faults import is_final_rejection
 from clusterkit.store.rows import check_text
@@ -52,10 +54,9 @@ from clusterkit.store.step_rows import (
     TIMED_OUT,
     Step,
 )
-from clusterkit.wire.state.result import result_codec
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Awaitable, Callable, Iterator, Sequence
 
     from clusterkit.entities.durable.tasks.durable_tasks import DurableTasks
     from clusterkit.entities.durable.tasks.task_record import TaskRecord
@@ -87,6 +88,7 @@ class StepRunner:
         self.stuck_by: BaseException | None = None
         ask = partial(tasks.server._clusterkit_runner.ask, tasks.server)  # noqa: SLF001
         self.replay: Replay = Replay(record, run.attempt, ask)
+        self.quota = StepQuota(record, ask)
         self.commits: StepCommits = StepCommits(tasks, record, run, self.replay)
         self.volatile = VolatileState(tasks, run)
         self.waits = StepWaits(tasks, record, self.commits, self.volatile, ask)
@@ -100,16 +102,17 @@ class StepRunner:
         function: Callable[..., Any],
         args: Sequence[Any],
         tries: object,
+        timeout: object,
     ) -> Any:
         """Try a function beside the turns, until its outcome is stored."""
         if tries is not None and (type(tries) is not int or tries < 1):
             raise ConfigError(f"tries must be 1 or more, or None, not {tries!r:.100}")
+        limit = inf if timeout is None else check_seconds(timeout, "timeout")
         function = with_answer_type(function, args)
-        with self._verb(name, function) as name:  # noqa: PLR1704
+        name = await self._admit(name, function)
+        with self._verb(name):
             while name not in self.record.steps:
-                codec = result_codec(
-                    function, is_secret=self.is_secret, needs_annotation=True
-                )
+                codec = step_outcomes.codec_for(self, "step", function)
                 await self._pause(name)
                 if not self.commits.is_current:
                     await self.commits.check()
@@ -122,9 +125,9 @@ class StepRunner:
                 outcome: bytes | BaseException
                 try:
                     with StepTry(self, name, step):
-                        value = await result_of(function(*args))
+                        value = await self._within(limit, result_of(function(*args)))
                         is_final = True  # a second try would repeat its effect
-                        outcome = codec.encode(value)
+                        outcome = self._encoded(name, codec.encode, value)
                 except BaseException as error:  # a failed try, or a cancellation
                     if not self.run.is_failure(error):
                         raise
@@ -149,7 +152,8 @@ class StepRunner:
     ) -> Any:
         """Try a function in a turn, until that turn commits its result."""
         function = with_answer_type(function, args)
-        with self._verb(name, function) as name:  # noqa: PLR1704
+        name = await self._admit(name, function)
+        with self._verb(name):
             while name not in self.record.steps:
                 await self._pause(name)
                 step = self.waits.current(name, "update")
@@ -160,10 +164,11 @@ class StepRunner:
         self, name: str, condition: Callable[[], Any], timeout: object
     ) -> Any:
         """Check a condition after each change, until it holds or its time is over."""
-        seconds = inf if timeout is None else checked_seconds(timeout, "timeout")
-        with self._verb(name, condition) as name:  # noqa: PLR1704
+        expiry = NO_EXPIRY if timeout is None else checked_expiry(timeout, "timeout")
+        name = await self._admit(name, condition)
+        with self._verb(name):
             while name not in self.record.steps:
-                step, changed = self.waits.current(name, "until", seconds), trio.Event()
+                step, changed = self.waits.current(name, "until", expiry), trio.Event()
                 try:
                     await self._try_in_turn(name, step, condition, (), changed)
                     if name not in self.record.steps:
@@ -174,10 +179,11 @@ class StepRunner:
 
     async def sleep(self, name: str, duration: object) -> None:
         """Store a deadline, and wait for it."""
-        seconds = checked_seconds(duration, "the duration of a sleep")
-        with self._verb(name) as name:  # noqa: PLR1704
+        expiry = checked_expiry(duration, "duration")
+        name = await self._admit(name)
+        with self._verb(name):
             while name not in self.record.steps:
-                step = self.waits.current(name, "sleep", seconds)
+                step = self.waits.current(name, "sleep", expiry)
                 if not self.clock.is_steady and step.deadline != step.began:
                     await self.waits.wait(name, trio.Event())
                 elif step.due <= self.clock.now():
@@ -193,6 +199,16 @@ class StepRunner:
                 else:
                     await self.waits.wait(name, trio.Event())
             await self.replay.share_loop()
+
+    @property
+    def try_number(self) -> int:
+        """The number of the try that the calling code runs in."""
+        if (found := current_try()) is None or found.runner is not self:
+            raise ConfigError(
+                "run.try_number is known only in the function of a step or update; "
+                "run.attempt counts the starts of the task"
+            )
+        return found.number
 
     @property
     def is_waiting(self) -> bool:
@@ -211,13 +227,12 @@ class StepRunner:
         self.commits.refuse()
 
     @contextmanager
-    def _verb(self, name: str, *functions: object) -> Iterator[str]:
-        """Surround a verb, which has a function or none; yield its checked name."""
-        name = self._checked(name, functions)
+    def _verb(self, name: str) -> Iterator[None]:
+        """Surround a verb that is admitted."""
         self.replay.enter(name)
         self.waits.enter(name)
         try:
-            yield name
+            yield
         finally:
             self.replay.leave(name)
             self.waits.leave(name)
@@ -226,7 +241,8 @@ class StepRunner:
                     partial(step_outcomes.leave, self, name), trio.Event()
                 )
 
-    def _checked(self, name: str, functions: Sequence[object]) -> str:
+    async def _admit(self, name: str, *functions: object) -> str:
+        """Check a verb, which has a function or none; return its name as plain text."""
         self.runtime.thread.require()
         record, name = self.record, check_text(name, "the name of a step", MAX_NAME)
         what = record.label_of(name)
@@ -240,7 +256,23 @@ class StepRunner:
                 f"{what} needs a function, not a {type(function).__name__}; pass the "
                 "function and its arguments, and do not call it"
             )
+        await self.quota.admit(name)
         return name
+
+    def _within(self, seconds: float, work: Awaitable[Any]) -> Awaitable[Any]:
+        if seconds == inf:
+            return work
+        late = f"the try has taken more than timeout={seconds:g} s"
+        return self.tasks.server._clusterkit_runner.await_within(seconds, work, late)  # noqa: SLF001
+
+    def _encoded(self, name: str, encode: Callable[[Any], bytes], value: Any) -> bytes:
+        """Encode the result of a step. If that fails, a saga waits, since the step has acted."""
+        try:
+            return encode(value)
+        except Exception as error:
+            if self.record.spec.is_saga:
+                self.holds.setdefault(name, error)
+            raise
 
     async def _try_in_turn(
         self,
@@ -255,12 +287,6 @@ class StepRunner:
         stored = self.record.open_steps.get(name)
         # A new deadline is stored only if it comes from a steady time.
         is_valid = self.clock.is_steady or stored is not None or not step.deadline
-
-        async def call() -> bytes | None:
-            with StepTry(self, name, step):
-                codec = result_codec(function, is_secret=self.is_secret)
-                value = await result_of(function(*args))
-                return None if is_condition and not value else codec.encode(value)
 
         def conclude(turn: Turn, outcome: bytes | BaseException | None) -> None:
             waiting = step._replace(retry=0)
@@ -284,7 +310,29 @@ class StepRunner:
 
         if self.replay.is_resuming:
             await self.commits.check()
-        await StepTurn(self, conclude).call(call)
+        await StepTurn(self, conclude).call(
+            partial(self._call, name, step, function, args)
+        )
+
+    async def _call(
+        self, name: str, step: Step, function: Callable[..., Any], args: Sequence[Any]
+    ) -> bytes | None:
+        """Return the encoded result of a try in a turn; None if a condition does not hold."""
+        is_condition = step.verb == "until"
+        with StepTry(self, name, step):
+            codec = step_outcomes.codec_for(self, step.verb, function)
+            try:
+                value = await result_of(function(*args))
+            except LookupError as error:
+                if not is_condition or isinstance(error, Rejected):
+                    raise
+                value = None  # the fact is not there yet
+            if is_condition and not value:
+                return None
+            result = codec.encode(value)
+            if name in self.quota.reserved and (full := self.quota.refusal_of(result)):
+                raise full
+            return result
 
     async def _pause(self, name: str) -> None:
         """Wait until the next try of a step is due."""
@@ -324,6 +372,7 @@ class StepRunner:
         if name in self.record.open_steps:  # it was unreadable
             await self.commits.commit(partial(step_outcomes.store_again, self, name))
         if error is not None:
+            self.quota.was_refused |= "full" in self.record.steps[name].notes
             raise error
         return value
 

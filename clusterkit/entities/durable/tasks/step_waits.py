@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 from functools import partial
-from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
 from clusterkit.entities.durable.tasks import attempts
+from clusterkit.entities.durable.tasks.step_times import NO_EXPIRY, Expiry
 from clusterkit.entities.retry_pause import full_pause
-from clusterkit.errors import (
-    ConfigError,
-)
-from clusterkit.names import to_seconds
 from clusterkit.store.clock_guard import RECHECK, TOLERANCE, horizon
 from clusterkit.store.step_rows import (
     NEVER,
@@ -100,24 +96,25 @@ class StepWaits:
         self._waiting.discard(name)
         self._note_change()
 
-    def current(self, name: str, verb: str, seconds: float = inf) -> Step:
+    def current(self, name: str, verb: str, expiry: Expiry = NO_EXPIRY) -> Step:
         """Return the open step with this name, or a new one with a deadline."""
         step, now = self._record.open_steps.get(name), self._now()
         if step is not None and step.verb == verb:
+            if not step.deadline:  # a deploy may have added one
+                step = _with_deadline(step, expiry)
             if not self._is_ahead(step):
                 return step._replace(status=OPEN)
             deadline = now + step.deadline - step.began
             return step._replace(status=OPEN, began=now, deadline=deadline)
-        if seconds == inf:
+        if expiry == NO_EXPIRY:
             return Step(OPEN, verb, self._clock.at_most())
         # It may have waited for a steady time.
         now -= int((self._runtime.now() - self.open[name]) * SECOND)
-        end = now + seconds * SECOND
-        return Step(OPEN, verb, now, deadline=round(end) if end < NEVER else 0)
+        return _with_deadline(Step(OPEN, verb, now), expiry)
 
     def _is_ahead(self, step: Step) -> bool:
         """Return whether a deadline was counted from a time that has not come yet."""
-        if not (step.deadline and self._clock.is_steady):
+        if not (step.deadline and self._clock.is_steady) or "absolute" in step.notes:
             return False
         database = self._tasks.activation.durables.tables.database
         return step.began > horizon(database, self._now())
@@ -247,12 +244,6 @@ class StepWaits:
             )
 
 
-def checked_seconds(duration: object, what: str) -> float:
-    """Return a duration as seconds. One below 0 is a time that has passed."""
-    seconds: Any = to_seconds(duration)
-    is_number = isinstance(seconds, int | float) and type(seconds) is not bool
-    if not is_number or not -inf <= seconds <= inf:  # NaN is not
-        raise ConfigError(
-            f"{what} must be seconds or a timedelta, not {duration!r:.100}"
-        )
-    return float(min(max(seconds, 0), NEVER))
+def _with_deadline(step: Step, expiry: Expiry) -> Step:
+    step = step._replace(deadline=expiry.deadline(step.began))
+    return step.noted(absolute=True) if expiry.is_absolute else step

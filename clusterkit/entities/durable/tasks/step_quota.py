@@ -1,0 +1,79 @@
+"""`StepQuota`: how much a task may store, and the reserve with which a full one compensates."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+import trio
+
+from clusterkit.errors import ConfigError, EncodeError
+from clusterkit.wire.state.result import MAX_RESULT
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from clusterkit.entities.durable.tasks.task_record import TaskRecord
+
+MAX_STEPS: Final = 10_000
+"""The steps that make a task full. Each load of its entity reads them."""
+
+RESERVE: Final = 1000
+"""The steps that a full task may begin after its first refusal."""
+
+SMALL_RESULT: Final = 1024
+"""The bytes of a result for which a task always has room."""
+
+
+class StepQuota:
+    """Admits the steps of one run. Each run meets the refusal anew, so it takes the same path.
+
+    Args:
+        ask: See `Replay`.
+
+    Attributes:
+        was_refused: Whether the run has got a refusal, which opens the reserve.
+        reserved: The steps that it has come to since then.
+    """
+
+    def __init__(self, record: TaskRecord, ask: Callable[..., Any]) -> None:
+        self._record = record
+        self._ask = ask
+        self._count = len(record.steps.keys() | record.open_steps.keys())
+        self.was_refused = False
+        self.reserved: set[str] = set()
+
+    def __repr__(self) -> str:
+        return f"<StepQuota of {self._record.label} steps={self._count}>"
+
+    async def admit(self, name: str) -> None:
+        """Count a step that the run comes to; raise `ConfigError` if it has no room."""
+        record = self._record
+        if name not in record.steps and name not in record.open_steps:
+            if not self._has_room():
+                try:  # branches that begin beside this one must not use up the reserve
+                    await self._ask(trio.lowlevel.cancel_shielded_checkpoint)
+                finally:
+                    self.was_refused = True
+                raise ConfigError(
+                    f"{record.label_of(name)} cannot begin: a task has at most "
+                    f"{MAX_STEPS:,} steps and {MAX_RESULT >> 20} MiB of results, and then "
+                    f"{RESERVE:,} small steps to compensate; let it return, and start it "
+                    "again in its hook"
+                )
+            self._count += 1
+        if self.was_refused:
+            self.reserved.add(name)
+
+    def _has_room(self) -> bool:
+        if self.was_refused:
+            return max(len(self.reserved), self._count - MAX_STEPS) < RESERVE
+        return self._count < MAX_STEPS and self._record.result_bytes < MAX_RESULT
+
+    def refusal_of(self, result: bytes) -> EncodeError | None:
+        """Return the error for a result for which the task has no room."""
+        if len(result) <= SMALL_RESULT or self._record.result_bytes < MAX_RESULT:
+            return None
+        return EncodeError(
+            f"the task has {MAX_RESULT >> 20} MiB of results already, so a further one may "
+            f"have {SMALL_RESULT:,} bytes; keep their content elsewhere, and return references"
+        )

@@ -1,0 +1,94 @@
+"""`ConditionCodec` stores the value of a condition without an annotation, such as a lambda.
+
+A value that is no plain JSON takes a type that the entity's state or logs name. The name of
+that type and its place follow the JSON, so a later release may change one of the two.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import lru_cache
+from typing import TYPE_CHECKING, Any
+
+from clusterkit.errors import DecodeError, EncodeError
+from clusterkit.wire.state.containers import Items
+from clusterkit.wire.state.objects import Object
+from clusterkit.wire.state.result import SEPARATOR, ResultCodec
+from clusterkit.wire.state.secrets import inner_schemas
+
+if TYPE_CHECKING:
+    from clusterkit.wire.state.row import StateCodec
+    from clusterkit.wire.state.schema import Schema
+
+    Sources = tuple[tuple[str, StateCodec], ...]
+
+# ruff: noqa: SLF001 - the codecs are of this package
+
+
+class ConditionCodec:
+    """Adds the types of `sources`, the named codecs of a state and its logs, to plain JSON."""
+
+    def __init__(self, plain: ResultCodec, sources: Sources) -> None:
+        self._plain = plain
+        self._sources = sources
+
+    def encode(self, value: Any) -> bytes:
+        """Return the stored form of a value; raise `EncodeError` if no type fits it."""
+        try:
+            return self._plain.encode(value)
+        except EncodeError:
+            forms = []
+            for label, codec in _codecs(self._plain, self._sources).items():
+                with suppress(EncodeError):
+                    forms.append((codec.encode(value), *label))
+            if not forms:
+                raise
+        # The narrowest type has the shortest JSON, and a shorter name than its unions.
+        return SEPARATOR.join(min(forms, key=lambda form: [*map(len, form)]))
+
+    def decode(self, data: bytes) -> Any:
+        """Return a stored value; raise `DecodeError` if its type is gone or has changed."""
+        if SEPARATOR not in data:
+            return self._plain.decode(data)
+        name, _, place = data.partition(SEPARATOR)[2].partition(SEPARATOR)
+        codecs = _codecs(self._plain, self._sources)
+        label = max(codecs, key=lambda one: (one[0] == name, one[1] == place))
+        if label[0] != name and label[1] != place:
+            raise DecodeError(
+                f"the state no longer names {name.decode(errors='replace')}, the type of "
+                "the stored result; use a def with a return annotation"
+            )
+        return codecs[label].decode(data)
+
+
+@lru_cache(maxsize=256)
+def _codecs(
+    plain: ResultCodec, sources: Sources
+) -> dict[tuple[bytes, bytes], ResultCodec]:
+    """Return a codec for each type and for a list of it, by its name and its first place."""
+    places: dict[Schema, str] = {}
+    waiting = [(place, codec._schema) for place, codec in sources]
+    for place, each in waiting:  # the list grows meanwhile
+        if (schema := each.resolved()) not in places:
+            places[schema] = place
+            parts = (
+                schema.schemas.items()
+                if isinstance(schema, Object)
+                else enumerate(inner_schemas(schema))
+            )
+            waiting += [(f"{place}.{key}", part) for key, part in parts]
+    places |= {Items(list, schema): f"[{place}]" for schema, place in places.items()}
+    codecs = {}
+    for schema, place in places.items():
+        codec = ResultCodec(Any, plain._owner, is_secret=plain.has_secrets)
+        codec._schema = schema
+        codecs[_name(schema).encode(), place.encode()] = codec
+    return codecs
+
+
+def _name(schema: Schema, levels: int = 4) -> str:
+    """Return the name of a type with its arguments. An alias may nest without an end."""
+    schema = schema.resolved()
+    parts = [] if isinstance(schema, Object) or not levels else inner_schemas(schema)
+    arguments = ",".join(_name(part, levels - 1) for part in parts)
+    return f"{schema.name}[{arguments}]" if parts else schema.name
