@@ -45,12 +45,14 @@ class PagedTable(NamedTuple):
         start: The columns to sort by, `key` first. Each has a value that precedes all rows.
         columns: Further columns; the last has the data.
         condition: The SQL condition for the rows to include.
+        later_keys: The condition for the rows of later keys, if a comparison would scan.
     """
 
     name: str
     start: dict[str, str | int]
     columns: tuple[str, ...]
     condition: str = "true"
+    later_keys: str = ""
 
     def ranges(self) -> Iterator[str]:
         """Yield the conditions for the rows after a position, the nearest first.
@@ -60,7 +62,9 @@ class PagedTable(NamedTuple):
         *leading, last = self.start
         yield " and ".join([*(f"{n} = :{n}" for n in leading), f"{last} > :{last}"])
         if leading:
-            yield f"({', '.join(leading)}) > (:{', :'.join(leading)})"
+            yield (
+                self.later_keys or f"({', '.join(leading)}) > (:{', :'.join(leading)})"
+            )
 
     def query(self, columns: str, within: str) -> str:
         """Return the query for some columns of the rows in a range."""
@@ -71,12 +75,23 @@ class PagedTable(NamedTuple):
         )
 
 
+# Steps share their table with the answers of all keys, so the tasks lead to them.
+_LATER_STEPS: Final = """id > 's' and key in (
+  select key from ck_task task where kind = :kind and key > :key and (
+    select 1 from ck_answer where kind = task.kind and key = task.key
+    and id > 's' and id < 't' limit 1) is not null order by key limit 100)"""
+# With `||`, the index seeks the page's position, and not the first step.
+_IS_STEP: Final = "id || '' > 's' and id < 't'"
+
 TABLES: Final = {
     "states": PagedTable("state", {"key": ""}, ("value",), "value is not null"),
     "posts": PagedTable(
         "post", {"key": "", "due": 0, "id": 0}, ("data",), f"due < {SET_ASIDE}"
     ),
     "tasks": PagedTable("task", {"key": "", "id": 0}, ("name", "state", "data")),
+    "steps": PagedTable(
+        "answer", {"key": "", "id": "s"}, ("data",), _IS_STEP, _LATER_STEPS
+    ),
 }
 
 
@@ -192,7 +207,8 @@ def _read(
     table: PagedTable, where: dict[str, Any], room: int, transaction: Transaction
 ) -> list[Row]:
     """Read the sizes first, so that a page of large rows is never in memory."""
-    if table.name != "state" and not exists(transaction, table.name):
+    needed = "task" if table.name == "answer" else table.name
+    if needed != "state" and not exists(transaction, needed):
         return []
     *others, data = *table.start, *table.columns
     if table.name == "state":  # in one statement, so that both are of the same moment

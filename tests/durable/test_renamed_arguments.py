@@ -259,7 +259,7 @@ async def test_a_task_waits_until_a_rollback_or_a_cancel(sim, caplog, end):
     assert bank.store.execute("select name, state, data, attempt from ck_task") == [row]
     assert bank.paid == bank.ends == []
     with pytest.raises(DecodeError, match=RENAME):
-        NextRelease("account", bank.cls).bind_task(*row[:3])
+        NextRelease("account", bank.cls).bind_task("ann", 1, *row[:3])
     if end == "done":
         await bank.deploy("amount")
     else:

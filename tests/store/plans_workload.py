@@ -15,6 +15,7 @@ from clusterkit.entities.durable.posts.post import SET_ASIDE
 from clusterkit.entities.reminders import clock_watch
 from clusterkit.entities.saving import revalidation
 from clusterkit.errors import Rejected, Stale
+from clusterkit.inspection import pages
 from clusterkit.locks import queue_sql
 from clusterkit.locks.owner import Owner
 from clusterkit.locks.terms import LockOptions
@@ -388,6 +389,11 @@ async def _operators(node, command, folder):
     assert (await entity("rewrite", "invoice"))["entries"] == 1
     await command("show", "order/busy")
     await entity("check", "invoice", f"{__name__}:Invoice")
+    assert (await entity("check", "parcel", f"{__name__}:Parcel"))["unchecked"]
+    for kind in ("order", "gone"):  # with many answers, and with many steps
+        start = {"kind": kind, "key": "", "id": "s"}
+        read = partial(pages._read, pages.TABLES["steps"], start, 100_000)
+        await node.store.database().read_in_background(read)
     await entity("delete", "order/o1", "--yes")
     await entity("delete", "cart/planner", "--yes")
     for kind, key in (("order", ""), ("order", "stuck"), ("invoice", "")):

@@ -10,14 +10,16 @@ from clusterkit.actors.class_keywords import kind_of
 from clusterkit.actors.durable import DurableEntity
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.runner import class_of
+from clusterkit.cli.entity.dry_init import NotChecked
 from clusterkit.cli.entity.next_release import NextRelease
 from clusterkit.cli.entity.pages import EntryPages, Pages
 from clusterkit.cli.entity.progress import Progress, counted
 from clusterkit.cli.run.actors import load_entities, load_entity_classes
 from clusterkit.cli.run.factories import Factories
 from clusterkit.entities.durable.posts.post import event_of
-from clusterkit.errors import ClusterError, ConfigError, NoSuchActor
+from clusterkit.errors import BadArguments, ClusterError, ConfigError, NoSuchActor
 from clusterkit.runtime.faults import describe, text_of
+from clusterkit.store.step_rows import parse_id
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -50,7 +52,7 @@ def _needs_instance(factory: EntityFactory) -> bool:
 
 
 async def check_rows(invocation: Invocation) -> None:
-    """Load each state and each entry of a log, and bind each waiting post and task.
+    """Load each state, entry of a log and result of a step, and bind each waiting post and task.
 
     Raises:
         Incomplete: The class cannot read some of them.
@@ -85,14 +87,20 @@ async def _check_rows(invocation: Invocation, release: NextRelease) -> None:
                     release.follow(history)
                 with redirect_stdout(sys.stderr):
                     for row in page["rows"]:
-                        _check(release, progress, table, row, page["checks_arguments"])
+                        _check(release, progress, table, row, page)
                 await _check_logs(invocation, release, progress, page)
+        if release.tasks:
+            await _check_steps(invocation, release, progress)
     if not (progress.counts.total() or is_hosted or named == kind):
         raise NoSuchActor(
             f"the kind {kind} has neither a host nor a stored key, and is not that of "
             f"{place}; `entities` lists the kinds"
         )
-    fits = "cannot read those that failed" if progress.counts["failed"] else "reads all"
+    fits = (
+        "reads those that were checked" if progress.counts["unchecked"] else "reads all"
+    )
+    if progress.counts["failed"]:
+        fits = "cannot read those that failed"
     progress.report(f"{place} {fits}")
 
 
@@ -126,23 +134,52 @@ async def _check_logs(
                     progress.add("entries")
 
 
+async def _check_steps(
+    invocation: Invocation, release: NextRelease, progress: Progress
+) -> None:
+    try:
+        async for page in Pages(invocation, progress, "steps"):
+            with redirect_stdout(sys.stderr):
+                for row in page["rows"]:
+                    _check(release, progress, "steps", row, page)
+    except ClusterError as error:
+        if error.code != BadArguments.code:  # 0.3.0 has no such pages
+            raise
+        for (key, _), task in release.tasks.items():
+            progress.skip_key(
+                key, f"the steps of {task}", "the host's release sends none"
+            )
+
+
 def _check(
     release: NextRelease,
     progress: Progress,
     table: str,
     row: list[Any],
-    checks_types: bool,  # noqa: FBT001
+    page: dict[str, Any],
 ) -> None:
     key, data, what = row[0], row[-1], ""
     try:
         if table == "posts":
             what = f"post {row[2]} for {event_of(data):.100}: "
-            release.bind_post(data, checks_types=checks_types)
+            release.bind_post(data, checks_types=page["checks_arguments"])
         elif table == "tasks":
             what = f"task {row[2]:.100}: "
-            release.bind_task(*row[2:])
+            release.bind_task(*row)
+        elif table == "steps":
+            id_, step, is_open = parse_id(row[1])
+            if is_open or (task := release.tasks.get((key, id_))) is None:
+                return
+            what = f"task {task}: step {step!r:.100}: "
+            release.load_step(task, data)
         else:
-            release.load(key, data)
+            release.load(key, data, page.get("logs", {}).get(key, ()))
+    except NotChecked as reason:
+        if table == "steps":
+            progress.skip_key(key, f"a step of {task}", str(reason))
+        else:
+            progress.add(table)
+            progress.skip_key(key, "all of init", str(reason))
     except Exception as error:  # noqa: BLE001 - the user's code may raise anything
         text = text_of(error) if isinstance(error, ClusterError) else describe(error)
         progress.fail_key(key, f"{what}{text}")

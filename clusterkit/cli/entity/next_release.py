@@ -1,30 +1,43 @@
 """`NextRelease`: reads what is stored for a kind as a host with another class would.
 
-It runs in the tool's process, without a node, so it runs no `init` and no handler.
+It runs in the tool's process, without a node, so it runs no handler.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, cast as typed
+from typing import TYPE_CHECKING, Any, cast as typed
 
 from clusterkit.actors.durable import DurableEntity, state_codec
 from clusterkit.actors.entity import Entity
 from clusterkit.actors.log import entry_codec, logs_of
 from clusterkit.actors.ref import ActorRef
 from clusterkit.actors.runner import class_of
+from clusterkit.actors.secrecy import is_secret
 from clusterkit.actors.server import NoProcess
 from clusterkit.actors.typecheck.handlers import checked
+from clusterkit.cli.entity.dry_init import NotChecked, run_init
 from clusterkit.config import MAX_MESSAGE
 from clusterkit.entities.durable.field_history import retired_of
 from clusterkit.entities.durable.posts.post import Content
 from clusterkit.entities.durable.tasks.lifecycle import RUNNING
+from clusterkit.entities.durable.tasks.step_function import find_function
 from clusterkit.entities.durable.tasks.task_record import TaskRecord
 from clusterkit.errors import DecodeError, NoSuchHandler
-from clusterkit.store.step_rows import PARKED, task_name
+from clusterkit.store.step_rows import (
+    DONE,
+    PARKED,
+    REJECTED,
+    WITH_STEPS,
+    parse_step,
+    task_name,
+)
 from clusterkit.store.store import Store
 from clusterkit.wire.codec import Codec
+from clusterkit.wire.state.result import result_codec
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from clusterkit.entities.kind import EntityFactory
     from clusterkit.runtime.runtime import Runtime
     from clusterkit.wire.state.schema import Retired
@@ -33,6 +46,8 @@ if TYPE_CHECKING:
 class NextRelease:
     """Each method raises what would keep a host from using one stored row.
 
+    It raises `NotChecked` if it cannot tell.
+
     Args:
         kind: The name of the kind.
         factory: Its class, or a `partial` of that.
@@ -40,11 +55,13 @@ class NextRelease:
     Attributes:
         cls: The class.
         logs: Its logs, by name.
+        tasks: The names of the bound tasks that will read their steps, by key and id.
     """
 
     def __init__(self, kind: str, factory: EntityFactory) -> None:
         self.cls: type[Entity] = class_of(factory)
         self.logs = logs_of(self.cls)
+        self.tasks: dict[tuple[str, int], str] = {}
         self._kind = kind
         self._factory = factory
         runtime = typed("Runtime", NoProcess(self.cls, is_entity=True))
@@ -59,11 +76,14 @@ class NextRelease:
         if issubclass(self.cls, DurableEntity):
             self._retired = retired_of(self.cls, history)
 
-    def load(self, key: str, row: bytes) -> None:
-        """Load the value of a key."""
+    def load(self, key: str, row: bytes, heads: Sequence[Any] = ()) -> None:
+        """Load the value of a key, and try what `init` appends to the logs with these heads."""
         cls = self.cls
         if issubclass(cls, DurableEntity):
-            state_codec(cls).load(row, self._codec, retired=self._retired)
+            state = state_codec(cls).load(row, self._codec, retired=self._retired)
+            if self.logs:
+                numbers = {name: last for name, _, _, last in heads}
+                run_init(cls, f"{self._kind}/{key}", state.value, numbers)
             return
         if cls.load is Entity.load:
             raise DecodeError(f"{cls.__name__} has no load, so it ignores this value")
@@ -93,9 +113,11 @@ class NextRelease:
                 "alias until no post has it"
             )
 
-    def bind_task(self, name: str, state: str, data: bytes) -> None:
+    def bind_task(
+        self, key: str, id_: int, stored: str, state: str, data: bytes
+    ) -> None:
         """Decode the record of a durable task, and bind its arguments to its method."""
-        name = task_name(name)
+        name = task_name(stored)
         spec = self.cls._clusterkit_tasks.get(name)  # noqa: SLF001
         if spec is None or not spec.durable:
             raise NoSuchHandler(
@@ -106,6 +128,26 @@ class NextRelease:
             spec.check(
                 *TaskRecord(spec, "", 0, data).decode(self._store, self._retired)
             )
+            if stored.endswith(WITH_STEPS):
+                self.tasks[key, id_] = name
+
+    def load_step(self, task: str, data: bytes) -> None:
+        """Decode the result of a finished step, by the function that has returned it."""
+        step = parse_step(data)
+        if step.status == REJECTED:
+            raise NotChecked("it holds a rejection")
+        if step.status != DONE or step.verb == "sleep":
+            return
+        if type(name := step.notes.get("function")) is not str:
+            raise NotChecked(
+                "it is from a lambda, a local function or clusterkit 0.3.0"
+            )
+        if (function := find_function(name, self.cls)) is None:
+            raise NotChecked(f"this release has no function {name!r:.200}")
+        hides, is_step = is_secret(self.cls, task), step.verb == "step"
+        result_codec(function, is_secret=hides, needs_annotation=is_step).decode(
+            step.result
+        )
 
 
 class _Named(NoProcess):

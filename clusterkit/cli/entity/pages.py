@@ -42,7 +42,10 @@ class Pages:
             )
         self._request["after"], self._is_over = page["after"], page["after"] is None
         for key, error in page["failures"]:
-            self._progress.fail_key(key, error)
+            if self._request["table"] == "steps":  # a result need not fit a message
+                self._progress.skip_key(key, "a step", error)
+            else:
+                self._progress.fail_key(key, error)
         return page
 
 

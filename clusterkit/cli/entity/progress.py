@@ -107,6 +107,11 @@ class Progress:
         """Count and name the failure of a key."""
         self.fail(f"{self._invocation.name}/{key}", error, key=key)
 
+    def skip_key(self, key: str, what: str, reason: str) -> None:
+        """Count something of a key that cannot be checked, and name each reason once."""
+        self.warn(f"{self._invocation.name}/{key}", f"did not check {what}: {reason}")
+        self.add("unchecked")
+
     def report(self, remark: str = "", *, on_stdout: bool = True) -> None:
         """Print the result, after the block.
 

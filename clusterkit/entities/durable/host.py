@@ -19,6 +19,7 @@ from clusterkit.entities.durable.reminders import has_reminders
 from clusterkit.entities.durable.tables import Tables
 from clusterkit.entities.durable.tasks.attempt_release import release_attempts
 from clusterkit.entities.durable.tasks.task_recovery import TaskRecovery
+from clusterkit.entities.durable.tasks.unknown_tasks import report_unknown_tasks
 from clusterkit.entities.durable.versions import Versions
 from clusterkit.entities.saving.revalidation import BATCH, are_current, revalidate
 from clusterkit.errors import StoreDown
@@ -96,6 +97,7 @@ class DurableHost:
         for kind in self.host.kinds.values():
             if kind.is_durable:
                 runtime.spawn(revalidate, self.host, kind, end_stale)
+                runtime.spawn(report_unknown_tasks, self.host, kind)
 
     async def release_attempts(self) -> None:
         """Let the shutdown of this host use up no attempt of the tasks that run now."""

@@ -112,14 +112,7 @@ class Logs:
         if turn.is_snapshot:  # it is undone, so it must not show a new number
             return self.last_number(name)
         entries, tables = self._join(turn), activation.durables.tables
-        if len(entries) >= MAX_APPENDS or turn.size + len(data) > MAX_BYTES:
-            raise past_limit(
-                EncodeError(
-                    f"a turn of {activation.name} can append at most {MAX_APPENDS:,} entries and "
-                    f"{MAX_BYTES // MIB} MiB; post to self.ref, and append the rest in that turn"
-                ),
-                SIZE,
-            )
+        require_room(activation.name, len(entries), turn.size + len(data))
         if (head := self._heads.get(name)) is None:
             head = _EMPTY._replace(generation=tables.database.rng.getrandbits(62))
             turn.add(ANCHORED, (head.generation,))
@@ -219,6 +212,18 @@ class Logs:
         elif not state.is_unsaved:
             state.is_unsaved = True
             turn.after_undo(partial(setattr, state, "is_unsaved", False))  # noqa: FBT003
+
+
+def require_room(entity: str, entries: int, size: int) -> None:
+    """Refuse an append that follows so many `entries`, and takes its turn to `size` bytes."""
+    if entries >= MAX_APPENDS or size > MAX_BYTES:
+        raise past_limit(
+            EncodeError(
+                f"a turn of {entity} can append at most {MAX_APPENDS:,} entries and "
+                f"{MAX_BYTES // MIB} MiB; post to self.ref, and append the rest in that turn"
+            ),
+            SIZE,
+        )
 
 
 def _fitting(rows: list[Row]) -> list[Row]:

@@ -85,12 +85,14 @@ ACTIONS: Final = {
         takes=("overwrite",),
     ),
     "check": Action(
-        "Check that a class can read all states, entries of logs, posts and tasks.",
+        "Check that a class can read all states, entries of logs, posts, tasks and steps.",
         "order shop:Order",
         "It writes nothing. A durable class is not created, so it needs no arguments and its factory "
         "does not run. A plain class is created for its `load`: name its factory if it has "
         "dependencies. The check skips posts that are set aside, checks the types of arguments only "
-        "if the host has `check_arguments` on, and does not know handlers that `init` adds.",
+        "if the host has `check_arguments` on, and does not know handlers that `init` adds. "
+        "If the class has a log, its `init` gets a dry run. A step or an `init` that it cannot "
+        "check counts as `unchecked`, and does not change the exit status.",
         (
             _KIND,
             _FILE(kind=Kind.PLACE, help="The next release's class, or its factory."),

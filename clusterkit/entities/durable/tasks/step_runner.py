@@ -27,6 +27,7 @@ from clusterkit.actors.secrecy import is_secret
 from clusterkit.entities.durable.tasks import step_outcomes
 from clusterkit.entities.durable.tasks.replay import Replay
 from clusterkit.entities.durable.tasks.step_commits import StepCommits
+from clusterkit.entities.durable.tasks.step_function import with_function
 from clusterkit.entities.durable.tasks.step_quota import StepQuota
 from clusterkit.entities.durable.tasks.step_times import NO_EXPIRY, checked_expiry
 from clusterkit.entities.durable.tasks.step_try import StepTry, current_try
@@ -140,7 +141,7 @@ class StepRunner:
                         step_outcomes.conclude,
                         self,
                         name,
-                        step,
+                        with_function(step, function, self.tasks.server),
                         outcome,
                         is_final=is_final,
                     )
@@ -296,7 +297,8 @@ class StepRunner:
             if not (is_valid or is_over):
                 pass  # the try is repeated when the time is steady
             elif outcome is not None:
-                step_outcomes.conclude(self, name, step, outcome, turn)
+                noted = with_function(step, function, self.tasks.server)
+                step_outcomes.conclude(self, name, noted, outcome, turn)
             elif self.clock.is_steady and 0 < step.deadline <= self.clock.now():
                 step_outcomes.save(self, name, waiting._replace(status=TIMED_OUT), turn)
             elif waiting != self.record.open_steps.get(name):

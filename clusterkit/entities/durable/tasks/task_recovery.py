@@ -22,6 +22,7 @@ import trio
 from clusterkit.entities.durable.starter import Starter
 from clusterkit.entities.durable.tasks.alarms import AlarmScheduler
 from clusterkit.entities.durable.tasks.takeover import Takeover
+from clusterkit.entities.durable.tasks.unknown_tasks import REMEDY
 from clusterkit.errors import StoreError
 from clusterkit.logs import Confidential, LogThrottle, log
 from clusterkit.runtime.faults import describe
@@ -174,8 +175,7 @@ class TaskRecovery:
 
     def report_unknown(self, name: str, task: str) -> None:
         """Log that an entity has a record for which its class has no durable task."""
-        remedy = "it waits for a host whose class has it; self.delete() removes it"
-        self.report("task_unknown", entity=name, task=task, remedy=remedy)
+        self.report("task_unknown", entity=name, task=task, remedy=REMEDY)
 
     def report_refused(self, name: str, record: TaskRecord, error: Exception) -> None:
         """Log that a task waits for a class that can read its arguments."""
