@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import sys
 from contextlib import contextmanager
+from copy import copy
 from heapq import heapify, heappop, heappush, heapreplace
 from itertools import count
 from math import inf
@@ -245,7 +246,7 @@ class Scheduler:
 
     def __init__(self, rng: Random) -> None:
         self._rng = rng
-        self._thread: int | None = None
+        self._thread = get_ident()
         self._held: dict[trio.lowlevel.Task, list[trio.lowlevel.Task]] = {}
 
     def __repr__(self) -> str:
@@ -265,20 +266,22 @@ class Scheduler:
 
     def shuffle(self, batch: list[Any]) -> None:
         """Put runnable tasks into a random order, without the paused ones."""
-        self._thread = self._thread or get_ident()
-        # A run of trio in another thread, such as the probe of an import, must not draw.
-        if len(batch) > 1 and self._thread == get_ident():
-            self._rng.shuffle(batch)
+        if len(batch) > 1:
+            self._generator().shuffle(batch)
         if self._held:
             batch[:] = [task for task in batch if not self._hold(task)]
 
     def random(self) -> float:
         """Return a random number from 0 to below 1, as trio's generator does."""
-        return self._rng.random()
+        return self._generator().random()
 
     def uniform(self, a: float, b: float) -> float:
         """Return a random number from `a` to `b`, as trio's generator does."""
-        return self._rng.uniform(a, b)
+        return self._generator().uniform(a, b)
+
+    def _generator(self) -> Random:
+        """Give a copy to a run of trio in another thread, such as the probe of an import."""
+        return self._rng if get_ident() == self._thread else copy(self._rng)
 
     def _hold(self, task: trio.lowlevel.Task) -> bool:
         """Keep a runnable task for `resume` if it is paused; return whether it is."""

@@ -450,7 +450,7 @@ def test_blocking_jobs_and_hooks_reconnect(make_site, sqlite_url, setup):
 
 
 def test_a_job_runs_while_django_has_no_settings(monkeypatch, sqlite_url):
-    monkeypatch.setattr(conf.settings, "_wrapped", conf.empty)
+    monkeypatch.setattr(conf, "settings", conf.LazySettings())
     monkeypatch.setattr("django.db.connections", ConnectionHandler())
     runs = []
     with blocking.create_cluster(**NODE, store=sqlite_url) as node:
